@@ -25,7 +25,8 @@ var versionRounds = flag.Int("versions.rounds", 1, "how often TestVersions resta
 // TestVersions runs a cluster whose nodes, services, agents and clients are partly of the
 // release before and partly of this source, while money moves. Nodes change to the new
 // version and back, one at a time, and one is old until the end: so the log may not reach
-// a level that only the new version knows. Every transfer is in all places or in none.
+// a level that only the new version knows. Every transfer is in all places or in none, and
+// only a lack of money aborts one.
 func TestVersions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(5+3**versionRounds)*time.Minute)
 	defer cancel()
@@ -60,6 +61,11 @@ func TestVersions(t *testing.T) {
 	registered(ctx, t, c.Nodes[0], services)
 
 	load := &ledger.Load{Coordinator: urls[0], Others: urls[1:], Clients: 4, Operations: pgTransfer}
+	load.Why = func(reason, message string) {
+		if reason != "VOTED_NO" || !strings.Contains(message, "account_balance_check") {
+			t.Errorf("a transfer was aborted though its account had the money: %s: %s", reason, message)
+		}
+	}
 	runCtx, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)

@@ -32,6 +32,8 @@ type Load struct {
 	Wait string // decided (default) or completed
 	// Operations makes those of one transfer; nil: a posting in each book.
 	Operations func(id string) []any
+	// Why is told the reason of each abort, by several clients at once; may be nil.
+	Why func(reason, message string)
 
 	Committed, Aborted, Retried atomic.Int64
 	Unknown                     atomic.Int64 // transfers whose outcome was forgotten before anybody was told
@@ -172,9 +174,15 @@ func (l *Load) submit(ctx context.Context, client *http.Client, body []byte) (st
 	case resp.StatusCode != http.StatusOK:
 		return "", fmt.Errorf("refused with status %d: %s", resp.StatusCode, bytes.TrimSpace(answer))
 	}
-	var t struct{ State string }
+	var t struct {
+		State string
+		Abort *struct{ Reason, Message string }
+	}
 	if err := json.Unmarshal(answer, &t); err != nil {
 		return "", fmt.Errorf("bad answer %q: %w", answer, err)
+	}
+	if t.Abort != nil && l.Why != nil {
+		l.Why(t.Abort.Reason, t.Abort.Message)
 	}
 	return t.State, nil
 }
