@@ -68,6 +68,11 @@ const (
 	OutboxFull           Code = "OUTBOX_FULL"            // a service has too much to do after commits; try again later
 	AfterCommitUndecided Code = "AFTER_COMMIT_UNDECIDED" // resolve asked without saying what becomes of actions that wait for it
 	OnlyAfterCommit      Code = "ONLY_AFTER_COMMIT"      // beside a check there is only what follows the commit
+	UnknownAction        Code = "UNKNOWN_ACTION"         // the service is registered without this action
+	CannotPrepare        Code = "CANNOT_PREPARE"         // an operation without an action at a service that has actions alone
+	InvalidAction        Code = "INVALID_ACTION"         // an option that does not fit when the action runs
+	InvalidOrder         Code = "INVALID_ORDER"          // "after" names what is not there, or cannot come first
+	StillNeeded          Code = "STILL_NEEDED"           // a registration leaves out what transactions still have to call
 	CannotExecute        Code = "CANNOT_EXECUTE"         // "when": "now" at a service without an execute endpoint
 )
 

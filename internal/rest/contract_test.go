@@ -19,6 +19,8 @@ var bodies = map[string]struct {
 	"RollbackTransactionRequest": {RollbackBody{}, []string{"id"}},
 	"ResolveTransactionRequest":  {ResolveBody{}, []string{"id"}},
 	"SettleBranchRequest":        {SettleBody{}, []string{"id", "branch"}},
+	"Action":                     {Action{}, nil},
+	"Check":                      {CheckBody{}, nil},
 	"Settlement":                 {Settlement{}, nil},
 	"ServiceHealth":              {ServiceHealth{}, nil},
 	"WakeServiceRequest":         {struct{}{}, []string{"name"}},

@@ -62,6 +62,7 @@ func semanticError(err *json.SemanticError) error {
 var codeOfField = map[string]reason.Code{
 	"id": reason.InvalidID, "key": reason.InvalidKey,
 	"prepare": reason.InvalidURL, "commit": reason.InvalidURL, "rollback": reason.InvalidURL, "status": reason.InvalidURL,
+	"do": reason.InvalidURL, "undo": reason.InvalidURL,
 }
 
 // byteOrderMark is what some editors write in front of UTF-8. RFC 8259 lets a parser pass over it.
@@ -164,7 +165,7 @@ func wantedKind(t reflect.Type) string {
 		return "an integer of 0 or more"
 	case reflect.Slice:
 		return "an array"
-	case reflect.Struct:
+	case reflect.Struct, reflect.Map:
 		return "an object"
 	}
 	return "another type"

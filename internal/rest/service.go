@@ -2,7 +2,7 @@ package rest
 
 // PutServiceBody is the body of PUT /v1/services/{name}.
 type PutServiceBody struct {
-	HTTP         HTTPEndpoints `json:"http"`
+	HTTP         HTTPEndpoints `json:"http,omitzero"`
 	Resources    []string      `json:"resources,omitempty"`
 	Capabilities []string      `json:"capabilities,omitzero"` // nil: tombstone
 	Isolation    string        `json:"isolation,omitzero"`
@@ -11,6 +11,8 @@ type PutServiceBody struct {
 
 	LockPartitions uint32 `json:"lock_partitions,omitzero"` // 0: 1
 	Identity       string `json:"identity,omitzero"`        // of the data behind it
+
+	Actions map[string]Action `json:"actions,omitempty"`
 }
 
 // HTTPEndpoints are the callbacks of a service.
@@ -20,6 +22,16 @@ type HTTPEndpoints struct {
 	Rollback string `json:"rollback"`
 	Status   string `json:"status,omitzero"`
 	Execute  string `json:"execute,omitzero"`
+}
+
+// Action is how a service is asked for something that it cannot prepare.
+type Action struct {
+	Do         string   `json:"do"`
+	Undo       string   `json:"undo,omitzero"`
+	Tombstone  bool     `json:"tombstone,omitzero"`
+	Refused    []uint32 `json:"refused,omitempty"`
+	Credential string   `json:"credential,omitzero"`
+	Timeout    Duration `json:"timeout,omitzero"`
 }
 
 // ServiceLimits bound the calls to a service.
@@ -32,7 +44,7 @@ type ServiceLimits struct {
 // Service is the answer about a service.
 type Service struct {
 	Name             string        `json:"name"`
-	HTTP             HTTPEndpoints `json:"http"`
+	HTTP             HTTPEndpoints `json:"http,omitzero"`
 	Resources        []string      `json:"resources,omitempty"`
 	Capabilities     []string      `json:"capabilities"`
 	Isolation        string        `json:"isolation"`
@@ -46,6 +58,8 @@ type Service struct {
 	LockPartitions   uint32        `json:"lock_partitions"`
 	Identity         string        `json:"identity,omitzero"`
 	Health           ServiceHealth `json:"health"`
+
+	Actions map[string]Action `json:"actions,omitempty"`
 }
 
 // ServiceHealth is how a service answers.
@@ -57,6 +71,8 @@ type ServiceHealth struct {
 	InFlight     uint32 `json:"in_flight"`
 	Waiting      uint32 `json:"waiting"`
 	RetryAt      Time   `json:"retry_at,omitzero"`
+	Outbox       uint32 `json:"outbox,omitzero"`
+	Stuck        uint32 `json:"stuck,omitzero"`
 }
 
 // Waking is the answer to POST /v1/services/{name}:wake.

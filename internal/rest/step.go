@@ -4,10 +4,18 @@ import "github.com/go-json-experiment/json/jsontext"
 
 // BeginBody is the body of POST /v1/transactions:begin.
 type BeginBody struct {
-	ID          *string  `json:"id,omitzero"`
-	Timeout     Duration `json:"timeout,omitzero"`
-	IdleTimeout Duration `json:"idle_timeout,omitzero"`
-	RetryOf     *string  `json:"retry_of,omitzero"`
+	ID          *string    `json:"id,omitzero"`
+	Timeout     Duration   `json:"timeout,omitzero"`
+	IdleTimeout Duration   `json:"idle_timeout,omitzero"`
+	RetryOf     *string    `json:"retry_of,omitzero"`
+	Check       *CheckBody `json:"check,omitzero"`
+}
+
+// CheckBody is the action that is asked whether to commit while the client is silent.
+type CheckBody struct {
+	Service string         `json:"service"`
+	Action  string         `json:"action"`
+	Payload jsontext.Value `json:"payload,omitzero"`
 }
 
 // EnlistBody is the body of POST /v1/transactions/{id}/operations.
@@ -19,12 +27,7 @@ type EnlistBody struct {
 }
 
 // StepOperationBody is one operation of a step.
-type StepOperationBody struct {
-	Service string         `json:"service"`
-	Payload jsontext.Value `json:"payload,omitzero"`
-	Locks   []LockBody     `json:"locks,omitempty"`
-	When    string         `json:"when,omitzero"`
-}
+type StepOperationBody = OperationBody
 
 // EnlistAnswer is the answer to a step.
 type EnlistAnswer struct {

@@ -15,6 +15,13 @@ type OperationBody struct {
 	Service string         `json:"service"`
 	Payload jsontext.Value `json:"payload,omitzero"`
 	Locks   []LockBody     `json:"locks,omitempty"`
+
+	Action   string   `json:"action,omitzero"`
+	Name     string   `json:"name,omitzero"`
+	After    []string `json:"after,omitzero"` // nil: in the usual order; empty: at once
+	When     string   `json:"when,omitzero"`
+	Delay    Duration `json:"delay,omitzero"`
+	Attempts *uint32  `json:"attempts,omitzero"`
 }
 
 // RollbackBody is the body of POST /v1/transactions/{id}/rollback: empty.
@@ -22,7 +29,8 @@ type RollbackBody struct{}
 
 // ResolveBody is the body of POST /v1/transactions/{id}/resolve.
 type ResolveBody struct {
-	Note string `json:"note"`
+	Note        string `json:"note"`
+	AfterCommit string `json:"after_commit,omitzero"` // run or drop
 }
 
 // SettleBody is the body of POST /v1/transactions/{id}/branches/{branch}:settle.
@@ -80,6 +88,10 @@ type Branch struct {
 	RetryAt    Time             `json:"retry_at,omitzero"`
 	Settlement *Settlement      `json:"settlement,omitzero"`
 	Payloads   []jsontext.Value `json:"payloads,omitempty"`
+
+	Action string         `json:"action,omitzero"`
+	When   string         `json:"when,omitzero"` // before_commit, after_commit or check
+	Result jsontext.Value `json:"result,omitzero"`
 }
 
 // Settlement is how an operator ended a branch.

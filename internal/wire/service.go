@@ -22,6 +22,8 @@ type ServiceSpec struct {
 	MaxInFlight    int           `json:"MaxInFlight"`    // zero: the default
 	PrepareTimeout time.Duration `json:"PrepareTimeout"` // of one try; zero: the default
 	FinishTimeout  time.Duration `json:"FinishTimeout"`  // of one try of commit or rollback; zero: the default
+
+	Actions []Action `json:"Actions,omitempty"` // in order of their names
 }
 
 // Service is a registered service.
@@ -44,6 +46,9 @@ type ServiceHealth struct {
 	InFlight     int       `json:"InFlight"`
 	Waiting      int       `json:"Waiting"` // branches that owe an answer and are in a pause, or wait for a free call
 	RetryAt      time.Time `json:"RetryAt"` // when the next of them is asked
+
+	Outbox int `json:"Outbox,omitzero"` // actions that are to follow commits
+	Stuck  int `json:"Stuck,omitzero"`  // transactions with an undo here that has failed for long
 }
 
 // Waking is what a service said when it was asked at once for what it owes.
@@ -94,6 +99,8 @@ func (s *Service) Add(parts []Use) {
 		s.OpenTransactions += p.Open
 		h.InFlight += p.Health.InFlight
 		h.Waiting += p.Health.Waiting
+		h.Outbox += p.Health.Outbox
+		h.Stuck += p.Health.Stuck
 		if !p.Health.Answered.Before(s.Registered) {
 			h.Answered = latest(h.Answered, p.Health.Answered)
 		}

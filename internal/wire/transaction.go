@@ -23,6 +23,12 @@ type Operation struct {
 	Service string         `json:"Service"`
 	Payload []byte         `json:"Payload"` // any JSON value; compacted by the server, so that equal requests have equal bytes
 	Locks   []DeclaredLock `json:"Locks"`
+
+	Action      string        `json:"Action,omitzero"`      // of the service; empty: the operation is prepared
+	After       []uint32      `json:"After,omitzero"`       // places of earlier operations of the request, in order; nil: the usual order
+	AfterCommit bool          `json:"AfterCommit,omitzero"` // although the action has an undo
+	Delay       time.Duration `json:"Delay,omitzero"`       // behind the commit
+	Attempts    uint32        `json:"Attempts,omitzero"`    // before the decision; zero: until the timeout
 }
 
 // Submission is a one-shot transaction.
@@ -45,6 +51,7 @@ type Beginning struct {
 	IdleTimeout time.Duration `json:"IdleTimeout"` // of the client's silence; zero: the default
 	RetryOf     string        `json:"RetryOf"`     // an aborted transaction that this one tries again: it keeps that one's age; may be empty
 	TraceParent string        `json:"TraceParent"`
+	Check       *Check        `json:"Check,omitzero"` // nil: silence aborts
 }
 
 // Step is further work of an interactive transaction: its locks first, then its
@@ -125,11 +132,17 @@ type Branch struct {
 	RetryAt    time.Time   `json:"RetryAt"`    // when the participant is asked next; zero: not in a pause
 	Settlement *Settlement `json:"Settlement"` // how an operator ended the branch; nil: nobody did
 	Payloads   [][]byte    `json:"Payloads"`   // with an open hazard: what the branch was to do
+
+	// Of an action. Its states are waiting, acting, done, refused, undoing, stuck, undone, held,
+	// dropped, hazard and not_contacted.
+	Action string `json:"Action,omitzero"`
+	When   string `json:"When,omitzero"`   // before_commit, after_commit or check
+	Result []byte `json:"Result,omitzero"` // JSON
 }
 
 // Settlement is how an operator ends a branch whose participant is gone for good.
 type Settlement struct {
-	Outcome string    `json:"Outcome"` // as found in the participant's data: committed or rolled_back
+	Outcome string    `json:"Outcome"` // as found in the participant's data: committed or rolled_back; of an action done or undone
 	Reason  string    `json:"Reason"`
 	At      time.Time `json:"At"` // of one that is recorded
 
@@ -140,7 +153,7 @@ type Settlement struct {
 
 // ListQuery selects transactions.
 type ListQuery struct {
-	State     string `json:"State"`     // empty: all; "in_doubt": committing and aborting; "hazard": open hazards
+	State     string `json:"State"`     // empty: all; "in_doubt": committing and aborting; "hazard": open hazards; "stuck", "outbox": with such actions
 	Service   string `json:"Service"`   // empty: all
 	PageSize  int    `json:"PageSize"`  // 1..1000; zero: 100
 	PageToken string `json:"PageToken"` // from the previous page

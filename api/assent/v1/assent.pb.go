@@ -20,6 +20,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	structpb "google.golang.org/protobuf/types/known/structpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -41,8 +42,15 @@ const (
 	When_WHEN_UNSPECIFIED When = 0
 	// With prepare.
 	When_WHEN_PREPARE When = 1
-	// At once: its result is in the answer. Needs the service's execute endpoint.
+	// At once: its result is in the answer. Needs the service's execute endpoint, or an
+	// action with an undo.
 	When_WHEN_NOW When = 2
+	// An action, once the transaction has committed.
+	When_WHEN_AFTER_COMMIT When = 3
+	// In answers: an action that runs before the decision, and is undone by an abort.
+	When_WHEN_BEFORE_COMMIT When = 4
+	// In answers: the action that is asked while the client is silent.
+	When_WHEN_CHECK When = 5
 )
 
 // Enum value maps for When.
@@ -51,11 +59,17 @@ var (
 		0: "WHEN_UNSPECIFIED",
 		1: "WHEN_PREPARE",
 		2: "WHEN_NOW",
+		3: "WHEN_AFTER_COMMIT",
+		4: "WHEN_BEFORE_COMMIT",
+		5: "WHEN_CHECK",
 	}
 	When_value = map[string]int32{
-		"WHEN_UNSPECIFIED": 0,
-		"WHEN_PREPARE":     1,
-		"WHEN_NOW":         2,
+		"WHEN_UNSPECIFIED":   0,
+		"WHEN_PREPARE":       1,
+		"WHEN_NOW":           2,
+		"WHEN_AFTER_COMMIT":  3,
+		"WHEN_BEFORE_COMMIT": 4,
+		"WHEN_CHECK":         5,
 	}
 )
 
@@ -201,6 +215,59 @@ func (WaitMode) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
 }
 
+// What becomes of actions that a hazard holds back.
+type AfterCommit int32
+
+const (
+	// There are none.
+	AfterCommit_AFTER_COMMIT_UNSPECIFIED AfterCommit = 0
+	// They are done.
+	AfterCommit_AFTER_COMMIT_RUN AfterCommit = 1
+	// They are never done.
+	AfterCommit_AFTER_COMMIT_DROP AfterCommit = 2
+)
+
+// Enum value maps for AfterCommit.
+var (
+	AfterCommit_name = map[int32]string{
+		0: "AFTER_COMMIT_UNSPECIFIED",
+		1: "AFTER_COMMIT_RUN",
+		2: "AFTER_COMMIT_DROP",
+	}
+	AfterCommit_value = map[string]int32{
+		"AFTER_COMMIT_UNSPECIFIED": 0,
+		"AFTER_COMMIT_RUN":         1,
+		"AFTER_COMMIT_DROP":        2,
+	}
+)
+
+func (x AfterCommit) Enum() *AfterCommit {
+	p := new(AfterCommit)
+	*p = x
+	return p
+}
+
+func (x AfterCommit) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AfterCommit) Descriptor() protoreflect.EnumDescriptor {
+	return file_assent_v1_assent_proto_enumTypes[3].Descriptor()
+}
+
+func (AfterCommit) Type() protoreflect.EnumType {
+	return &file_assent_v1_assent_proto_enumTypes[3]
+}
+
+func (x AfterCommit) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AfterCommit.Descriptor instead.
+func (AfterCommit) EnumDescriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+}
+
 // Where a transaction stands.
 type TransactionState int32
 
@@ -254,11 +321,11 @@ func (x TransactionState) String() string {
 }
 
 func (TransactionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[3].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[4].Descriptor()
 }
 
 func (TransactionState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[3]
+	return &file_assent_v1_assent_proto_enumTypes[4]
 }
 
 func (x TransactionState) Number() protoreflect.EnumNumber {
@@ -267,7 +334,7 @@ func (x TransactionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TransactionState.Descriptor instead.
 func (TransactionState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
 }
 
 // Where a branch stands.
@@ -300,6 +367,20 @@ const (
 	BranchState_BRANCH_STATE_NOT_CONTACTED BranchState = 11
 	// Operations run at the participant, before commit is asked for.
 	BranchState_BRANCH_STATE_EXECUTING BranchState = 12
+	// The action is being asked for.
+	BranchState_BRANCH_STATE_ACTING BranchState = 13
+	// The action is done.
+	BranchState_BRANCH_STATE_DONE BranchState = 14
+	// The action is being undone.
+	BranchState_BRANCH_STATE_UNDOING BranchState = 15
+	// Its undo has failed for a minute, and is still asked for.
+	BranchState_BRANCH_STATE_STUCK BranchState = 16
+	// The action is undone.
+	BranchState_BRANCH_STATE_UNDONE BranchState = 17
+	// The action follows the commit, and waits until a hazard is resolved.
+	BranchState_BRANCH_STATE_HELD BranchState = 18
+	// An operator said that the action is not to be done.
+	BranchState_BRANCH_STATE_DROPPED BranchState = 19
 )
 
 // Enum value maps for BranchState.
@@ -318,6 +399,13 @@ var (
 		10: "BRANCH_STATE_HAZARD",
 		11: "BRANCH_STATE_NOT_CONTACTED",
 		12: "BRANCH_STATE_EXECUTING",
+		13: "BRANCH_STATE_ACTING",
+		14: "BRANCH_STATE_DONE",
+		15: "BRANCH_STATE_UNDOING",
+		16: "BRANCH_STATE_STUCK",
+		17: "BRANCH_STATE_UNDONE",
+		18: "BRANCH_STATE_HELD",
+		19: "BRANCH_STATE_DROPPED",
 	}
 	BranchState_value = map[string]int32{
 		"BRANCH_STATE_UNSPECIFIED":   0,
@@ -333,6 +421,13 @@ var (
 		"BRANCH_STATE_HAZARD":        10,
 		"BRANCH_STATE_NOT_CONTACTED": 11,
 		"BRANCH_STATE_EXECUTING":     12,
+		"BRANCH_STATE_ACTING":        13,
+		"BRANCH_STATE_DONE":          14,
+		"BRANCH_STATE_UNDOING":       15,
+		"BRANCH_STATE_STUCK":         16,
+		"BRANCH_STATE_UNDONE":        17,
+		"BRANCH_STATE_HELD":          18,
+		"BRANCH_STATE_DROPPED":       19,
 	}
 )
 
@@ -347,11 +442,11 @@ func (x BranchState) String() string {
 }
 
 func (BranchState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[4].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[5].Descriptor()
 }
 
 func (BranchState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[4]
+	return &file_assent_v1_assent_proto_enumTypes[5]
 }
 
 func (x BranchState) Number() protoreflect.EnumNumber {
@@ -360,7 +455,7 @@ func (x BranchState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BranchState.Descriptor instead.
 func (BranchState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
 }
 
 // What a participant answered to prepare.
@@ -404,11 +499,11 @@ func (x Vote) String() string {
 }
 
 func (Vote) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[5].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[6].Descriptor()
 }
 
 func (Vote) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[5]
+	return &file_assent_v1_assent_proto_enumTypes[6]
 }
 
 func (x Vote) Number() protoreflect.EnumNumber {
@@ -417,7 +512,7 @@ func (x Vote) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Vote.Descriptor instead.
 func (Vote) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
 }
 
 // What a participant says became of a branch.
@@ -432,6 +527,10 @@ const (
 	Outcome_OUTCOME_COMMITTED Outcome = 2
 	// It rolled back.
 	Outcome_OUTCOME_ROLLED_BACK Outcome = 3
+	// The action has taken effect.
+	Outcome_OUTCOME_DONE Outcome = 4
+	// The action has no effect: it was undone, or never done.
+	Outcome_OUTCOME_UNDONE Outcome = 5
 )
 
 // Enum value maps for Outcome.
@@ -441,12 +540,16 @@ var (
 		1: "OUTCOME_UNKNOWN",
 		2: "OUTCOME_COMMITTED",
 		3: "OUTCOME_ROLLED_BACK",
+		4: "OUTCOME_DONE",
+		5: "OUTCOME_UNDONE",
 	}
 	Outcome_value = map[string]int32{
 		"OUTCOME_UNSPECIFIED": 0,
 		"OUTCOME_UNKNOWN":     1,
 		"OUTCOME_COMMITTED":   2,
 		"OUTCOME_ROLLED_BACK": 3,
+		"OUTCOME_DONE":        4,
+		"OUTCOME_UNDONE":      5,
 	}
 )
 
@@ -461,11 +564,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[6].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[7].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[6]
+	return &file_assent_v1_assent_proto_enumTypes[7]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -474,7 +577,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
 }
 
 // What a participant can do beyond prepare, commit and rollback.
@@ -523,11 +626,11 @@ func (x Capability) String() string {
 }
 
 func (Capability) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[7].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[8].Descriptor()
 }
 
 func (Capability) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[7]
+	return &file_assent_v1_assent_proto_enumTypes[8]
 }
 
 func (x Capability) Number() protoreflect.EnumNumber {
@@ -536,7 +639,7 @@ func (x Capability) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Capability.Descriptor instead.
 func (Capability) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
 }
 
 // Who keeps transactions at a service apart.
@@ -576,11 +679,11 @@ func (x Isolation) String() string {
 }
 
 func (Isolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[8].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[9].Descriptor()
 }
 
 func (Isolation) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[8]
+	return &file_assent_v1_assent_proto_enumTypes[9]
 }
 
 func (x Isolation) Number() protoreflect.EnumNumber {
@@ -589,7 +692,7 @@ func (x Isolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Isolation.Descriptor instead.
 func (Isolation) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
 }
 
 // Whether a service takes new transactions.
@@ -633,11 +736,11 @@ func (x ServiceState) String() string {
 }
 
 func (ServiceState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[9].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[10].Descriptor()
 }
 
 func (ServiceState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[9]
+	return &file_assent_v1_assent_proto_enumTypes[10]
 }
 
 func (x ServiceState) Number() protoreflect.EnumNumber {
@@ -646,7 +749,7 @@ func (x ServiceState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServiceState.Descriptor instead.
 func (ServiceState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
 }
 
 // How a node is.
@@ -690,11 +793,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[10].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[11].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[10]
+	return &file_assent_v1_assent_proto_enumTypes[11]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -703,7 +806,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
 }
 
 // Body of a submission.
@@ -713,10 +816,10 @@ type SubmitTransactionRequest struct {
 	// absent; the request is then not safely repeatable.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// 1 to 64. One branch per service: several operations on one service go in one
-	// prepare, in their order.
+	// prepare, in their order. Each action is a branch of its own.
 	Operations []*Operation `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
-	// How long the transaction may take until its decision: 10 ms to 10 minutes.
-	// Absent: the server's default (10 s).
+	// How long the transaction may take until its decision: 10 ms to 10 minutes, or to
+	// 30 days if it has actions alone. Absent: the server's default (10 s).
 	Timeout *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// When to answer. Absent: decided; completed where a service is registered with
 	// isolation "participant".
@@ -797,7 +900,10 @@ type BeginTransactionRequest struct {
 	IdleTimeout *durationpb.Duration `protobuf:"bytes,3,opt,name=idle_timeout,proto3" json:"idle_timeout,omitempty"`
 	// An aborted transaction that this one tries again: it keeps that one's age, so
 	// that it cannot starve.
-	RetryOf       string `protobuf:"bytes,4,opt,name=retry_of,proto3" json:"retry_of,omitempty"`
+	RetryOf string `protobuf:"bytes,4,opt,name=retry_of,proto3" json:"retry_of,omitempty"`
+	// Decides if the client is silent. The transaction then takes only actions that follow
+	// the commit. Absent: silence aborts.
+	Check         *Check `protobuf:"bytes,5,opt,name=check,proto3" json:"check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -860,6 +966,77 @@ func (x *BeginTransactionRequest) GetRetryOf() string {
 	return ""
 }
 
+func (x *BeginTransactionRequest) GetCheck() *Check {
+	if x != nil {
+		return x.Check
+	}
+	return nil
+}
+
+// An action that is asked whether to commit: done commits, refused aborts.
+type Check struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of a registered service.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// One of its actions.
+	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
+	// Any JSON value. In gRPC: its text, UTF-8, no duplicate names in an object.
+	Payload       []byte `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Check) Reset() {
+	*x = Check{}
+	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Check) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Check) ProtoMessage() {}
+
+func (x *Check) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Check.ProtoReflect.Descriptor instead.
+func (*Check) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Check) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Check) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *Check) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
 // Operations to add.
 type EnlistOperationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -880,7 +1057,7 @@ type EnlistOperationsRequest struct {
 
 func (x *EnlistOperationsRequest) Reset() {
 	*x = EnlistOperationsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	mi := &file_assent_v1_assent_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1069,7 @@ func (x *EnlistOperationsRequest) String() string {
 func (*EnlistOperationsRequest) ProtoMessage() {}
 
 func (x *EnlistOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	mi := &file_assent_v1_assent_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1082,7 @@ func (x *EnlistOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnlistOperationsRequest.ProtoReflect.Descriptor instead.
 func (*EnlistOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EnlistOperationsRequest) GetId() string {
@@ -953,15 +1130,28 @@ type StepOperation struct {
 	// Keys that the operation uses. Without any, and none of the service among the
 	// step's own, it locks its whole service exclusively.
 	Locks []*Lock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
-	// Absent: prepare.
-	When          When `protobuf:"varint,4,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
+	// now, prepare, or after_commit for an action. Absent: when the commit is asked for; an
+	// action without an undo after the commit.
+	When When `protobuf:"varint,4,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
+	// An action of the service. It locks only the keys that it names. With an undo it runs
+	// before the decision, without one after the commit. Absent: the operation is prepared.
+	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
+	// What later operations of this request call this one: 1 to 63 characters.
+	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	// Names of earlier operations of this request that must be prepared or done first. Empty:
+	// none. Absent: an action with an undo follows the prepares and the one before it.
+	After *structpb.ListValue `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`
+	// How long after the commit the action is done: at most 30 days.
+	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
+	// How often an action is called before the decision. Absent: until the timeout.
+	Attempts      uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StepOperation) Reset() {
 	*x = StepOperation{}
-	mi := &file_assent_v1_assent_proto_msgTypes[3]
+	mi := &file_assent_v1_assent_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -973,7 +1163,7 @@ func (x *StepOperation) String() string {
 func (*StepOperation) ProtoMessage() {}
 
 func (x *StepOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[3]
+	mi := &file_assent_v1_assent_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -986,7 +1176,7 @@ func (x *StepOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepOperation.ProtoReflect.Descriptor instead.
 func (*StepOperation) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StepOperation) GetService() string {
@@ -1017,6 +1207,41 @@ func (x *StepOperation) GetWhen() When {
 	return When_WHEN_UNSPECIFIED
 }
 
+func (x *StepOperation) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *StepOperation) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StepOperation) GetAfter() *structpb.ListValue {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *StepOperation) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
+	}
+	return nil
+}
+
+func (x *StepOperation) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
 // A key of a service.
 type ServiceLock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1032,7 +1257,7 @@ type ServiceLock struct {
 
 func (x *ServiceLock) Reset() {
 	*x = ServiceLock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[4]
+	mi := &file_assent_v1_assent_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1269,7 @@ func (x *ServiceLock) String() string {
 func (*ServiceLock) ProtoMessage() {}
 
 func (x *ServiceLock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[4]
+	mi := &file_assent_v1_assent_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1282,7 @@ func (x *ServiceLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLock.ProtoReflect.Descriptor instead.
 func (*ServiceLock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ServiceLock) GetService() string {
@@ -1098,7 +1323,7 @@ type EnlistOperationsResponse struct {
 
 func (x *EnlistOperationsResponse) Reset() {
 	*x = EnlistOperationsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[5]
+	mi := &file_assent_v1_assent_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1335,7 @@ func (x *EnlistOperationsResponse) String() string {
 func (*EnlistOperationsResponse) ProtoMessage() {}
 
 func (x *EnlistOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[5]
+	mi := &file_assent_v1_assent_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1348,7 @@ func (x *EnlistOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnlistOperationsResponse.ProtoReflect.Descriptor instead.
 func (*EnlistOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EnlistOperationsResponse) GetTransaction() *Transaction {
@@ -1164,7 +1389,7 @@ type AcquireLocksRequest struct {
 
 func (x *AcquireLocksRequest) Reset() {
 	*x = AcquireLocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[6]
+	mi := &file_assent_v1_assent_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1401,7 @@ func (x *AcquireLocksRequest) String() string {
 func (*AcquireLocksRequest) ProtoMessage() {}
 
 func (x *AcquireLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[6]
+	mi := &file_assent_v1_assent_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1414,7 @@ func (x *AcquireLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLocksRequest.ProtoReflect.Descriptor instead.
 func (*AcquireLocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AcquireLocksRequest) GetId() string {
@@ -1233,7 +1458,7 @@ type CommitTransactionRequest struct {
 
 func (x *CommitTransactionRequest) Reset() {
 	*x = CommitTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[7]
+	mi := &file_assent_v1_assent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1470,7 @@ func (x *CommitTransactionRequest) String() string {
 func (*CommitTransactionRequest) ProtoMessage() {}
 
 func (x *CommitTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[7]
+	mi := &file_assent_v1_assent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1483,7 @@ func (x *CommitTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitTransactionRequest.ProtoReflect.Descriptor instead.
 func (*CommitTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CommitTransactionRequest) GetId() string {
@@ -1286,7 +1511,7 @@ type HeartbeatTransactionRequest struct {
 
 func (x *HeartbeatTransactionRequest) Reset() {
 	*x = HeartbeatTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[8]
+	mi := &file_assent_v1_assent_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1523,7 @@ func (x *HeartbeatTransactionRequest) String() string {
 func (*HeartbeatTransactionRequest) ProtoMessage() {}
 
 func (x *HeartbeatTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[8]
+	mi := &file_assent_v1_assent_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1536,7 @@ func (x *HeartbeatTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatTransactionRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HeartbeatTransactionRequest) GetId() string {
@@ -1341,7 +1566,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[9]
+	mi := &file_assent_v1_assent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1578,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[9]
+	mi := &file_assent_v1_assent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1591,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListLocksRequest) GetService() string {
@@ -1417,7 +1642,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[10]
+	mi := &file_assent_v1_assent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1654,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[10]
+	mi := &file_assent_v1_assent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1667,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListLocksResponse) GetLocks() []*LockInfo {
@@ -1478,7 +1703,7 @@ type LockInfo struct {
 
 func (x *LockInfo) Reset() {
 	*x = LockInfo{}
-	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	mi := &file_assent_v1_assent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1490,7 +1715,7 @@ func (x *LockInfo) String() string {
 func (*LockInfo) ProtoMessage() {}
 
 func (x *LockInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	mi := &file_assent_v1_assent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1503,7 +1728,7 @@ func (x *LockInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockInfo.ProtoReflect.Descriptor instead.
 func (*LockInfo) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LockInfo) GetService() string {
@@ -1561,7 +1786,7 @@ type LockOwner struct {
 
 func (x *LockOwner) Reset() {
 	*x = LockOwner{}
-	mi := &file_assent_v1_assent_proto_msgTypes[12]
+	mi := &file_assent_v1_assent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1798,7 @@ func (x *LockOwner) String() string {
 func (*LockOwner) ProtoMessage() {}
 
 func (x *LockOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[12]
+	mi := &file_assent_v1_assent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1811,7 @@ func (x *LockOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockOwner.ProtoReflect.Descriptor instead.
 func (*LockOwner) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LockOwner) GetTransaction() string {
@@ -1626,7 +1851,7 @@ type ListDeadlocksRequest struct {
 
 func (x *ListDeadlocksRequest) Reset() {
 	*x = ListDeadlocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[13]
+	mi := &file_assent_v1_assent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1863,7 @@ func (x *ListDeadlocksRequest) String() string {
 func (*ListDeadlocksRequest) ProtoMessage() {}
 
 func (x *ListDeadlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[13]
+	mi := &file_assent_v1_assent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1876,7 @@ func (x *ListDeadlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadlocksRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadlocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
 }
 
 // The latest deadlocks.
@@ -1665,7 +1890,7 @@ type ListDeadlocksResponse struct {
 
 func (x *ListDeadlocksResponse) Reset() {
 	*x = ListDeadlocksResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[14]
+	mi := &file_assent_v1_assent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1902,7 @@ func (x *ListDeadlocksResponse) String() string {
 func (*ListDeadlocksResponse) ProtoMessage() {}
 
 func (x *ListDeadlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[14]
+	mi := &file_assent_v1_assent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1915,7 @@ func (x *ListDeadlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadlocksResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadlocksResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListDeadlocksResponse) GetDeadlocks() []*Deadlock {
@@ -1719,7 +1944,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[15]
+	mi := &file_assent_v1_assent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1731,7 +1956,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[15]
+	mi := &file_assent_v1_assent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1744,7 +1969,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{15}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Deadlock) GetAt() *timestamppb.Timestamp {
@@ -1801,7 +2026,7 @@ type DeadlockWait struct {
 
 func (x *DeadlockWait) Reset() {
 	*x = DeadlockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[16]
+	mi := &file_assent_v1_assent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +2038,7 @@ func (x *DeadlockWait) String() string {
 func (*DeadlockWait) ProtoMessage() {}
 
 func (x *DeadlockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[16]
+	mi := &file_assent_v1_assent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +2051,7 @@ func (x *DeadlockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockWait.ProtoReflect.Descriptor instead.
 func (*DeadlockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{16}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeadlockWait) GetTransaction() string {
@@ -1874,14 +2099,28 @@ type Operation struct {
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
 	// Keys that the operation uses. Without any it locks its whole service
 	// exclusively. At most 256 in a transaction.
-	Locks         []*Lock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
+	Locks []*Lock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
+	// after_commit, for an action that has an undo and need not be undone.
+	When When `protobuf:"varint,4,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
+	// An action of the service. It locks only the keys that it names. With an undo it runs
+	// before the decision, without one after the commit. Absent: the operation is prepared.
+	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
+	// What later operations of this request call this one: 1 to 63 characters.
+	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	// Names of earlier operations of this request that must be prepared or done first. Empty:
+	// none. Absent: an action with an undo follows the prepares and the one before it.
+	After *structpb.ListValue `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`
+	// How long after the commit the action is done: at most 30 days.
+	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
+	// How often an action is called before the decision. Absent: until the timeout.
+	Attempts      uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_assent_v1_assent_proto_msgTypes[17]
+	mi := &file_assent_v1_assent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +2132,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[17]
+	mi := &file_assent_v1_assent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +2145,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{17}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Operation) GetService() string {
@@ -1930,6 +2169,48 @@ func (x *Operation) GetLocks() []*Lock {
 	return nil
 }
 
+func (x *Operation) GetWhen() When {
+	if x != nil {
+		return x.When
+	}
+	return When_WHEN_UNSPECIFIED
+}
+
+func (x *Operation) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *Operation) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Operation) GetAfter() *structpb.ListValue {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Operation) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
+	}
+	return nil
+}
+
+func (x *Operation) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
 // A key that an operation uses.
 type Lock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1944,7 +2225,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[18]
+	mi := &file_assent_v1_assent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2237,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[18]
+	mi := &file_assent_v1_assent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2250,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{18}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Lock) GetKey() string {
@@ -1997,7 +2278,7 @@ type GetTransactionRequest struct {
 
 func (x *GetTransactionRequest) Reset() {
 	*x = GetTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[19]
+	mi := &file_assent_v1_assent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2290,7 @@ func (x *GetTransactionRequest) String() string {
 func (*GetTransactionRequest) ProtoMessage() {}
 
 func (x *GetTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[19]
+	mi := &file_assent_v1_assent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2303,7 @@ func (x *GetTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTransactionRequest.ProtoReflect.Descriptor instead.
 func (*GetTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{19}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetTransactionRequest) GetId() string {
@@ -2036,7 +2317,8 @@ func (x *GetTransactionRequest) GetId() string {
 type ListTransactionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A transaction state; "in_doubt": committing or aborting; "hazard": with an open
-	// hazard. Absent: all.
+	// hazard; "stuck": with an undo that has failed for a minute; "outbox": committed, with
+	// actions to be done yet. Absent: all.
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	// Only transactions with a branch at this service. Absent: all.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
@@ -2052,7 +2334,7 @@ type ListTransactionsRequest struct {
 
 func (x *ListTransactionsRequest) Reset() {
 	*x = ListTransactionsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[20]
+	mi := &file_assent_v1_assent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2064,7 +2346,7 @@ func (x *ListTransactionsRequest) String() string {
 func (*ListTransactionsRequest) ProtoMessage() {}
 
 func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[20]
+	mi := &file_assent_v1_assent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2077,7 +2359,7 @@ func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsRequest.ProtoReflect.Descriptor instead.
 func (*ListTransactionsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{20}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTransactionsRequest) GetState() string {
@@ -2128,7 +2410,7 @@ type ListTransactionsResponse struct {
 
 func (x *ListTransactionsResponse) Reset() {
 	*x = ListTransactionsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[21]
+	mi := &file_assent_v1_assent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2422,7 @@ func (x *ListTransactionsResponse) String() string {
 func (*ListTransactionsResponse) ProtoMessage() {}
 
 func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[21]
+	mi := &file_assent_v1_assent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2435,7 @@ func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsResponse.ProtoReflect.Descriptor instead.
 func (*ListTransactionsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{21}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListTransactionsResponse) GetTransactions() []*Transaction {
@@ -2181,7 +2463,7 @@ type RollbackTransactionRequest struct {
 
 func (x *RollbackTransactionRequest) Reset() {
 	*x = RollbackTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[22]
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2475,7 @@ func (x *RollbackTransactionRequest) String() string {
 func (*RollbackTransactionRequest) ProtoMessage() {}
 
 func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[22]
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2488,7 @@ func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackTransactionRequest.ProtoReflect.Descriptor instead.
 func (*RollbackTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{22}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RollbackTransactionRequest) GetId() string {
@@ -2222,14 +2504,16 @@ type ResolveTransactionRequest struct {
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// What was found and done: 1 to 1024 bytes. Kept with the transaction.
-	Note          string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
+	Note string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
+	// Required if the hazard holds back actions that follow the commit.
+	AfterCommit   AfterCommit `protobuf:"varint,3,opt,name=after_commit,proto3,enum=assent.v1.AfterCommit" json:"after_commit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResolveTransactionRequest) Reset() {
 	*x = ResolveTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2241,7 +2525,7 @@ func (x *ResolveTransactionRequest) String() string {
 func (*ResolveTransactionRequest) ProtoMessage() {}
 
 func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2254,7 +2538,7 @@ func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveTransactionRequest.ProtoReflect.Descriptor instead.
 func (*ResolveTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ResolveTransactionRequest) GetId() string {
@@ -2271,6 +2555,13 @@ func (x *ResolveTransactionRequest) GetNote() string {
 	return ""
 }
 
+func (x *ResolveTransactionRequest) GetAfterCommit() AfterCommit {
+	if x != nil {
+		return x.AfterCommit
+	}
+	return AfterCommit_AFTER_COMMIT_UNSPECIFIED
+}
+
 // Ends one branch by hand.
 type SettleBranchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2278,7 +2569,8 @@ type SettleBranchRequest struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The branch's id: decimal, from 1.
 	Branch string `protobuf:"bytes,2,opt,name=branch,proto3" json:"branch,omitempty"`
-	// As found in the participant's data: committed or rolled_back.
+	// As found in the participant's data: committed or rolled_back; of an action done or
+	// undone.
 	Outcome Outcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=assent.v1.Outcome" json:"outcome,omitempty"`
 	// Why, and who says so: 1 to 1024 bytes. Kept with the transaction.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -2292,7 +2584,7 @@ type SettleBranchRequest struct {
 
 func (x *SettleBranchRequest) Reset() {
 	*x = SettleBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2596,7 @@ func (x *SettleBranchRequest) String() string {
 func (*SettleBranchRequest) ProtoMessage() {}
 
 func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2609,7 @@ func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBranchRequest.ProtoReflect.Descriptor instead.
 func (*SettleBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SettleBranchRequest) GetId() string {
@@ -2371,7 +2663,7 @@ type Transaction struct {
 	State TransactionState `protobuf:"varint,2,opt,name=state,proto3,enum=assent.v1.TransactionState" json:"state,omitempty"`
 	// Why it aborted; with aborting and aborted.
 	Abort *Abort `protobuf:"bytes,3,opt,name=abort,proto3" json:"abort,omitempty"`
-	// One per service.
+	// One per service that prepares, and one per action.
 	Branches []*Branch `protobuf:"bytes,4,rep,name=branches,proto3" json:"branches,omitempty"`
 	// A single participant decides: it executes and commits in one step.
 	OnePhase bool `protobuf:"varint,5,opt,name=one_phase,proto3" json:"one_phase,omitempty"`
@@ -2406,7 +2698,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2710,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2723,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Transaction) GetId() string {
@@ -2557,7 +2849,8 @@ func (x *Transaction) GetReleases() []string {
 type Abort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Stable code: VOTED_NO, TIMEOUT, LOCK_TIMEOUT, CLIENT_ROLLBACK, DEADLOCK, WOUNDED,
-	// IDLE_TIMEOUT, EXECUTE_REFUSED, EXECUTE_CONFLICT, EXECUTION_LOST, TOO_MANY_WAITERS.
+	// IDLE_TIMEOUT, EXECUTE_REFUSED, EXECUTE_CONFLICT, EXECUTION_LOST, TOO_MANY_WAITERS,
+	// ACTION_REFUSED, ACTION_FAILED, CHECK_REFUSED, PREPARED_TOO_LONG.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// For people.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
@@ -2569,7 +2862,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2874,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2887,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Abort) GetReason() string {
@@ -2651,14 +2944,21 @@ type Branch struct {
 	Settlement *Settlement `protobuf:"bytes,13,opt,name=settlement,proto3" json:"settlement,omitempty"`
 	// With an open hazard: the payloads of the operations that the branch was to do. Absent
 	// where they were too large to be kept.
-	Payloads      [][]byte `protobuf:"bytes,14,rep,name=payloads,proto3" json:"payloads,omitempty"`
+	Payloads [][]byte `protobuf:"bytes,14,rep,name=payloads,proto3" json:"payloads,omitempty"`
+	// The action that the branch is. Absent: it is prepared.
+	Action string `protobuf:"bytes,15,opt,name=action,proto3" json:"action,omitempty"`
+	// Of an action: before_commit, after_commit or check.
+	When When `protobuf:"varint,16,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
+	// The JSON value that an action returned before the decision; best effort once the
+	// branch has ended.
+	Result        []byte `protobuf:"bytes,17,opt,name=result,proto3" json:"result,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2970,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2983,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Branch) GetId() string {
@@ -2784,6 +3084,27 @@ func (x *Branch) GetPayloads() [][]byte {
 	return nil
 }
 
+func (x *Branch) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *Branch) GetWhen() When {
+	if x != nil {
+		return x.When
+	}
+	return When_WHEN_UNSPECIFIED
+}
+
+func (x *Branch) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 // How an operator ended a branch.
 type Settlement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2799,7 +3120,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +3132,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2824,7 +3145,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -2863,7 +3184,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2875,7 +3196,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2888,7 +3209,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LockWait) GetKey() string {
@@ -2917,7 +3238,7 @@ type PutServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 63 characters: a-z, 0-9, ".", "_", "-", the first a letter or digit.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Where its HTTP callbacks are.
+	// Where its HTTP callbacks are. Absent: it has actions alone.
 	Http *HttpEndpoints `protobuf:"bytes,2,opt,name=http,proto3" json:"http,omitempty"`
 	// What it offers; for people and programs, without meaning to the coordinator.
 	// At most 64, of 1 to 256 bytes.
@@ -2937,14 +3258,16 @@ type PutServiceRequest struct {
 	// printable ASCII characters without spaces. Once one is known, a registration with
 	// another is refused until the service has been removed, and every call carries it.
 	// Absent: what is known stays.
-	Identity      string `protobuf:"bytes,9,opt,name=identity,proto3" json:"identity,omitempty"`
+	Identity string `protobuf:"bytes,9,opt,name=identity,proto3" json:"identity,omitempty"`
+	// What it does without preparing it, by name: at most 256.
+	Actions       map[string]*Action `protobuf:"bytes,10,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3279,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3292,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -3035,6 +3358,104 @@ func (x *PutServiceRequest) GetIdentity() string {
 	return ""
 }
 
+func (x *PutServiceRequest) GetActions() map[string]*Action {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
+// How an action is asked for.
+type Action struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// URL that gets the payload by POST, with an Idempotency-Key.
+	Do string `protobuf:"bytes,1,opt,name=do,proto3" json:"do,omitempty"`
+	// URL that takes it back. Absent: the action runs after the commit.
+	Undo string `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
+	// An undo that comes first makes it refuse for ever, so it can be undone without its answer.
+	Tombstone bool `protobuf:"varint,3,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	// HTTP statuses from 400 to 499 that say no, besides 422.
+	Refused []uint32 `protobuf:"varint,4,rep,packed,name=refused,proto3" json:"refused,omitempty"`
+	// Names headers that the nodes' configuration holds.
+	Credential string `protobuf:"bytes,5,opt,name=credential,proto3" json:"credential,omitempty"`
+	// Of one try: 10 ms to 10 minutes. Absent: the service's prepare_timeout.
+	Timeout       *durationpb.Duration `protobuf:"bytes,6,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Action) Reset() {
+	*x = Action{}
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Action) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Action) ProtoMessage() {}
+
+func (x *Action) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Action.ProtoReflect.Descriptor instead.
+func (*Action) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *Action) GetDo() string {
+	if x != nil {
+		return x.Do
+	}
+	return ""
+}
+
+func (x *Action) GetUndo() string {
+	if x != nil {
+		return x.Undo
+	}
+	return ""
+}
+
+func (x *Action) GetTombstone() bool {
+	if x != nil {
+		return x.Tombstone
+	}
+	return false
+}
+
+func (x *Action) GetRefused() []uint32 {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
+func (x *Action) GetCredential() string {
+	if x != nil {
+		return x.Credential
+	}
+	return ""
+}
+
+func (x *Action) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
 // HTTP callbacks of a service: absolute http or https URLs without user
 // information or fragment, at most 2048 bytes.
 type HttpEndpoints struct {
@@ -3055,7 +3476,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3067,7 +3488,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3080,7 +3501,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -3133,7 +3554,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3566,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3579,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -3214,14 +3635,16 @@ type Service struct {
 	// Names the data behind it; empty: not known.
 	Identity string `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
 	// How it answers.
-	Health        *ServiceHealth `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
+	Health *ServiceHealth `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
+	// What it does without preparing it, by name.
+	Actions       map[string]*Action `protobuf:"bytes,16,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3233,7 +3656,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3246,7 +3669,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Service) GetName() string {
@@ -3354,6 +3777,13 @@ func (x *Service) GetHealth() *ServiceHealth {
 	return nil
 }
 
+func (x *Service) GetActions() map[string]*Action {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
 // How a service answers, as far as the coordinator has called it since it last started.
 type ServiceHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3370,14 +3800,18 @@ type ServiceHealth struct {
 	// Branches that owe an answer and are in a pause, or wait for a free call.
 	Waiting uint32 `protobuf:"varint,6,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// When the next of them is asked.
-	RetryAt       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=retry_at,proto3" json:"retry_at,omitempty"`
+	RetryAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=retry_at,proto3" json:"retry_at,omitempty"`
+	// Actions that are to follow commits, those of undecided transactions included.
+	Outbox uint32 `protobuf:"varint,8,opt,name=outbox,proto3" json:"outbox,omitempty"`
+	// Transactions with an undo here that has failed for a minute.
+	Stuck         uint32 `protobuf:"varint,9,opt,name=stuck,proto3" json:"stuck,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3389,7 +3823,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3402,7 +3836,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -3454,6 +3888,20 @@ func (x *ServiceHealth) GetRetryAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *ServiceHealth) GetOutbox() uint32 {
+	if x != nil {
+		return x.Outbox
+	}
+	return 0
+}
+
+func (x *ServiceHealth) GetStuck() uint32 {
+	if x != nil {
+		return x.Stuck
+	}
+	return 0
+}
+
 // Names one service.
 type GetServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3465,7 +3913,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3925,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3938,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -3511,7 +3959,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3971,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3984,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -3559,7 +4007,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +4019,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +4032,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -3612,7 +4060,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +4072,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3637,7 +4085,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -3664,7 +4112,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +4124,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +4137,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -3731,7 +4179,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +4191,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +4204,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -3775,7 +4223,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3787,7 +4235,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3800,7 +4248,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 // Names the node to drain.
@@ -3814,7 +4262,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +4274,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +4287,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -3860,7 +4308,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +4320,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +4333,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -3906,7 +4354,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +4366,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +4379,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -3952,7 +4400,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3964,7 +4412,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3977,7 +4425,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -4000,7 +4448,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4460,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4473,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -4065,7 +4513,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4525,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4538,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -4169,7 +4617,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4629,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4642,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -4279,7 +4727,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4291,7 +4739,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4304,7 +4752,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -4346,19 +4794,24 @@ var File_assent_v1_assent_proto protoreflect.FileDescriptor
 
 const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
-	"\x16assent/v1/assent.proto\x12\tassent.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbe\x01\n" +
+	"\x16assent/v1/assent.proto\x12\tassent.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbe\x01\n" +
 	"\x18SubmitTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\v2\x14.assent.v1.OperationR\n" +
 	"operations\x123\n" +
 	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12'\n" +
-	"\x04wait\x18\x04 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\"\xb9\x01\n" +
+	"\x04wait\x18\x04 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\"\xe1\x01\n" +
 	"\x17BeginTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12=\n" +
 	"\fidle_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fidle_timeout\x12\x1a\n" +
-	"\bretry_of\x18\x04 \x01(\tR\bretry_of\"\xc1\x01\n" +
+	"\bretry_of\x18\x04 \x01(\tR\bretry_of\x12&\n" +
+	"\x05check\x18\x05 \x01(\v2\x10.assent.v1.CheckR\x05check\"S\n" +
+	"\x05Check\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
+	"\x06action\x18\x02 \x01(\tR\x06action\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\"\xc1\x01\n" +
 	"\x17EnlistOperationsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\rR\x04step\x128\n" +
@@ -4366,12 +4819,17 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x18\x03 \x03(\v2\x18.assent.v1.StepOperationR\n" +
 	"operations\x12,\n" +
 	"\x05locks\x18\x04 \x03(\v2\x16.assent.v1.ServiceLockR\x05locks\x12\x1a\n" +
-	"\bstep_key\x18\x05 \x01(\tR\bstep_key\"\x8f\x01\n" +
+	"\bstep_key\x18\x05 \x01(\tR\bstep_key\"\xba\x02\n" +
 	"\rStepOperation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12%\n" +
 	"\x05locks\x18\x03 \x03(\v2\x0f.assent.v1.LockR\x05locks\x12#\n" +
-	"\x04when\x18\x04 \x01(\x0e2\x0f.assent.v1.WhenR\x04when\"b\n" +
+	"\x04when\x18\x04 \x01(\x0e2\x0f.assent.v1.WhenR\x04when\x12\x16\n" +
+	"\x06action\x18\x05 \x01(\tR\x06action\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\x120\n" +
+	"\x05after\x18\a \x01(\v2\x1a.google.protobuf.ListValueR\x05after\x12/\n" +
+	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1a\n" +
+	"\battempts\x18\t \x01(\rR\battempts\"b\n" +
 	"\vServiceLock\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12'\n" +
@@ -4426,11 +4884,17 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\tR\x04mode\x12\x1c\n" +
-	"\twaits_for\x18\x05 \x01(\tR\twaits_for\"f\n" +
+	"\twaits_for\x18\x05 \x01(\tR\twaits_for\"\xb6\x02\n" +
 	"\tOperation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12%\n" +
-	"\x05locks\x18\x03 \x03(\v2\x0f.assent.v1.LockR\x05locks\"A\n" +
+	"\x05locks\x18\x03 \x03(\v2\x0f.assent.v1.LockR\x05locks\x12#\n" +
+	"\x04when\x18\x04 \x01(\x0e2\x0f.assent.v1.WhenR\x04when\x12\x16\n" +
+	"\x06action\x18\x05 \x01(\tR\x06action\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\x120\n" +
+	"\x05after\x18\a \x01(\v2\x1a.google.protobuf.ListValueR\x05after\x12/\n" +
+	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1a\n" +
+	"\battempts\x18\t \x01(\rR\battempts\"A\n" +
 	"\x04Lock\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x13.assent.v1.LockModeR\x04mode\"'\n" +
@@ -4448,10 +4912,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\ftransactions\x18\x01 \x03(\v2\x16.assent.v1.TransactionR\ftransactions\x12(\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\",\n" +
 	"\x1aRollbackTransactionRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"?\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"{\n" +
 	"\x19ResolveTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04note\x18\x02 \x01(\tR\x04note\"\xb3\x01\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note\x12:\n" +
+	"\fafter_commit\x18\x03 \x01(\x0e2\x16.assent.v1.AfterCommitR\fafter_commit\"\xb3\x01\n" +
 	"\x13SettleBranchRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06branch\x18\x02 \x01(\tR\x06branch\x12,\n" +
@@ -4485,7 +4950,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05Abort\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
-	"\aservice\x18\x03 \x01(\tR\aservice\"\xfc\x03\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice\"\xd1\x04\n" +
 	"\x06Branch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12,\n" +
@@ -4509,7 +4974,10 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"settlement\x18\r \x01(\v2\x15.assent.v1.SettlementR\n" +
 	"settlement\x12\x1a\n" +
-	"\bpayloads\x18\x0e \x03(\fR\bpayloads\"~\n" +
+	"\bpayloads\x18\x0e \x03(\fR\bpayloads\x12\x16\n" +
+	"\x06action\x18\x0f \x01(\tR\x06action\x12#\n" +
+	"\x04when\x18\x10 \x01(\x0e2\x0f.assent.v1.WhenR\x04when\x12\x16\n" +
+	"\x06result\x18\x11 \x01(\fR\x06result\"~\n" +
 	"\n" +
 	"Settlement\x12,\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x12.assent.v1.OutcomeR\aoutcome\x12\x16\n" +
@@ -4518,7 +4986,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\xfe\x02\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\x92\x04\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -4528,7 +4996,21 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\frequire_keys\x18\x06 \x01(\bR\frequire_keys\x120\n" +
 	"\x06limits\x18\a \x01(\v2\x18.assent.v1.ServiceLimitsR\x06limits\x12(\n" +
 	"\x0flock_partitions\x18\b \x01(\rR\x0flock_partitions\x12\x1a\n" +
-	"\bidentity\x18\t \x01(\tR\bidentity\"\x8f\x01\n" +
+	"\bidentity\x18\t \x01(\tR\bidentity\x12C\n" +
+	"\aactions\x18\n" +
+	" \x03(\v2).assent.v1.PutServiceRequest.ActionsEntryR\aactions\x1aM\n" +
+	"\fActionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xb9\x01\n" +
+	"\x06Action\x12\x0e\n" +
+	"\x02do\x18\x01 \x01(\tR\x02do\x12\x12\n" +
+	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x1c\n" +
+	"\ttombstone\x18\x03 \x01(\bR\ttombstone\x12\x18\n" +
+	"\arefused\x18\x04 \x03(\rR\arefused\x12\x1e\n" +
+	"\n" +
+	"credential\x18\x05 \x01(\tR\n" +
+	"credential\x123\n" +
+	"\atimeout\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\x8f\x01\n" +
 	"\rHttpEndpoints\x12\x18\n" +
 	"\aprepare\x18\x01 \x01(\tR\aprepare\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12\x1a\n" +
@@ -4538,7 +5020,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
-	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xa1\x05\n" +
+	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xab\x06\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -4559,7 +5041,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"updated_at\x12(\n" +
 	"\x0flock_partitions\x18\r \x01(\rR\x0flock_partitions\x12\x1a\n" +
 	"\bidentity\x18\x0e \x01(\tR\bidentity\x120\n" +
-	"\x06health\x18\x0f \x01(\v2\x18.assent.v1.ServiceHealthR\x06health\"\xbb\x02\n" +
+	"\x06health\x18\x0f \x01(\v2\x18.assent.v1.ServiceHealthR\x06health\x129\n" +
+	"\aactions\x18\x10 \x03(\v2\x1f.assent.v1.Service.ActionsEntryR\aactions\x1aM\n" +
+	"\fActionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xe9\x02\n" +
 	"\rServiceHealth\x12<\n" +
 	"\vanswered_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\vanswered_at\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12@\n" +
@@ -4569,7 +5055,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"last_error\x12\x1c\n" +
 	"\tin_flight\x18\x05 \x01(\rR\tin_flight\x12\x18\n" +
 	"\awaiting\x18\x06 \x01(\rR\awaiting\x126\n" +
-	"\bretry_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bretry_at\"'\n" +
+	"\bretry_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bretry_at\x12\x16\n" +
+	"\x06outbox\x18\b \x01(\rR\x06outbox\x12\x14\n" +
+	"\x05stuck\x18\t \x01(\rR\x05stuck\"'\n" +
 	"\x11GetServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"5\n" +
 	"\x13ListServicesRequest\x12\x1e\n" +
@@ -4623,11 +5111,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06voters\x18\x04 \x03(\tR\x06voters\x12\x1a\n" +
-	"\blearners\x18\x05 \x03(\tR\blearners*<\n" +
+	"\blearners\x18\x05 \x03(\tR\blearners*{\n" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fWHEN_PREPARE\x10\x01\x12\f\n" +
-	"\bWHEN_NOW\x10\x02*j\n" +
+	"\bWHEN_NOW\x10\x02\x12\x15\n" +
+	"\x11WHEN_AFTER_COMMIT\x10\x03\x12\x16\n" +
+	"\x12WHEN_BEFORE_COMMIT\x10\x04\x12\x0e\n" +
+	"\n" +
+	"WHEN_CHECK\x10\x05*j\n" +
 	"\bLockMode\x12\x19\n" +
 	"\x15LOCK_MODE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13LOCK_MODE_EXCLUSIVE\x10\x01\x12\x14\n" +
@@ -4637,7 +5129,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x15WAIT_MODE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11WAIT_MODE_DECIDED\x10\x01\x12\x17\n" +
 	"\x13WAIT_MODE_COMPLETED\x10\x02\x12\x12\n" +
-	"\x0eWAIT_MODE_NONE\x10\x03*\xf6\x01\n" +
+	"\x0eWAIT_MODE_NONE\x10\x03*X\n" +
+	"\vAfterCommit\x12\x1c\n" +
+	"\x18AFTER_COMMIT_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10AFTER_COMMIT_RUN\x10\x01\x12\x15\n" +
+	"\x11AFTER_COMMIT_DROP\x10\x02*\xf6\x01\n" +
 	"\x10TransactionState\x12!\n" +
 	"\x1dTRANSACTION_STATE_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18TRANSACTION_STATE_ACTIVE\x10\x01\x12\x1f\n" +
@@ -4645,7 +5141,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x1cTRANSACTION_STATE_COMMITTING\x10\x03\x12\x1f\n" +
 	"\x1bTRANSACTION_STATE_COMMITTED\x10\x04\x12\x1e\n" +
 	"\x1aTRANSACTION_STATE_ABORTING\x10\x05\x12\x1d\n" +
-	"\x19TRANSACTION_STATE_ABORTED\x10\x06*\xfd\x02\n" +
+	"\x19TRANSACTION_STATE_ABORTED\x10\x06*\xa9\x04\n" +
 	"\vBranchState\x12\x1c\n" +
 	"\x18BRANCH_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BRANCH_STATE_WAITING\x10\x01\x12\x1a\n" +
@@ -4660,17 +5156,26 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x13BRANCH_STATE_HAZARD\x10\n" +
 	"\x12\x1e\n" +
 	"\x1aBRANCH_STATE_NOT_CONTACTED\x10\v\x12\x1a\n" +
-	"\x16BRANCH_STATE_EXECUTING\x10\f*K\n" +
+	"\x16BRANCH_STATE_EXECUTING\x10\f\x12\x17\n" +
+	"\x13BRANCH_STATE_ACTING\x10\r\x12\x15\n" +
+	"\x11BRANCH_STATE_DONE\x10\x0e\x12\x18\n" +
+	"\x14BRANCH_STATE_UNDOING\x10\x0f\x12\x16\n" +
+	"\x12BRANCH_STATE_STUCK\x10\x10\x12\x17\n" +
+	"\x13BRANCH_STATE_UNDONE\x10\x11\x12\x15\n" +
+	"\x11BRANCH_STATE_HELD\x10\x12\x12\x18\n" +
+	"\x14BRANCH_STATE_DROPPED\x10\x13*K\n" +
 	"\x04Vote\x12\x14\n" +
 	"\x10VOTE_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bVOTE_YES\x10\x01\x12\v\n" +
 	"\aVOTE_NO\x10\x02\x12\x12\n" +
-	"\x0eVOTE_READ_ONLY\x10\x03*g\n" +
+	"\x0eVOTE_READ_ONLY\x10\x03*\x8d\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fOUTCOME_UNKNOWN\x10\x01\x12\x15\n" +
 	"\x11OUTCOME_COMMITTED\x10\x02\x12\x17\n" +
-	"\x13OUTCOME_ROLLED_BACK\x10\x03*\x94\x01\n" +
+	"\x13OUTCOME_ROLLED_BACK\x10\x03\x12\x10\n" +
+	"\fOUTCOME_DONE\x10\x04\x12\x12\n" +
+	"\x0eOUTCOME_UNDONE\x10\x05*\x94\x01\n" +
 	"\n" +
 	"Capability\x12\x1a\n" +
 	"\x16CAPABILITY_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -4736,192 +5241,211 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 	return file_assent_v1_assent_proto_rawDescData
 }
 
-var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
 	(WaitMode)(0),                       // 2: assent.v1.WaitMode
-	(TransactionState)(0),               // 3: assent.v1.TransactionState
-	(BranchState)(0),                    // 4: assent.v1.BranchState
-	(Vote)(0),                           // 5: assent.v1.Vote
-	(Outcome)(0),                        // 6: assent.v1.Outcome
-	(Capability)(0),                     // 7: assent.v1.Capability
-	(Isolation)(0),                      // 8: assent.v1.Isolation
-	(ServiceState)(0),                   // 9: assent.v1.ServiceState
-	(NodeState)(0),                      // 10: assent.v1.NodeState
-	(*SubmitTransactionRequest)(nil),    // 11: assent.v1.SubmitTransactionRequest
-	(*BeginTransactionRequest)(nil),     // 12: assent.v1.BeginTransactionRequest
-	(*EnlistOperationsRequest)(nil),     // 13: assent.v1.EnlistOperationsRequest
-	(*StepOperation)(nil),               // 14: assent.v1.StepOperation
-	(*ServiceLock)(nil),                 // 15: assent.v1.ServiceLock
-	(*EnlistOperationsResponse)(nil),    // 16: assent.v1.EnlistOperationsResponse
-	(*AcquireLocksRequest)(nil),         // 17: assent.v1.AcquireLocksRequest
-	(*CommitTransactionRequest)(nil),    // 18: assent.v1.CommitTransactionRequest
-	(*HeartbeatTransactionRequest)(nil), // 19: assent.v1.HeartbeatTransactionRequest
-	(*ListLocksRequest)(nil),            // 20: assent.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),           // 21: assent.v1.ListLocksResponse
-	(*LockInfo)(nil),                    // 22: assent.v1.LockInfo
-	(*LockOwner)(nil),                   // 23: assent.v1.LockOwner
-	(*ListDeadlocksRequest)(nil),        // 24: assent.v1.ListDeadlocksRequest
-	(*ListDeadlocksResponse)(nil),       // 25: assent.v1.ListDeadlocksResponse
-	(*Deadlock)(nil),                    // 26: assent.v1.Deadlock
-	(*DeadlockWait)(nil),                // 27: assent.v1.DeadlockWait
-	(*Operation)(nil),                   // 28: assent.v1.Operation
-	(*Lock)(nil),                        // 29: assent.v1.Lock
-	(*GetTransactionRequest)(nil),       // 30: assent.v1.GetTransactionRequest
-	(*ListTransactionsRequest)(nil),     // 31: assent.v1.ListTransactionsRequest
-	(*ListTransactionsResponse)(nil),    // 32: assent.v1.ListTransactionsResponse
-	(*RollbackTransactionRequest)(nil),  // 33: assent.v1.RollbackTransactionRequest
-	(*ResolveTransactionRequest)(nil),   // 34: assent.v1.ResolveTransactionRequest
-	(*SettleBranchRequest)(nil),         // 35: assent.v1.SettleBranchRequest
-	(*Transaction)(nil),                 // 36: assent.v1.Transaction
-	(*Abort)(nil),                       // 37: assent.v1.Abort
-	(*Branch)(nil),                      // 38: assent.v1.Branch
-	(*Settlement)(nil),                  // 39: assent.v1.Settlement
-	(*LockWait)(nil),                    // 40: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 41: assent.v1.PutServiceRequest
-	(*HttpEndpoints)(nil),               // 42: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 43: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 44: assent.v1.Service
-	(*ServiceHealth)(nil),               // 45: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 46: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 47: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 48: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 49: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 50: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 51: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 52: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 53: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 54: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 55: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 56: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 57: assent.v1.TransferShardRequest
-	(*Cluster)(nil),                     // 58: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 59: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 60: assent.v1.ShardPlacement
-	(*durationpb.Duration)(nil),         // 61: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 62: google.protobuf.Timestamp
+	(AfterCommit)(0),                    // 3: assent.v1.AfterCommit
+	(TransactionState)(0),               // 4: assent.v1.TransactionState
+	(BranchState)(0),                    // 5: assent.v1.BranchState
+	(Vote)(0),                           // 6: assent.v1.Vote
+	(Outcome)(0),                        // 7: assent.v1.Outcome
+	(Capability)(0),                     // 8: assent.v1.Capability
+	(Isolation)(0),                      // 9: assent.v1.Isolation
+	(ServiceState)(0),                   // 10: assent.v1.ServiceState
+	(NodeState)(0),                      // 11: assent.v1.NodeState
+	(*SubmitTransactionRequest)(nil),    // 12: assent.v1.SubmitTransactionRequest
+	(*BeginTransactionRequest)(nil),     // 13: assent.v1.BeginTransactionRequest
+	(*Check)(nil),                       // 14: assent.v1.Check
+	(*EnlistOperationsRequest)(nil),     // 15: assent.v1.EnlistOperationsRequest
+	(*StepOperation)(nil),               // 16: assent.v1.StepOperation
+	(*ServiceLock)(nil),                 // 17: assent.v1.ServiceLock
+	(*EnlistOperationsResponse)(nil),    // 18: assent.v1.EnlistOperationsResponse
+	(*AcquireLocksRequest)(nil),         // 19: assent.v1.AcquireLocksRequest
+	(*CommitTransactionRequest)(nil),    // 20: assent.v1.CommitTransactionRequest
+	(*HeartbeatTransactionRequest)(nil), // 21: assent.v1.HeartbeatTransactionRequest
+	(*ListLocksRequest)(nil),            // 22: assent.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),           // 23: assent.v1.ListLocksResponse
+	(*LockInfo)(nil),                    // 24: assent.v1.LockInfo
+	(*LockOwner)(nil),                   // 25: assent.v1.LockOwner
+	(*ListDeadlocksRequest)(nil),        // 26: assent.v1.ListDeadlocksRequest
+	(*ListDeadlocksResponse)(nil),       // 27: assent.v1.ListDeadlocksResponse
+	(*Deadlock)(nil),                    // 28: assent.v1.Deadlock
+	(*DeadlockWait)(nil),                // 29: assent.v1.DeadlockWait
+	(*Operation)(nil),                   // 30: assent.v1.Operation
+	(*Lock)(nil),                        // 31: assent.v1.Lock
+	(*GetTransactionRequest)(nil),       // 32: assent.v1.GetTransactionRequest
+	(*ListTransactionsRequest)(nil),     // 33: assent.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil),    // 34: assent.v1.ListTransactionsResponse
+	(*RollbackTransactionRequest)(nil),  // 35: assent.v1.RollbackTransactionRequest
+	(*ResolveTransactionRequest)(nil),   // 36: assent.v1.ResolveTransactionRequest
+	(*SettleBranchRequest)(nil),         // 37: assent.v1.SettleBranchRequest
+	(*Transaction)(nil),                 // 38: assent.v1.Transaction
+	(*Abort)(nil),                       // 39: assent.v1.Abort
+	(*Branch)(nil),                      // 40: assent.v1.Branch
+	(*Settlement)(nil),                  // 41: assent.v1.Settlement
+	(*LockWait)(nil),                    // 42: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 43: assent.v1.PutServiceRequest
+	(*Action)(nil),                      // 44: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 45: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 46: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 47: assent.v1.Service
+	(*ServiceHealth)(nil),               // 48: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 49: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 50: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 51: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 52: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 53: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 54: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 55: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 56: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 57: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 58: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 59: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 60: assent.v1.TransferShardRequest
+	(*Cluster)(nil),                     // 61: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 62: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 63: assent.v1.ShardPlacement
+	nil,                                 // 64: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 65: assent.v1.Service.ActionsEntry
+	(*durationpb.Duration)(nil),         // 66: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 67: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 68: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
-	28, // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	61, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	2,  // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	61, // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	61, // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
-	14, // 5: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
-	15, // 6: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
-	29, // 7: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
-	0,  // 8: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	1,  // 9: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	36, // 10: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
-	15, // 11: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
-	2,  // 12: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	22, // 13: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
-	23, // 14: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
-	23, // 15: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	62, // 16: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	62, // 17: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
-	26, // 18: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	62, // 19: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
-	27, // 20: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
-	29, // 21: assent.v1.Operation.locks:type_name -> assent.v1.Lock
-	1,  // 22: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	36, // 23: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	6,  // 24: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	3,  // 25: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	37, // 26: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	38, // 27: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	61, // 28: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	40, // 29: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	62, // 30: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	62, // 31: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	62, // 32: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	62, // 33: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	61, // 34: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	62, // 35: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	4,  // 36: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	5,  // 37: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	6,  // 38: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	62, // 39: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	39, // 40: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	6,  // 41: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	62, // 42: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	42, // 43: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	7,  // 44: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	8,  // 45: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	43, // 46: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	61, // 47: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	61, // 48: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	42, // 49: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	7,  // 50: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	8,  // 51: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	43, // 52: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	9,  // 53: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	62, // 54: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	62, // 55: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	45, // 56: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	62, // 57: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	62, // 58: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	62, // 59: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	44, // 60: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	44, // 61: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	59, // 62: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	60, // 63: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	10, // 64: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	11, // 65: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	12, // 66: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	13, // 67: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	17, // 68: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	18, // 69: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	19, // 70: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	20, // 71: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	24, // 72: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	30, // 73: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	31, // 74: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	33, // 75: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	34, // 76: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	35, // 77: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	41, // 78: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	46, // 79: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	47, // 80: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	51, // 81: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	49, // 82: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	52, // 83: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	53, // 84: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	54, // 85: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	55, // 86: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	56, // 87: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	57, // 88: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	36, // 89: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	36, // 90: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	16, // 91: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	36, // 92: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	36, // 93: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	36, // 94: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	21, // 95: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	25, // 96: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	36, // 97: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	32, // 98: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	36, // 99: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	36, // 100: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	36, // 101: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	44, // 102: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	44, // 103: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	48, // 104: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	44, // 105: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	50, // 106: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	58, // 107: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	58, // 108: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	58, // 109: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	58, // 110: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	58, // 111: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	58, // 112: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	89, // [89:113] is the sub-list for method output_type
-	65, // [65:89] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	30,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
+	66,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
+	66,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	66,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	14,  // 5: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
+	16,  // 6: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
+	17,  // 7: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
+	31,  // 8: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
+	0,   // 9: assent.v1.StepOperation.when:type_name -> assent.v1.When
+	67,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	66,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	1,   // 12: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
+	38,  // 13: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	17,  // 14: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
+	2,   // 15: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
+	24,  // 16: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
+	25,  // 17: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
+	25,  // 18: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
+	68,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	68,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	28,  // 21: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
+	68,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	29,  // 23: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
+	31,  // 24: assent.v1.Operation.locks:type_name -> assent.v1.Lock
+	0,   // 25: assent.v1.Operation.when:type_name -> assent.v1.When
+	67,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	66,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	1,   // 28: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
+	38,  // 29: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	3,   // 30: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
+	7,   // 31: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
+	4,   // 32: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	39,  // 33: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	40,  // 34: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	66,  // 35: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	42,  // 36: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	68,  // 37: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	68,  // 38: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	68,  // 39: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	68,  // 40: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	66,  // 41: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	68,  // 42: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	5,   // 43: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	6,   // 44: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	7,   // 45: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	68,  // 46: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	41,  // 47: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 48: assent.v1.Branch.when:type_name -> assent.v1.When
+	7,   // 49: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	68,  // 50: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	45,  // 51: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	8,   // 52: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	9,   // 53: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	46,  // 54: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	64,  // 55: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	66,  // 56: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	66,  // 57: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	66,  // 58: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	45,  // 59: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	8,   // 60: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	9,   // 61: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	46,  // 62: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	10,  // 63: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	68,  // 64: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	68,  // 65: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	48,  // 66: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	65,  // 67: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	68,  // 68: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	68,  // 69: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	68,  // 70: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	47,  // 71: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	47,  // 72: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	62,  // 73: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	63,  // 74: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	11,  // 75: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	44,  // 76: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	44,  // 77: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	12,  // 78: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	13,  // 79: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	15,  // 80: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	19,  // 81: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	20,  // 82: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	21,  // 83: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	22,  // 84: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	26,  // 85: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	32,  // 86: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	33,  // 87: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	35,  // 88: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	36,  // 89: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	37,  // 90: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	43,  // 91: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	49,  // 92: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	50,  // 93: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	54,  // 94: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	52,  // 95: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	55,  // 96: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	56,  // 97: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	57,  // 98: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	58,  // 99: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	59,  // 100: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	60,  // 101: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	38,  // 102: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	38,  // 103: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	18,  // 104: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	38,  // 105: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	38,  // 106: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	38,  // 107: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	23,  // 108: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	27,  // 109: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	38,  // 110: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	34,  // 111: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	38,  // 112: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	38,  // 113: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	38,  // 114: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	47,  // 115: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	47,  // 116: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	51,  // 117: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	47,  // 118: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	53,  // 119: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	61,  // 120: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	61,  // 121: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	61,  // 122: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	61,  // 123: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	61,  // 124: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	61,  // 125: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	102, // [102:126] is the sub-list for method output_type
+	78,  // [78:102] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -4934,8 +5458,8 @@ func file_assent_v1_assent_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   50,
+			NumEnums:      12,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
