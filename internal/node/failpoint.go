@@ -26,3 +26,11 @@ func failpointCall(stage string, phase shard.Phase) {
 		failpoint.Here(stage + ":" + phase.String())
 	}
 }
+
+// failpointApplied reaches the points "after-apply:KIND" at a leader. Otherwise the log that a
+// start replays would use them up, before any transaction is under way.
+func failpointApplied(sh *shard.Shard, entry []byte) {
+	if failpoint.Enabled && sh.Leading() {
+		failpointEntry("after-apply", entry)
+	}
+}

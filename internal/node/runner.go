@@ -136,7 +136,7 @@ func (r *runner) apply(b *applyBatch) {
 			err = fmt.Errorf("shard %d cannot follow its log: %w", r.idx, err)
 			break
 		}
-		failpointEntry("after-apply", e.Data)
+		failpointApplied(r.sh, e.Data)
 	}
 	r.publish()
 	r.publishMembers()
