@@ -43,7 +43,7 @@ func (s *Shard) proceed(r *run) {
 			}
 		case rec.Act == nil || rec.Act.Kind != txn.Undoable || rec.Act.Progress == txn.Done || b.answered:
 		case rec.Act.Progress == txn.Refused: // and an earlier leader came no further
-			s.proposeAbort(r, txn.AbortCmd{Reason: reason.ActionRefused, Message: string(rec.Act.Result), Service: rec.Service})
+			s.abortRefused(r, i, string(rec.Act.Result))
 			return
 		case rec.Act.Progress == txn.Started:
 			complete = false
@@ -96,9 +96,23 @@ func (s *Shard) started(e *txn.Effect) {
 
 // actNow calls an action of a transaction whose commit was not asked for.
 func (s *Shard) actNow(r *run, i int) {
-	if r.t.Branches[i].Act.Progress == txn.Started && r.branches[i].idle() && !r.deciding {
+	switch a := r.t.Branches[i].Act; {
+	case r.deciding:
+	case a.Progress == txn.Refused: // and an earlier leader came no further
+		s.abortRefused(r, i, string(a.Result))
+	case a.Progress == txn.Started && r.branches[i].idle():
 		s.call(r, i, PhaseDo)
 	}
+}
+
+// abortRefused aborts a transaction whose action, or check, has said no.
+func (s *Shard) abortRefused(r *run, i int, why string) {
+	rec := &r.t.Branches[i]
+	c := txn.AbortCmd{Reason: reason.ActionRefused, Message: why, Service: rec.Service}
+	if rec.Act.Kind == txn.Check {
+		c.Reason = reason.CheckRefused
+	}
+	s.proposeAbort(r, c)
 }
 
 // acted takes the answer to a do. Nothing follows from it before it is in the log.
@@ -127,10 +141,8 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 	s.command(txn.AppendActed(s.openEntry(), &c))
 	switch {
 	case r.deciding || r.t.Status.Decided():
-	case c.Refused && rec.Act.Kind == txn.Check:
-		s.proposeAbort(r, txn.AbortCmd{Reason: reason.CheckRefused, Message: ev.Reason, Service: rec.Service})
 	case c.Refused:
-		s.proposeAbort(r, txn.AbortCmd{Reason: reason.ActionRefused, Message: ev.Reason, Service: rec.Service})
+		s.abortRefused(r, i, ev.Reason)
 	default:
 		s.proceed(r) // the last answer and the decision fit one append
 	}
@@ -171,6 +183,10 @@ func (s *Shard) triedEnough(r *run, i int) bool {
 // whose do has no answer is asked for that first, by the same key: without it there may be nothing to
 // name in the undo, or the do may arrive behind it. One that leaves tombstones is undone at once.
 func (s *Shard) undo(r *run) {
+	if r.t.Abort == nil {
+		return
+	}
+	waits := r.undoWaits()
 	for i := range r.branches {
 		b, rec := &r.branches[i], &r.t.Branches[i]
 		if rec.Act == nil || rec.Fate != txn.FateFinishing || b.ackedFate != 0 {
@@ -185,28 +201,54 @@ func (s *Shard) undo(r *run) {
 			if b.idle() && !b.answered {
 				s.call(r, i, PhaseDo)
 			}
-		case b.phase == PhaseUndo && !b.idle(), s.undoneBefore(r, i):
+		case b.phase == PhaseUndo && !b.idle(), waits[i]:
 		default:
 			s.call(r, i, PhaseUndo)
 		}
 	}
 }
 
-// undoneBefore reports whether another action must be undone before this one.
-func (s *Shard) undoneBefore(r *run, i int) bool {
+// undoWaits tells for each branch whether an action must be undone before it. An action holds up all that
+// it came after, whatever has become of the branches between them. One that is stuck holds up only those
+// that it names, and these are as good as stuck themselves.
+func (r *run) undoWaits() []bool {
+	t, n := r.t, len(r.branches)
+	waits, named := make([]bool, n), make([]bool, n)
 	if mutant.On("undo-in-any-order") {
-		return false
+		return waits
 	}
-	for j := range r.t.Branches {
-		rec := &r.t.Branches[j]
-		if rec.Act == nil || rec.Fate != txn.FateFinishing || j == i {
-			continue
+	owes := func(i int) bool { return t.Branches[i].Act != nil && t.Branches[i].Fate == txn.FateFinishing }
+	stuck := func(i int) bool { return r.branches[i].stuck && !mutant.On("stuck-holds-everything") }
+	names := func(i int) []uint32 {
+		if !owes(i) {
+			return nil
 		}
-		if slices.Contains(rec.After, uint32(i)) || rec.Act.InOrder && r.t.UndoableBefore(j) == i && !r.branches[j].stuck {
-			return true
+		return t.Branches[i].After
+	}
+	for i := range n {
+		if stuck(i) {
+			markAhead(named, i, names)
 		}
 	}
-	return false
+	for i := range n {
+		if owes(i) && !stuck(i) && !named[i] {
+			markAhead(waits, i, t.Needs)
+		}
+	}
+	for i := range n {
+		waits[i] = waits[i] || named[i]
+	}
+	return waits
+}
+
+// markAhead marks the branches ahead of one, those ahead of them, and so on.
+func markAhead(marks []bool, i int, ahead func(int) []uint32) {
+	for _, j := range ahead(i) {
+		if !marks[j] {
+			marks[j] = true
+			markAhead(marks, int(j), ahead)
+		}
+	}
 }
 
 // noteStuck looks at an action that does not end though its transaction is aborted.
@@ -279,12 +321,10 @@ func (s *Shard) checked(r *run) {
 	if i < 0 || r.t.Status != txn.Active || r.deciding {
 		return
 	}
-	switch a := r.t.Branches[i].Act; a.Progress {
+	switch r.t.Branches[i].Act.Progress {
 	case txn.Idle:
-	case txn.Started:
+	case txn.Started, txn.Refused:
 		s.actNow(r, i)
-	case txn.Refused:
-		s.proposeAbort(r, txn.AbortCmd{Reason: reason.CheckRefused, Message: string(a.Result), Service: r.t.Branches[i].Service})
 	case txn.Done:
 		if !r.t.StepPending && len(s.requests.steps[r.t.ID]) == 0 && len(r.heldSteps) == 0 { // else looked at again behind the step
 			s.requests.steps[r.t.ID] = append(s.requests.steps[r.t.ID], waiter{kind: waitSeal})

@@ -340,6 +340,7 @@ func (s *Shard) askedToGiveWay(m *Message) {
 	case s.commitIsAsked(t.ID): // its SEAL is in the log before any abort would be
 	case t.Interactive && m.Waiting:
 		s.proposeAbort(r, txn.AbortCmd{Reason: reason.Deadlock, Message: m.Text})
+	case !t.GivesWay(): // it is asked again, and may wait by then
 	case t.Interactive: // whatever it has asked for since
 		c := txn.AbortCmd{Reason: reason.Wounded, Message: m.Text, Service: m.Service}
 		if cycle := s.gaveWay(r, &wish{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: t.WaitsForLocks()}); cycle != nil {

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"container/heap"
 
 	"github.com/assent-tx/assent/internal/mutant"
@@ -9,16 +10,17 @@ import (
 )
 
 // The outbox: actions that follow a commit. Their transactions have ended, so nobody waits for them, and
-// they are repeated until they succeed. Each service has a box of its own, so that one which is dead
-// delays no other:
+// they are repeated until they succeed. Each service has two boxes of its own: so one that is dead delays
+// no other service, and an action that always fails delays none that was not tried yet.
 //
-//	ended, DELIVERED --> waiting (delay, pause) --> due --> do --> ACTED
+//	ended --> first box (delay) --> do --> ACTED
+//	                                  \--> second box (pause) <--> do --> ACTED
 //
-// A service that answers is called more and more at once, one that does not by a single call, after a
-// pause that grows.
+// A box whose calls succeed makes more and more at once. One whose calls get no answer makes a single
+// one, after a pause that grows.
 
 const (
-	// maxLetters of a service are under way at once.
+	// maxLetters of a box are under way at once.
 	maxLetters = 64
 	// firstLetters are at the start.
 	firstLetters = 4
@@ -26,15 +28,20 @@ const (
 
 // outbox is what a leader knows of the actions that follow commits.
 type outbox struct {
-	boxes   map[string]*box
+	boxes   map[boxName]*box
 	letters map[ref]*letter
-	// due are the times at which boxes are to be looked at.
-	due boxTimes
+	// due are the boxes that wait for a time.
+	due dueBoxes
 }
 
-// box is the outbox of a service.
-type box struct {
+type boxName struct {
 	service string
+	again   bool // the second box: its letters have failed before
+}
+
+// box is there while it has letters.
+type box struct {
+	boxName
 	waiting letters // the next one first
 	calls   int     // under way
 	window  int     // that may be
@@ -42,12 +49,15 @@ type box struct {
 	// is made.
 	failures uint32
 	pausedUs int64
-	armedUs  int64 // when it is looked at next; 0: nothing is due
+	atUs     int64 // when it is looked at next; 0: it is not among the due
+	index    int   // among them
 }
 
 // letter is an action that follows a commit.
 type letter struct {
 	ref
+	box       *box  // where it waits or is called from; nil once it has succeeded
+	index     int   // among those that wait there
 	atUs      int64 // not before
 	attempt   uint32
 	attempts  uint32
@@ -64,10 +74,18 @@ func (l letters) Less(i, j int) bool {
 	a, b := l[i], l[j]
 	return timer{a.atUs, a.id, a.branch}.before(timer{b.atUs, b.id, b.branch})
 }
-func (l letters) Swap(i, j int) { l[i], l[j] = l[j], l[i] }
+
+func (l letters) Swap(i, j int) {
+	l[i], l[j] = l[j], l[i]
+	l[i].index, l[j].index = i, j
+}
 
 // Push implements heap.Interface.
-func (l *letters) Push(x any) { *l = append(*l, x.(*letter)) } //nolint:forcetypeassert // heap.Push gets letters alone
+func (l *letters) Push(x any) {
+	v := x.(*letter) //nolint:forcetypeassert // heap.Push gets letters alone
+	v.index = len(*l)
+	*l = append(*l, v)
+}
 
 // Pop implements heap.Interface.
 func (l *letters) Pop() any {
@@ -78,28 +96,36 @@ func (l *letters) Pop() any {
 	return last
 }
 
-type boxTime struct {
-	atUs int64
-	box  *box
+// dueBoxes is a heap by time, and then by name.
+type dueBoxes []*box
+
+func (d dueBoxes) Len() int { return len(d) }
+func (d dueBoxes) Less(i, j int) bool {
+	a, b := d[i], d[j]
+	if order := cmp.Or(cmp.Compare(a.atUs, b.atUs), cmp.Compare(a.service, b.service)); order != 0 {
+		return order < 0
+	}
+	return a.again && !b.again
 }
 
-// boxTimes is a heap by time, and then by service.
-type boxTimes []boxTime
-
-func (t boxTimes) Len() int { return len(t) }
-func (t boxTimes) Less(i, j int) bool {
-	return t[i].atUs < t[j].atUs || t[i].atUs == t[j].atUs && t[i].box.service < t[j].box.service
+func (d dueBoxes) Swap(i, j int) {
+	d[i], d[j] = d[j], d[i]
+	d[i].index, d[j].index = i, j
 }
-func (t boxTimes) Swap(i, j int) { t[i], t[j] = t[j], t[i] }
 
 // Push implements heap.Interface.
-func (t *boxTimes) Push(x any) { *t = append(*t, x.(boxTime)) } //nolint:forcetypeassert // heap.Push gets times alone
+func (d *dueBoxes) Push(x any) {
+	v := x.(*box) //nolint:forcetypeassert // heap.Push gets boxes alone
+	v.index = len(*d)
+	*d = append(*d, v)
+}
 
 // Pop implements heap.Interface.
-func (t *boxTimes) Pop() any {
-	old := *t
+func (d *dueBoxes) Pop() any {
+	old := *d
 	last := old[len(old)-1]
-	*t = old[:len(old)-1]
+	old[len(old)-1] = nil
+	*d = old[:len(old)-1]
 	return last
 }
 
@@ -114,18 +140,25 @@ func (s *Shard) post(t *txn.Txn) {
 			continue
 		}
 		l := &letter{ref: at, atUs: s.now.MonoUs}
-		if due, now := t.DecidedMs+b.Act.DelayMs, s.st.LogMsAt(s.now.WallMs); b.Act.DelayMs > 0 && due > now {
+		if due, now := t.DecidedLogMs()+b.Act.DelayMs, s.st.LogMsAt(s.now.WallMs); b.Act.DelayMs > 0 && due > now {
 			l.atUs += int64(due-now) * 1000
 		}
 		s.outbox.letters[at] = l
-		x := s.outbox.boxes[b.Service]
-		if x == nil {
-			x = &box{service: b.Service, window: firstLetters}
-			s.outbox.boxes[b.Service] = x
-		}
-		heap.Push(&x.waiting, l)
-		s.deliver(x)
+		s.put(l, boxName{service: b.Service})
 	}
+}
+
+// put has a letter wait in a box.
+func (s *Shard) put(l *letter, name boxName) {
+	if l.box = s.outbox.boxes[name]; l.box == nil {
+		l.box = &box{boxName: name, window: firstLetters}
+		if name.again { // a call has just failed
+			l.box.window, l.box.failures = 1, 1
+		}
+		s.outbox.boxes[name] = l.box
+	}
+	heap.Push(&l.box.waiting, l)
+	s.deliver(l.box)
 }
 
 // deliver makes the calls of a box that are due.
@@ -140,12 +173,16 @@ func (s *Shard) deliver(x *box) {
 		x.calls++
 		s.callPosted(t, l)
 	}
-	if len(x.waiting) == 0 || x.calls >= x.window {
-		return // the next answer goes on
+	if x.atUs != 0 {
+		heap.Remove(&s.outbox.due, x.index)
+		x.atUs = 0
 	}
-	if at := max(x.waiting[0].atUs, x.pausedUs); x.armedUs == 0 || at < x.armedUs {
-		x.armedUs = at
-		heap.Push(&s.outbox.due, boxTime{at, x})
+	switch {
+	case len(x.waiting)+x.calls == 0:
+		delete(s.outbox.boxes, x.boxName)
+	case len(x.waiting) > 0 && x.calls < x.window: // else the next answer goes on
+		x.atUs = max(x.waiting[0].atUs, x.pausedUs)
+		heap.Push(&s.outbox.due, x)
 	}
 }
 
@@ -169,26 +206,27 @@ func (s *Shard) delivery(ev *CallDone) {
 		return
 	}
 	l.calling = false
-	t := s.st.Get(ev.ID)
-	x := s.outbox.boxes[t.Branches[ev.Branch].Service]
+	x := l.box
 	x.calls--
 	if ev.Answer == Executed || mutant.On("posted-may-refuse") && ev.Answer == Refused {
-		x.failures, x.pausedUs, x.window = 0, 0, min(2*x.window, maxLetters)
+		l.box, x.window = nil, min(2*x.window, maxLetters)
 		s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
-		s.deliver(x)
+		s.unpauseBoxes(x.service, func(x *box) { x.failures = 0 })
 		return
 	}
 	l.lastError = ev.Reason
 	if ev.Answer != Indefinite {
 		l.lastError = "answered " + ev.Answer.String() + ", which what follows a commit cannot: " + ev.Reason
 	}
-	x.window = 1
-	x.pausedUs = s.now.MonoUs + s.pausePosted(x.failures, l)
-	x.failures++
+	if ev.Answer == Indefinite || x.again { // a first no says nothing of the other letters
+		x.window = 1
+		x.pausedUs = s.now.MonoUs + s.pausePosted(x.failures, l)
+		x.failures++
+	}
 	l.atUs = s.now.MonoUs + s.pausePosted(l.failures, l)
 	l.failures++
 	s.notice(Notice{Kind: NoticeRetry, ID: ev.ID, Service: x.service, Phase: PhaseDo, Text: l.lastError, N: int(l.failures)})
-	heap.Push(&x.waiting, l)
+	s.put(l, boxName{x.service, true})
 	s.deliver(x)
 }
 
@@ -208,10 +246,13 @@ func (s *Shard) delivered(e *txn.Effect) {
 	n := Notice{Kind: NoticeDelivered, ID: e.ID, Service: b.Service, Text: b.Fate.String()}
 	if l := s.outbox.letters[at]; l != nil {
 		n.N = int(l.attempts)
-		if l.calling { // its answer is wanted no more
-			x := s.outbox.boxes[b.Service]
-			x.calls--
-			s.deliver(x)
+		switch {
+		case l.calling: // its answer is wanted no more
+			l.box.calls--
+			s.deliver(l.box)
+		case l.box != nil:
+			heap.Remove(&l.box.waiting, l.index)
+			s.deliver(l.box)
 		}
 		delete(s.outbox.letters, at)
 	}
@@ -230,8 +271,8 @@ func (s *Shard) viewPosted(v *View) {
 		}
 		b := &v.Branches[i]
 		b.Attempts, b.LastError, b.Calling = l.attempts, l.lastError, l.calling
-		if !l.calling {
-			b.RetryMs = s.wallMs(max(l.atUs, s.outbox.boxes[v.Txn.Branches[i].Service].pausedUs))
+		if !l.calling && l.box != nil {
+			b.RetryMs = s.wallMs(max(l.atUs, l.box.pausedUs))
 		}
 	}
 }
@@ -240,9 +281,8 @@ func (s *Shard) viewPosted(v *View) {
 func (s *Shard) settlePosted(ev *Settle, t *txn.Txn) {
 	service := t.Branches[ev.Branch].Service
 	command := txn.AppendSettle(nil, txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason})
-	x := s.outbox.boxes[service]
 	switch {
-	case !ev.Force && !t.Held() && (x == nil || x.failures == 0):
+	case !ev.Force && !t.Held() && !s.failing(service, ref{ev.ID, int(ev.Branch)}):
 		s.reply(Reply{Token: ev.Token, Err: answersStill(service), View: s.view(t, false)})
 	case ev.DryRun:
 		s.answer(ev.Token, s.view(t, false))
@@ -252,26 +292,35 @@ func (s *Shard) settlePosted(ev *Settle, t *txn.Txn) {
 	}
 }
 
+// failing reports whether a letter has failed, or another one has since its service last did anything.
+func (s *Shard) failing(service string, at ref) bool {
+	l, x := s.outbox.letters[at], s.outbox.boxes[boxName{service, true}]
+	return l != nil && l.failures > 0 || x != nil && x.failures > 0
+}
+
 // wakePosted asks a service at once, because it is said to be there.
 func (s *Shard) wakePosted(service string) {
-	x := s.outbox.boxes[service]
-	if x == nil {
-		return
+	s.unpauseBoxes(service, func(x *box) {
+		if x.again && len(x.waiting) > 0 {
+			x.waiting[0].atUs = min(x.waiting[0].atUs, s.now.MonoUs) // it stays the first
+		}
+	})
+}
+
+// unpauseBoxes lets the boxes of a service go on, each after a change.
+func (s *Shard) unpauseBoxes(service string, change func(*box)) {
+	for _, again := range [...]bool{true, false} {
+		if x := s.outbox.boxes[boxName{service, again}]; x != nil {
+			x.pausedUs = 0
+			change(x)
+			s.deliver(x)
+		}
 	}
-	x.pausedUs = 0
-	if len(x.waiting) > 0 && x.waiting[0].failures > 0 {
-		x.waiting[0].atUs = s.now.MonoUs // it stays the first
-	}
-	s.deliver(x)
 }
 
 func (s *Shard) fireOutbox() {
 	for len(s.outbox.due) > 0 && s.outbox.due[0].atUs <= s.now.MonoUs {
-		due := heap.Pop(&s.outbox.due).(boxTime) //nolint:forcetypeassert // it holds times alone
-		if due.box.armedUs == due.atUs {
-			due.box.armedUs = 0
-			s.deliver(due.box)
-		}
+		s.deliver(s.outbox.due[0])
 	}
 }
 
@@ -279,6 +328,9 @@ func (s *Shard) fireOutbox() {
 func (s *Shard) fullOutbox(command []byte) *reason.Error {
 	for _, m := range txn.CommandMail(command) {
 		actions, bytes := s.st.MailAt(m.Service)
+		if mutant.On("one-outbox-for-all") {
+			actions = s.st.Mail()
+		}
 		if actions+m.Actions <= s.cfg.MaxOutboxActions && bytes+m.Bytes <= s.cfg.MaxOutboxBytes {
 			continue
 		}

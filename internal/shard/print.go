@@ -42,6 +42,12 @@ func (s *Shard) String() string {
 			if br.retryAtUs != 0 {
 				fmt.Fprintf(&b, " backoff(%d)", br.failures)
 			}
+			if br.starting && r.t.Branches[i].Act.Progress == txn.Idle {
+				b.WriteString(" starting")
+			}
+			if br.answered && r.t.Branches[i].Act.Progress == txn.Started {
+				b.WriteString(" answered")
+			}
 			if br.stuck {
 				b.WriteString(" stuck")
 			}
@@ -58,6 +64,7 @@ func (s *Shard) String() string {
 		}
 		b.WriteByte('\n')
 	}
+	s.printLetters(&b)
 	for _, id := range sortedIDs(s.requests.records) {
 		fmt.Fprintf(&b, "pending %s: %d requests\n", id, len(s.requests.records[id]))
 	}
@@ -69,6 +76,16 @@ func (s *Shard) String() string {
 		printCommands(&b, "lazy", append(make([]byte, txn.HeaderBytes), lazy...))
 	}
 	return b.String()
+}
+
+func (s *Shard) printLetters(b *strings.Builder) {
+	for _, id := range s.st.Posted() {
+		for i := range s.st.Get(id).Branches {
+			if l := s.outbox.letters[ref{id, i}]; l != nil {
+				fmt.Fprintf(b, "letter %s [%d #%d] calling=%t failures=%d done=%t\n", id, i+1, l.attempt, l.calling, l.failures, l.box == nil)
+			}
+		}
+	}
 }
 
 // printCommands prints the commands of an entry that has not been proposed.

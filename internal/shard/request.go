@@ -344,7 +344,7 @@ func (s *Shard) view(t *txn.Txn, repeated bool) *View {
 	for i := range v.Branches {
 		b := &r.branches[i]
 		v.Branches[i] = BranchView{Vote: b.vote, Results: b.results, Attempts: b.attempt, LastError: b.lastError, Calling: b.calling, Stuck: b.stuck}
-		if a := t.Branches[i].Act; a != nil && a.Result != nil {
+		if a := t.Branches[i].Act; a != nil && a.Progress == txn.Done && a.Result != nil {
 			v.Branches[i].Results = [][]byte{a.Result}
 		}
 		if f := t.Branches[i].Fate; f == txn.FateOpen || f == txn.FateFinishing {

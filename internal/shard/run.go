@@ -126,14 +126,19 @@ func (b *branchRun) saidYes() bool { return b.vote == VoteYes || b.vote == VoteR
 func (s *Shard) newRun(t *txn.Txn) *run {
 	r := &run{t: t, branches: make([]branchRun, len(t.Branches)), beganUs: s.now.MonoUs, decidedUs: s.now.MonoUs}
 	r.acts = t.Acts()
+	for i := range t.Branches { // the log lets go of results at the commit, before the client has them
+		if a := t.Branches[i].Act; a != nil && a.Progress == txn.Done && a.Result != nil {
+			r.branches[i].results = [][]byte{a.Result}
+		}
+	}
 	s.runs[t.ID] = r
 	return r
 }
 
 func (s *Shard) startDeadline(r *run) {
 	r.deadlineUs = s.now.MonoUs + int64(r.t.TimeoutMs)*1000
-	if now := s.st.LogMsAt(s.now.WallMs); r.acts && r.t.Saga() && now > r.t.BeganMs { // it may take weeks, and several leaders
-		r.deadlineUs -= int64(min(now-r.t.BeganMs, uint64(r.t.TimeoutMs))) * 1000
+	if now := s.st.LogMsAt(s.now.WallMs); r.acts && r.t.Saga() && now > r.t.BeganLogMs() { // it may take weeks, and several leaders
+		r.deadlineUs -= int64(min(now-r.t.BeganLogMs(), uint64(r.t.TimeoutMs))) * 1000
 	}
 	if mutant.On("failover-keeps-deadline") {
 		r.deadlineUs -= int64(s.st.NowMs()-r.t.BeganMs) * 1000

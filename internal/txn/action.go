@@ -2,6 +2,7 @@ package txn
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/mutant"
@@ -89,14 +90,26 @@ func (t *Txn) acts() bool {
 	return t.some(func(b *Branch) bool { return b.Act != nil && b.Act.Progress != Idle && b.Act.Kind == Undoable })
 }
 
-// givesWay reports whether a transaction that nobody has been asked to prepare gives way to an elder.
+// GivesWay reports whether a transaction that nobody has been asked to prepare gives way to an elder.
 // What an action has done elsewhere is not thrown away, unless somebody waits for a lock because of it,
 // and so may wait in a cycle.
-func (t *Txn) givesWay() bool {
+func (t *Txn) GivesWay() bool {
 	if mutant.On("acting-gives-way") {
 		return true
 	}
 	return !t.acts() || t.WaitsForLocks()
+}
+
+// woundSpared has a transaction give way that was spared for its actions' sake, now that it waits itself.
+// The lock table looks for such a wait only when it begins, and sees no cycle over several shards.
+func (s *State) woundSpared(t *Txn) {
+	if t.Status != Active || !t.acts() || !t.GivesWay() {
+		return
+	}
+	if w, found := s.locks.WoundOf(t.ID); found {
+		s.wound(w)
+		s.breakCycles()
+	}
 }
 
 // Acts reports whether some branch is an action, or waits for one.
@@ -296,6 +309,22 @@ func (a *Action) abortedFate() Fate {
 	return FateFinishing
 }
 
+// checkActions is the part of Check that a leader relies on when it calls actions.
+func (t *Txn) checkActions() error {
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		switch {
+		case slices.ContainsFunc(b.After, func(j uint32) bool { return int(j) >= len(t.Branches) }):
+			return errors.New("a branch that comes after none")
+		case b.Fate == FatePosted && (b.Act == nil || b.Act.Kind != Retriable || t.Abort != nil):
+			return errors.New("a posted branch that follows no commit")
+		case b.Act != nil && t.OnePhase:
+			return errors.New("an action in one phase")
+		}
+	}
+	return nil
+}
+
 // ---- what follows the commit
 
 // followed reports whether a branch followed the commit, and is over.
@@ -419,7 +448,7 @@ func (s *State) ForgottenActions(service string) txnid.ID {
 	if s.watermark == 0 {
 		return txnid.ID{}
 	}
-	f := s.growingHeap.lowest(txnid.Floor(s.watermark+1), s.mayGrow)
+	f := s.lowestGrowing(true)
 	v := s.served[service]
 	if mutant.On("actions-forgotten-early") {
 		v = nil

@@ -322,8 +322,9 @@ func (s *State) applyBegin(c *Begin) {
 			return
 		}
 	}
+	onePhase := c.OnePhase && (!c.hasActions() || mutant.On("action-in-one-phase")) // the answer of an action decides nothing
 	t := &Txn{
-		ID: c.ID, Digest: c.Digest, Status: Active, OnePhase: c.OnePhase, TimeoutMs: c.TimeoutMs,
+		ID: c.ID, Digest: c.Digest, Status: Active, OnePhase: onePhase, TimeoutMs: c.TimeoutMs,
 		BeganMs: s.NowMs(), AgeMs: s.NowMs(), TraceParent: c.TraceParent, Branches: make([]Branch, len(c.Branches)), hasClaim: len(c.Locks) > 0,
 	}
 	for i := range c.Branches {
@@ -347,6 +348,7 @@ func (s *State) applyBegin(c *Begin) {
 }
 
 func (s *State) began(t *Txn) {
+	t.beganAheadMs = s.aheadOf(t.BeganMs)
 	s.txns[t.ID] = t
 	s.live++
 	s.liveHeap.push(t.ID)
@@ -430,7 +432,7 @@ func (s *State) applyCommit(r *reader) {
 	s.breakCycles()
 }
 
-// covers reports whether the decision names every enlisted branch exactly once.
+// covers reports whether the decision names every enlisted branch exactly once, and no action as read-only.
 func covers(t *Txn, c *Commit) bool {
 	if int(c.Enlisted) != len(t.Branches) || len(c.Yes)+len(c.ReadOnly) != len(t.Branches) {
 		return false
@@ -444,7 +446,7 @@ func covers(t *Txn, c *Commit) bool {
 				}
 			}
 		}
-		if n != 1 {
+		if n != 1 || t.Branches[i].Act != nil && slices.Contains(c.ReadOnly, uint32(i)) {
 			return false
 		}
 	}
@@ -511,6 +513,7 @@ func (s *State) abort(t *Txn, why *Abort, refused bool) {
 // decided ends what the decision itself ends: branches that owe no answer give
 // back their keys now, the others when they acknowledge.
 func (s *State) decided(t *Txn) {
+	t.decidedAheadMs = s.aheadOf(t.DecidedMs)
 	for i := range t.Branches {
 		if t.Abort != nil {
 			s.mail(t, i, -1)

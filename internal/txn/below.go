@@ -34,7 +34,7 @@ func (s *State) ForgottenAt(service string) txnid.ID {
 	if mutant.On("forgotten-below-now") {
 		return s.Forgotten()
 	}
-	f := s.growingHeap.lowest(txnid.Floor(s.watermark+1), s.mayGrow)
+	f := s.lowestGrowing(false)
 	if v == nil {
 		return f
 	}
@@ -61,7 +61,16 @@ func (s *State) StillNeeded(actions bool) (byAny txnid.ID, by []Needed) {
 			by = append(by, Needed{v.name, low})
 		}
 	}
-	return s.growingHeap.lowest(top, s.mayGrow), by
+	return s.lowestGrowing(actions), by
+}
+
+// lowestGrowing is the lowest id that may yet get an action, or a prepared branch, at any service.
+func (s *State) lowestGrowing(actions bool) txnid.ID {
+	f := s.growingHeap.lowest(txnid.Floor(s.watermark+1), s.mayGrow)
+	if actions {
+		f = s.checkedHeap.lowest(f, s.mayGrow)
+	}
+	return f
 }
 
 // mayGrow reports whether a transaction may get branches at any service yet.
@@ -92,13 +101,19 @@ func (s *State) calls(t *Txn, i int) {
 		return
 	}
 	v.acts.add(t.ID, v.open, func(id txnid.ID) bool { return s.mayAct(id, v.name) })
-	if t.Abort == nil { // else it was counted off when that was decided, and this is a snapshot
+	if b.Fate == FateOpen || b.Fate == FatePosted { // else it was counted off when it ended, and this is a snapshot
 		s.mail(t, i, 1)
 	}
 }
 
 // grows notes an interactive transaction.
-func (s *State) grows(id txnid.ID) { s.growingHeap.add(id, s.live, s.mayGrow) }
+func (s *State) grows(t *Txn) {
+	ids := &s.growingHeap
+	if t.CheckBranch() >= 0 {
+		ids = &s.checkedHeap
+	}
+	ids.add(t.ID, s.live, s.mayGrow)
+}
 
 // add adds an id, and drops those that count no more before they outnumber the rest.
 func (h *idHeap) add(id txnid.ID, live int, counts func(txnid.ID) bool) {

@@ -49,6 +49,21 @@ func (s *State) NowMs() uint64 {
 // since is NowMs for what comes after something else, whose clock may have been ahead.
 func (s *State) since(ms uint64) uint64 { return max(ms, s.NowMs()) }
 
+// aheadOf is how far log time is ahead of a time that is told. Snapshots of earlier levels have no room
+// for it.
+func (s *State) aheadOf(ms uint64) uint64 {
+	if s.level < LevelActions {
+		return 0
+	}
+	return s.nowMs - min(ms, s.nowMs)
+}
+
+// BeganLogMs is the log time of the begin, from which the timeout of a saga is counted.
+func (t *Txn) BeganLogMs() uint64 { return t.BeganMs + t.beganAheadMs }
+
+// DecidedLogMs is the log time of the decision, from which the delays of actions are counted.
+func (t *Txn) DecidedLogMs() uint64 { return t.DecidedMs + t.decidedAheadMs }
+
 // IDTimeMs is the time that a leader makes ids by: that of its clock, unless such ids are
 // expired. Log time is beyond all that are.
 func (s *State) IDTimeMs(wallMs uint64) uint64 {

@@ -369,7 +369,7 @@ func (s *State) mayGiveWay(id txnid.ID) bool {
 	}
 	t := s.txns[id]
 	if t != nil && t.Status == Active {
-		return t.givesWay()
+		return t.GivesWay()
 	}
 	return mutant.On("victim-is-prepared") && t != nil && t.Status == Preparing && t.Interactive
 }

@@ -107,11 +107,7 @@ func (s *State) forget(c Forget) (n uint32) {
 			s.drop(q.pop())
 		}
 	}
-	for ; n < ForgetStep; n++ {
-		t := s.sagas.front()
-		if t == nil || s.sagas.len() <= maxSagas && t.endedLogMs+sagaMs > s.nowMs {
-			break
-		}
+	for ; n < ForgetStep && s.sagaDue(s.nowMs); n++ {
 		s.letGo(s.sagas.pop())
 	}
 	for taken := uint32(0); n < ForgetStep; n++ {
@@ -192,8 +188,13 @@ func (s *State) Due(wallMs uint64) bool {
 			return true
 		}
 	}
+	return s.sagaDue(s.LogMsAt(wallMs))
+}
+
+// sagaDue reports whether the saga that has ended first is kept no longer.
+func (s *State) sagaDue(logMs uint64) bool {
 	t := s.sagas.front()
-	return t != nil && t.endedLogMs+sagaMs <= s.LogMsAt(wallMs)
+	return t != nil && (s.sagas.len() > maxSagas || t.endedLogMs+sagaMs <= logMs)
 }
 
 // Aside counts those that are kept only until their ids may expire.

@@ -106,14 +106,13 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(oneOfEach(), nil))
-	for _, c := range append(newerOfEach(), spreadOfEach()...) {
+	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach()) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(newerOfEach(), nil))
-	f.Fuzz(func(t *testing.T, commands []byte) {
-		s := busyState(t)
+	check := func(t *testing.T, s *State, commands []byte) {
 		var effects []Effect
-		err := s.Apply(2, 1, entryOf(commands), &effects)
+		err := s.Apply(s.Applied()+1, 1, entryOf(commands), &effects)
 		if lines, derr := Describe(entryOf(commands)); derr != nil && err == nil {
 			t.Fatalf("applied, but cannot be described: %v after %q", derr, lines)
 		}
@@ -130,12 +129,17 @@ func FuzzApply(f *testing.F) {
 		if err != nil || restored.Hash() != s.Hash() {
 			t.Fatalf("restored otherwise: %v", err)
 		}
+	}
+	f.Fuzz(func(t *testing.T, commands []byte) {
+		check(t, busyState(t), commands)
+		check(t, actingState(t), commands)
 	})
 }
 
 // Describe takes anything.
 func FuzzDescribe(f *testing.F) {
 	f.Add(entryOf(oneOfEach()...))
+	f.Add(entryOf(actionsOfEach()...))
 	f.Fuzz(func(t *testing.T, entry []byte) {
 		if _, err := Describe(entry); err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatal(err)
@@ -148,6 +152,7 @@ func FuzzDescribe(f *testing.F) {
 func FuzzRestore(f *testing.F) {
 	f.Add(snapshotOf(busyState(f)))
 	f.Add(snapshotOf(New(0, 1)))
+	f.Add(snapshotOf(actingState(f)))
 	f.Fuzz(func(t *testing.T, snapshot []byte) {
 		s, err := Restore(0, 1, snapshot)
 		if err != nil {
@@ -340,7 +345,7 @@ func TestRestoreRefusesStrayLocks(t *testing.T) {
 // Every cut of an entry halts the replica; none is taken for a shorter entry, but
 // at the end of a command.
 func TestCutEntriesHalt(t *testing.T) {
-	for i, c := range append(append(oneOfEach(), newerOfEach()...), spreadOfEach()...) {
+	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach()) {
 		for n := 1; n < len(c); n++ {
 			s := New(0, 3)
 			s.level = Level

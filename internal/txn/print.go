@@ -217,5 +217,5 @@ func (s *State) checkTxn(t *Txn) error {
 	case (t.Abort != nil) != (t.Status == Aborting || t.Status == Aborted):
 		return fmt.Errorf("%s, abort %v", t.Status, t.Abort)
 	}
-	return nil
+	return t.checkActions()
 }

@@ -283,7 +283,7 @@ func (t *Txn) owedBytes() (n int) {
 // keepOps decides at the decision about a branch's payloads.
 func (s *State) keepOps(b *Branch) {
 	if b.Act != nil {
-		if b.Fate != FateFinishing && b.Fate != FatePosted && b.Settled == nil {
+		if b.Fate != FateFinishing && b.Fate != FatePosted && b.Settled == nil || mutant.On("action-payload-dropped") {
 			s.dropOps(b)
 		}
 		return

@@ -219,7 +219,7 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 		}
 	}
 	if level >= LevelActions {
-		dst = flag(dst, t.Voted)
+		dst = uv(uv(flag(dst, t.Voted), t.beganAheadMs), t.decidedAheadMs)
 	}
 	dst = flag(dst, t.Interactive)
 	if t.Interactive {
@@ -305,7 +305,7 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		}
 	}
 	if version >= snapshotVersion8 {
-		t.Voted = r.bool()
+		t.Voted, t.beganAheadMs, t.decidedAheadMs = r.bool(), r.uint(), r.uint()
 	}
 	t.AgeMs = t.BeganMs
 	if version > snapshotVersion1 {
@@ -520,7 +520,7 @@ func (s *State) restoreLive(version byte, r *reader) {
 	s.live++
 	s.liveHeap.push(t.ID)
 	if t.Interactive {
-		s.grows(t.ID)
+		s.grows(t)
 	}
 	for i := range t.Branches {
 		if s.served[t.Branches[i].Service] == nil {

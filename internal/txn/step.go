@@ -36,7 +36,6 @@ func (s *State) applyOpen(c *Open) {
 	if old := s.txns[c.RetryOf]; old != nil && old.Abort != nil && old.Interactive {
 		t.AgeMs = old.AgeMs
 	}
-	s.grows(t.ID)
 	if q := c.Check; q != nil {
 		t.Branches = []Branch{{
 			Service: s.serve(q.Service, q.Generation).name, Generation: q.Generation, Fate: FateOpen,
@@ -44,6 +43,7 @@ func (s *State) applyOpen(c *Open) {
 		}}
 		s.calls(t, 0)
 	}
+	s.grows(t)
 	s.began(t)
 }
 
@@ -117,6 +117,7 @@ func (s *State) applyEnlist(c *Enlist) {
 		s.emit(Effect{Kind: EffectStepBlocked, ID: t.ID, Txn: t})
 	}
 	s.breakCycles()
+	s.woundSpared(t)
 }
 
 // refusesStep says why a step cannot be taken, or "".

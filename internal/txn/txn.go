@@ -172,6 +172,8 @@ type Txn struct {
 	BeganMs, GrantedMs, DecidedMs, EndedMs uint64
 	// endedLogMs is the log time of the end. It never goes back, so retention goes by it.
 	endedLogMs uint64
+	// beganAheadMs and decidedAheadMs are how far log time was ahead of BeganMs and of DecidedMs.
+	beganAheadMs, decidedAheadMs uint64
 
 	// Abort is set exactly in those that are Aborting or Aborted, and says why.
 	Abort *Abort
@@ -355,6 +357,8 @@ type State struct {
 	// heaps are there for their lowest id: the first has every live transaction, the second every
 	// interactive one that may get further branches, and both some that are so no more.
 	liveHeap, growingHeap idHeap
+	// checkedHeap stands in for growingHeap for those with a check, which can get nothing but actions.
+	checkedHeap idHeap
 	// withSettledBranch are the transactions with a branch that an operator ended.
 	withSettledBranch map[txnid.ID]struct{}
 	// outbox are the ended transactions with a branch that is posted, and sagas those of actions alone,

@@ -291,13 +291,20 @@ func (a *auditor) ready(j *job, i int, known func(int) bool) bool {
 }
 
 // undoneBefore reports whether the undo of k comes before that of i: k has named it, or came behind it
-// by the order of the transaction, and is not stuck.
+// in any way, and nothing can be stuck yet.
 func (a *auditor) undoneBefore(j *job, k, i int) bool {
 	p := &j.parts[k]
 	if k == i || p.kind != txn.Undoable {
 		return false
 	}
-	return slices.Contains(p.after, uint32(i)) || p.inOrder && j.before(k) == i && a.w.NowUs() < j.decidedUs+minute
+	return slices.Contains(p.after, uint32(i)) || j.behind(k, i) && a.w.NowUs() < j.decidedUs+minute
+}
+
+// behind reports whether k waits for i, by itself or through other branches.
+func (j *job) behind(k, i int) bool {
+	leads := func(m uint32) bool { return int(m) == i || j.behind(int(m), i) }
+	p, before := &j.parts[k], j.before(k)
+	return slices.ContainsFunc(p.after, leads) || p.inOrder && before >= 0 && leads(uint32(before))
 }
 
 // notForgotten: no action is called that its service was told to forget, by as much of the log as the

@@ -1,0 +1,182 @@
+package shard
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/assent-tx/assent/internal/lock"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// play runs directives of TestScenarios where one fact of a long story counts. All that is proposed
+// is applied at once.
+type play struct {
+	*scenario
+	t *testing.T
+}
+
+func newPlay(t *testing.T, cfg Config) play {
+	return play{newScenario(cfg), t}.do("lead")
+}
+
+// do runs directives, separated by semicolons; shows and lacks look at what they printed.
+func (p play) do(format string, args ...any) play {
+	p.t.Helper()
+	p.out.Reset()
+	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "; ") {
+		cmd, words, err := datadriven.ParseLine(line)
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		p.run(p.t, &datadriven.TestData{Pos: line, Cmd: cmd, CmdArgs: words})
+		for len(p.proposed) > 0 {
+			p.commit()
+		}
+		if err := p.sh.State().Check(); err != nil {
+			p.t.Fatalf("%s: %v", line, err)
+		}
+	}
+	return p
+}
+
+func (p play) shows(text string) play {
+	p.t.Helper()
+	if out := p.short(p.out.String()); !strings.Contains(out, text) {
+		p.t.Fatalf("no %q in:\n%s", text, out)
+	}
+	return p
+}
+
+func (p play) lacks(text string) {
+	p.t.Helper()
+	if out := p.short(p.out.String()); strings.Contains(out, text) {
+		p.t.Fatalf("%q in:\n%s", text, out)
+	}
+}
+
+// succeed has the shard take over from another leader, whose clock was ahead by so much and whose
+// last record was command.
+func (p play) succeed(aheadMs uint64, command []byte) play {
+	p.t.Helper()
+	p.do("crash")
+	entry := append(make([]byte, txn.HeaderBytes), command...)
+	txn.PutHeader(entry, p.term, p.time().WallMs+aheadMs)
+	p.apply(entry)
+	return p.do("lead")
+}
+
+func TestActionsAreUndoneInReverse(t *testing.T) {
+	t.Run("across one that was settled", func(t *testing.T) {
+		p := newPlay(t, scenarioDefaults())
+		p.do("submit t1 undoable=a undoable=b tombstone=c; answer t1 0 done; answer t1 1 done; rollback t1").shows("call undo t1/2")
+		p.do("settle t1 1 rolled_back force").lacks("call undo")
+		p.do("answer t1 2 ok").shows("call undo t1/0")
+	})
+	t.Run("across a prepared branch", func(t *testing.T) {
+		p := newPlay(t, scenarioDefaults())
+		p.do("submit t1 undoable=a b after=(0) tombstone=c after=(1); answer t1 0 done; answer t1 1 yes; rollback t1").shows("call undo t1/2").lacks("call undo t1/0")
+		p.do("answer t1 2 ok").shows("call undo t1/0")
+	})
+	t.Run("but a stuck one holds up only what it names", func(t *testing.T) {
+		p := newPlay(t, scenarioDefaults())
+		p.do("submit t1 undoable=a undoable=b tombstone=c after=(1); answer t1 0 done; answer t1 1 done; rollback t1")
+		p.do("answer t1 2 lost; after 61000").lacks("call undo t1/0")
+		p.do("answer t1 2 lost").shows("is stuck").shows("call undo t1/0").lacks("call undo t1/1")
+		p.do("after 61000; answer t1 2 ok").shows("call undo t1/1")
+	})
+}
+
+// Timeouts and delays neither begin anew with a leader, nor are they shorter once some clock was ahead.
+func TestActionsKeepTime(t *testing.T) {
+	const dayMs = 24 * 60 * 60 * 1000
+	for _, aheadMs := range []uint64{0, 80_000} {
+		for _, c := range []struct{ submit, due string }{{"undoable=a timeout", "ABORT t1"}, {"follows=a delay", "call do t1/0"}} {
+			t.Run(fmt.Sprint(c.submit, aheadMs), func(t *testing.T) {
+				p := newPlay(t, scenarioDefaults()).succeed(aheadMs, txn.AppendForget(nil, txn.Forget{}))
+				p.do("submit t1 %s=%d; after %d; put-service z", c.submit, int64(30*dayMs), 20*dayMs).lacks(c.due)
+				p.do("crash snapshot; lead; after %d", 10*dayMs-1).lacks(c.due)
+				p.do("after 1").shows(c.due)
+			})
+		}
+	}
+}
+
+// The answer and the ABORT that follows from it may be in two entries, and the second one lost.
+func TestActionsRefusedBeforeFailover(t *testing.T) {
+	for _, begin := range []string{"submit t1 undoable=a", "open t1; enlist t1 1 undoable=a now"} {
+		p := newPlay(t, scenarioDefaults()).do("%s", begin)
+		p.succeed(0, txn.AppendActed(nil, &txn.Acted{ID: testID(1), Refused: true, Result: []byte("full")})).shows("ABORT t1").lacks("COMMIT")
+	}
+}
+
+func TestActionsKeepResultsOverFailover(t *testing.T) {
+	p := newPlay(t, scenarioDefaults())
+	p.do("submit t1 undoable=a undoable=b; answer t1 0 done; crash; lead; answer t1 1 done").shows("COMMIT t1")
+	for i, b := range p.sh.view(p.sh.State().Get(testID(1)), false).Branches {
+		if got, want := fmt.Sprintf("%s", b.Results), fmt.Sprintf(`["act of %d"]`, i); got != want {
+			t.Errorf("results %s, expected %s", got, want)
+		}
+	}
+}
+
+func TestActionsAreNeverOnePhase(t *testing.T) {
+	p := newPlay(t, scenarioDefaults())
+	p.do("submit t1 tombstone=a one-phase; rollback t1").shows("call undo t1/0")
+	p.do("submit t2 follows=a one-phase").shows("call do t2/0")
+}
+
+func TestActionsGiveWayOnlyWhileTheyWait(t *testing.T) {
+	t.Run("here", func(t *testing.T) {
+		p := newPlay(t, scenarioDefaults())
+		p.do("open t1; enlist t1 1 b X b/k; after 1; open t2; enlist t2 1 undoable=a now X a/k; answer t2 0 done")
+		p.do("enlist t1 2 a X a/k").lacks("call undo")
+		p.do("enlist t2 2 b X b/k").shows("call undo t2/0")
+	})
+	t.Run("at another shard", func(t *testing.T) {
+		p := newPlay(t, twoShards()).do("open t1")
+		p.askElsewhere(1, "a/k")
+		p.succeed(0, txn.AppendLocked(nil, txn.Locked{ID: testID(1), Shard: 1, Request: 1, Token: 1}))
+		p.do("enlist t1 2 undoable=a now; answer t1 0 done")
+		wish := &Message{Kind: MessageGiveWay, From: 1, ID: testID(1), Request: 1, Service: "a", Key: "a/k", Mode: "X"}
+		p.step(wish)
+		p.lacks("ABORT")
+		p.askElsewhere(3, "a/l")
+		p.step(wish)
+		p.shows("ABORT t1")
+	})
+	t.Run("here, for a lock at another shard", func(t *testing.T) {
+		p := newPlay(t, twoShards())
+		p.do("open t2; after 1; open t1; enlist t1 1 undoable=a now X a/k; answer t1 0 done; enlist t2 1 a X a/k").lacks("call undo")
+		p.askElsewhere(2, "b/k").shows("call undo t1/0")
+	})
+}
+
+func twoShards() Config {
+	cfg := scenarioDefaults()
+	cfg.Shards = 2
+	return cfg
+}
+
+// askElsewhere has t1 ask for a key of shard 1.
+func (p play) askElsewhere(step uint32, key string) play {
+	c := txn.Enlist{ID: testID(1), Step: step, Foreign: []txn.LockPart{{Shard: 1, Needs: lock.Fold([]lock.Need{{Key: key, Mode: lock.X}})}}}
+	p.token++
+	p.step(&Enlist{Token: p.token, ID: c.ID, Step: step, Enlist: txn.AppendEnlist(nil, &c)})
+	return p.do("commit")
+}
+
+// A transaction with a check can get no prepared branch, however long it is open.
+func TestActionsLetDatabasesForget(t *testing.T) {
+	p := newPlay(t, scenarioDefaults())
+	p.do("open t1 check=a; rollback t9; after 90000000; after 90000000")
+	for range 2 {
+		st := p.sh.State()
+		if prepared, acts := st.ForgottenAt("b"), st.ForgottenActions("b"); !testID(9).Less(prepared) || acts != testID(1) {
+			t.Fatalf("forgotten below %s, of actions below %s", prepared, acts)
+		}
+		p.do("crash snapshot")
+	}
+}
