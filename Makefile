@@ -53,8 +53,9 @@ lint: ## golangci-lint, and the API definition against its generated files
 fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...
 
-sim: ## SEEDS simulated coordinators and CLUSTERS simulated clusters; a failing seed prints how to run it alone
+sim: ## SEEDS simulated coordinators, as many with actions, and CLUSTERS simulated clusters; a failing seed prints how to run it alone
 	$(GO) test ./internal/sim/single -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
+	$(GO) test ./internal/sim/actions -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
 	$(GO) test ./internal/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seeds $(CLUSTERS)
 
 fuzz: ## every fuzz target for FUZZTIME
