@@ -28,7 +28,7 @@ func doRollback(ctx context.Context, n *node.Node, id string) (wire.Transaction,
 }
 
 func doResolve(ctx context.Context, n *node.Node, q resolve) (wire.Transaction, error) {
-	return n.Resolve(ctx, q.ID, q.Note)
+	return n.Resolve(ctx, q.ID, q.Resolution)
 }
 
 func doSettle(ctx context.Context, n *node.Node, q settle) (wire.Transaction, error) {
@@ -104,7 +104,7 @@ func (q openAt) tell(uses []wire.Use) []wire.Use {
 
 // Handlers are the calls that this node answers; to be given to its port.
 func (c *Cluster) Handlers() map[string]peer.Handler {
-	return map[string]peer.Handler{
+	handlers := map[string]peer.Handler{
 		"submit": serve(c, doSubmit), "transaction": serve(c, doTransaction), "rollback": serve(c, doRollback), "resolve": serve(c, doResolve),
 		"settle": serve(c, doSettle), "held": serve(c, doHeld), "wake": serve(c, doWake),
 		"begin": serve(c, doBegin), "enlist": serve(c, doEnlist), "commit": serve(c, doCommit), "heartbeat": serve(c, doHeartbeat),
@@ -114,6 +114,23 @@ func (c *Cluster) Handlers() map[string]peer.Handler {
 		"put-member": serve(c, c.doPutMember), "treat-member": serve(c, c.doTreat), "drop-member": serve(c, c.doDropMember), "change": serve(c, c.doChange), "place": serve(c, c.doPlace), "set-replicas": serve(c, c.doSetReplicas), "admit": serve(c, c.doAdmit),
 		"messages": c.takeMessages, "status": c.takeStatus, "relay": c.takeRelay, "hello": c.takeHello, "join": c.takeJoin, "testify": c.takeTestimony,
 	}
+	for _, name := range actingCalls {
+		handlers[name+withActions] = handlers[name]
+	}
+	return handlers
+}
+
+// A request about actions goes by a name of its own. A version that does not know them passes over
+// their fields, and would prepare what is an action; a name that it does not know it refuses.
+const withActions = "-actions"
+
+var actingCalls = []string{"submit", "begin", "enlist", "resolve", "settle", "put-service", "transactions"}
+
+func callName(name string, acts bool) string {
+	if acts {
+		return name + withActions
+	}
+	return name
 }
 
 // serve answers a call by executing it here.
@@ -164,7 +181,7 @@ func (c *Cluster) Submit(ctx context.Context, s wire.Submission) (wire.Transacti
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	return at(ctx, c, shard, "submit", s, doSubmit)
+	return at(ctx, c, shard, callName("submit", s.Acts()), s, doSubmit)
 }
 
 // Transaction returns the current state of a transaction.
@@ -186,12 +203,12 @@ func (c *Cluster) Rollback(ctx context.Context, id string) (wire.Transaction, er
 }
 
 // Resolve closes a hazard with an operator's note.
-func (c *Cluster) Resolve(ctx context.Context, id, note string) (wire.Transaction, error) {
+func (c *Cluster) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
 	shard, err := c.home(id)
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	return at(ctx, c, shard, "resolve", resolve{id, note}, doResolve)
+	return at(ctx, c, shard, callName("resolve", r.AfterCommit != ""), resolve{id, r}, doResolve)
 }
 
 // heldWithin bounds the question which keys will be free.
@@ -209,7 +226,7 @@ func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settleme
 		held, _ = c.Held(soon, id)
 		cancel()
 	}
-	t, err := at(ctx, c, shard, "settle", settle{id, branch, s}, doSettle)
+	t, err := at(ctx, c, shard, callName("settle", s.OfAction()), settle{id, branch, s}, doSettle)
 	if err == nil && s.DryRun {
 		held, err = c.Held(ctx, id)
 	}
@@ -233,7 +250,7 @@ func (c *Cluster) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	return at(ctx, c, shard, "begin", b, doBegin)
+	return at(ctx, c, shard, callName("begin", b.Check != nil), b, doBegin)
 }
 
 // Enlist adds a step to an interactive transaction, or finds the one that its number
@@ -243,7 +260,7 @@ func (c *Cluster) Enlist(ctx context.Context, id string, s wire.Step) (wire.Tran
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	return at(ctx, c, shard, "enlist", enlist{id, s}, doEnlist)
+	return at(ctx, c, shard, callName("enlist", s.Acts()), enlist{id, s}, doEnlist)
 }
 
 // Commit asks for the commit of an interactive transaction.
@@ -266,7 +283,10 @@ func (c *Cluster) Heartbeat(ctx context.Context, id string) (wire.Transaction, e
 
 // PutService registers a service, or replaces its endpoints and limits.
 func (c *Cluster) PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error) {
-	v, err := at(ctx, c, 0, "put-service", s, doPutService)
+	if err := c.StillNeeded(ctx, &s); err != nil {
+		return wire.Service{}, err
+	}
+	v, err := at(ctx, c, 0, callName("put-service", len(s.Actions) > 0), s, doPutService)
 	return c.Whole(ctx, v, err)
 }
 
@@ -293,7 +313,7 @@ func (c *Cluster) ServicesAt(ctx context.Context, name string) ([]wire.Service, 
 
 // TransactionsAt implements node.Parts.
 func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQuery) ([]wire.Transaction, error) {
-	return at(ctx, c, shard, "transactions", listing{shard, q}, doTransactions)
+	return at(ctx, c, shard, callName("transactions", q.State == "stuck" || q.State == "outbox"), listing{shard, q}, doTransactions)
 }
 
 // LocksAt implements node.Parts.

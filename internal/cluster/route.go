@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node"
@@ -117,7 +118,7 @@ func afterLostTry(name string, err error) error {
 	if !errors.As(err, &refused) {
 		return err
 	}
-	switch name {
+	switch strings.TrimSuffix(name, withActions) {
 	case "submit", "begin", "enlist", "commit", "rollback", "resolve", "settle", "put-service", "delete-service", "treat-member", "set-replicas":
 	default: // it changes nothing, or is a part of a request that looks at what there is
 		return err

@@ -35,8 +35,8 @@ type (
 		Wait wire.WaitMode `json:"wait"`
 	}
 	resolve struct {
-		ID   string `json:"ID"`
-		Note string `json:"Note"`
+		ID string `json:"ID"`
+		wire.Resolution
 	}
 	settle struct {
 		ID         string          `json:"id"`

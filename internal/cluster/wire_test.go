@@ -97,6 +97,9 @@ func TestWireIsWhole(t *testing.T) {
 		call, _, _ := strings.Cut(name, ".")
 		pinned[call] = true
 	}
+	for _, call := range []string{"submit", "begin", "enlist", "resolve", "settle", "put-service", "transactions"} {
+		pinned[call+"-actions"] = true // with the same messages
+	}
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {

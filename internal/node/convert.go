@@ -71,6 +71,9 @@ func convert(v *shard.View) wire.Transaction {
 			out.Branches[i].Hazard = "rolled_back"
 		case txn.FateOpen, txn.FateFinishing, txn.FateDone, txn.FateReadOnly, txn.FateNeverContacted, txn.FatePosted, txn.FateDropped:
 		}
+		if b.Act != nil {
+			addAction(&out.Branches[i], b)
+		}
 		if b.Settled != nil {
 			addSettlement(&out.Branches[i], t, b)
 		}
@@ -164,6 +167,7 @@ var capabilities = []struct {
 const (
 	_ = uint(txn.MaxIdentityBytes - wire.MaxIdentityBytes)
 	_ = uint(txn.MaxShards - wire.MaxLockPartitions)
+	_ = uint(txn.MaxActions - wire.MaxActions)
 	_ = uint(txn.MaxResources - wire.MaxResources)
 )
 
@@ -178,6 +182,7 @@ func (n *Node) service(spec *wire.ServiceSpec) (*txn.Service, error) {
 		MaxInFlight:      uint32(spec.MaxInFlight),
 		PrepareTimeoutMs: uint32(spec.PrepareTimeout.Milliseconds()),
 		FinishTimeoutMs:  uint32(spec.FinishTimeout.Milliseconds()),
+		Actions:          serviceActions(spec.Actions),
 	}
 	if spec.Capabilities == nil {
 		v.Capabilities = txn.Tombstone
@@ -218,6 +223,7 @@ func describeService(v *shard.ServiceView) wire.Service {
 			Name: s.Name, PrepareURL: s.PrepareURL, CommitURL: s.CommitURL, RollbackURL: s.RollbackURL, StatusURL: s.StatusURL, ExecuteURL: s.ExecuteURL,
 			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1), MaxInFlight: int(s.MaxInFlight), Identity: s.Identity,
 			PrepareTimeout: time.Duration(s.PrepareTimeoutMs) * time.Millisecond, FinishTimeout: time.Duration(s.FinishTimeoutMs) * time.Millisecond,
+			Actions: describeActions(s.Actions),
 		},
 		Generation: s.Generation, State: "active", OpenTransactions: v.Open, Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
 	}

@@ -26,24 +26,31 @@ type index struct {
 	reading  sync.Mutex // of what follows; taken before mu
 	elder    func(a, b *txn.Txn) bool
 	lists    map[listName]*btree.BTreeG[*txn.Txn]
-	changing map[txnid.ID]shard.Listed // those that may come to stand elsewhere: open ones, and open hazards
+	changing map[txnid.ID]shard.Listed // those that may come to stand elsewhere: open ones, open hazards, the outbox
 	spare    []shard.Listed
 }
 
-// listName names one of the lists. A transaction is in those of its state, and in those of
-// hazards while it has an open one.
+// listName names one of the lists. A transaction is in those of its state, in those of hazards
+// while it has an open one, and in those of the outbox while it has actions there.
 type listName struct {
 	service string // empty: of all services
 	state   txn.Status
 }
 
-const inHazard txn.Status = 0 // whatever the state
+// Lists that go by something else than the state.
+const (
+	inHazard txn.Status = 0
+	inOutbox            = txn.Aborted + 1
+)
 
 // eachList names the lists that a transaction belongs into.
 func eachList(l *shard.Listed, f func(listName)) {
-	states := []txn.Status{l.Status, inHazard}
-	if !l.Marked {
-		states = states[:1]
+	states := append(make([]txn.Status, 0, 3), l.Status)
+	if l.Marked {
+		states = append(states, inHazard)
+	}
+	if l.Posted {
+		states = append(states, inOutbox)
 	}
 	for _, state := range states {
 		f(listName{"", state})
@@ -134,7 +141,7 @@ func (x *index) put(l *shard.Listed) {
 		}
 		list.Set(l.Txn)
 	})
-	if !l.Status.Ended() || l.Marked || l.Unrecorded {
+	if !l.Status.Ended() || l.Marked || l.Posted || l.Unrecorded {
 		x.changing[l.ID] = *l
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -50,10 +51,22 @@ func (n *Node) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, e
 		count(uint64(b.IdleTimeout.Milliseconds()))
 		text([]byte(b.RetryOf))
 	})
+	if b.Check != nil {
+		t, refused := n.openChecked(ctx, c, b.Check)
+		return t, asError(refused)
+	}
+	t, refused := n.open(ctx, &c)
+	return t, asError(refused)
+}
+
+func (n *Node) open(ctx context.Context, c *txn.Open) (wire.Transaction, *reason.Error) {
 	token := shard.Token(n.tokens.Add(1))
-	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, &c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf}
+	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf}
 	rep := n.home(c.ID).do(ctx, token, ev, &shard.Cancel{ID: c.ID})
-	return n.result(&rep)
+	if rep.Err == nil && rep.View != nil && !sameCheck(&rep.View.Txn, c.Check) {
+		rep.Err = reason.New(reason.IDConflict, "repeat the request as it was; new work needs a new id", "transaction %s was begun by a request with another \"check\"", c.ID)
+	}
+	return n.computed(&rep)
 }
 
 // NewBeginningID makes an id for a transaction that has none: a retry's at the home of
@@ -73,7 +86,7 @@ func millis(d, otherwise time.Duration) uint32 {
 	if d <= 0 {
 		d = otherwise
 	}
-	return uint32(min(max(d.Milliseconds(), 1), 1<<31))
+	return uint32(min(max(d.Milliseconds(), 1), math.MaxUint32))
 }
 
 // Enlist adds a step to an interactive transaction, or finds the one that its number
@@ -100,7 +113,7 @@ func (n *Node) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transac
 			}
 		}
 	}
-	return t, asError(refused)
+	return t, asError(n.tooEarly(refused, s.Acts))
 }
 
 func (n *Node) enlist(ctx context.Context, id txnid.ID, s wire.Step) (wire.Transaction, *reason.Error) {
@@ -165,6 +178,9 @@ func (n *Node) stepOfOtherKey(ctx context.Context, id txnid.ID, number uint32, k
 
 func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
 	c, locksOf, err := n.step(reg, id, s)
+	if err == nil {
+		err = n.checkStepOrder(ctx, c)
+	}
 	if err != nil {
 		// A step that was taken is answered by its record, and a transaction that is
 		// decided by its decision, whatever the registry and the limits say by now.
@@ -207,23 +223,18 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 	}
 	c = &txn.Enlist{ID: id, Step: s.Number}
 	var needs []lock.Need
-	find := func(name string) (*txn.Service, *reason.Error) {
-		switch e := reg.byName[name]; {
-		case e == nil:
-			return nil, unknownError(name)
-		case e.service.Draining:
-			return nil, drainingError(name)
-		default:
-			return e.service, nil
-		}
-	}
 	for i := range s.Operations {
 		op := &s.Operations[i]
-		v, err := find(op.Service)
+		v, err := reg.active(op.Service)
 		if err != nil {
 			return nil, nil, err
 		}
-		if op.Now && v.ExecuteURL == "" {
+		act, err := actionOf(&op.Operation, op.Now, v, place{id, s, i})
+		if err != nil {
+			return nil, nil, err
+		}
+		executes := op.Now && act == nil
+		if executes && v.ExecuteURL == "" {
 			return nil, nil, reason.New(reason.CannotExecute, `register the service with the URL http.execute, or leave "when" out: the operation then runs with prepare`,
 				"service %q executes nothing before prepare", v.Name)
 		}
@@ -232,7 +243,7 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 			at = len(c.Branches)
 			c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Name, Generation: v.Generation, Isolated: v.Isolated})
 		}
-		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: op.Now, Payload: op.Payload})
+		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After})
 		if len(op.Locks) == 0 && coveredBy(s.Locks, v.Name) {
 			continue // the step's own locks say what it uses there
 		}
@@ -242,7 +253,7 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 	}
 	for i := range s.Locks {
 		l := &s.Locks[i]
-		v, err := find(l.Service)
+		v, err := reg.active(l.Service)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -346,6 +357,10 @@ func stepDigest(s *wire.Step, order func([]lockName) []lockName) [32]byte {
 		text([]byte("step"))
 		for i := range s.Operations {
 			op := &s.Operations[i]
+			if op.Acts() { // as in submissionDigest
+				text(nil)
+				writeAction(&op.Operation, text, count)
+			}
 			text([]byte(op.Service))
 			text(op.Payload)
 			now := uint64(0)

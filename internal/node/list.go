@@ -289,14 +289,14 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 	states, ok := statesOf(q.State)
 	if !ok {
 		return nil, reason.New(reason.InvalidField,
-			"active, preparing, committing, committed, aborting, aborted, in_doubt or hazard", "state %q is not known", q.State)
+			"active, preparing, committing, committed, aborting, aborted, in_doubt, hazard, stuck or outbox", "state %q is not known", q.State)
 	}
 	// Before the index is read: who only takes over meanwhile may have read an old one.
 	if err := n.leads(at); err != nil {
 		return nil, err
 	}
 	match := func(t *txn.Txn) bool {
-		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard)
+		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) || t.Posted() && slices.Contains(states, inOutbox)
 	}
 	size := pageSize(q.PageSize) + 1
 	var list []wire.Transaction
@@ -311,11 +311,27 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 				return nil, err
 			}
 			for _, v := range views {
-				list = append(list, convert(v))
+				if hasActionsAsked(v, &q) {
+					list = append(list, convert(v))
+				}
 			}
 		}
 	}
 	return list, nil
+}
+
+// hasActionsAsked narrows a list that goes by actions to those at the service that it names.
+func hasActionsAsked(v *shard.View, q *wire.ListQuery) bool {
+	if q.State != "stuck" && q.State != "outbox" {
+		return true
+	}
+	for i := range v.Branches {
+		b := &v.Txn.Branches[i] // only an abort has undos, and only a commit an outbox
+		if (b.Fate == txn.FatePosted || b.Fate == txn.FateFinishing && v.Branches[i].Stuck) && (q.Service == "" || q.Service == b.Service) {
+			return true
+		}
+	}
+	return false
 }
 
 // statesOf are those that a query names.
@@ -325,6 +341,10 @@ func statesOf(name string) ([]txn.Status, bool) {
 		return []txn.Status{txn.Active, txn.Preparing, txn.Committing, txn.Committed, txn.Aborting, txn.Aborted}, true
 	case "in_doubt":
 		return []txn.Status{txn.Committing, txn.Aborting}, true
+	case "stuck":
+		return []txn.Status{txn.Aborting}, true
+	case "outbox":
+		return []txn.Status{inOutbox}, true
 	case "hazard":
 		return []txn.Status{inHazard}, true
 	}
@@ -491,10 +511,15 @@ func (n *Node) OpenAt(ctx context.Context, at uint32, services []string) ([]wire
 	for i, open := range n.runners[at].index.open(services) {
 		uses[i].Open = open
 	}
+	stuck, err := n.stuckUndos(ctx, at, services)
+	if err != nil {
+		return nil, err
+	}
 	for from := 0; from < len(services); from += perTurn {
 		err := n.lead(ctx, at, func(sh *shard.Shard) {
 			for i := from; i < min(from+perTurn, len(services)); i++ {
 				n.use(&uses[i], sh, at, services[i])
+				uses[i].Health.Stuck = stuck[services[i]]
 			}
 		})
 		if err != nil {

@@ -228,6 +228,7 @@ var (
 	descAge     = prometheus.NewDesc("assent_in_doubt_age_seconds", "Age of the oldest decision that is not acknowledged; 0 if there is none.", nil, nil)
 	descHazards = prometheus.NewDesc("assent_hazards_open", "Transactions with a heuristic hazard or a branch that an operator ended, until they are resolved.", nil, nil)
 	descPosted  = prometheus.NewDesc("assent_posted_actions", "Actions that follow a commit and are to be done yet, or whose transaction is not decided.", nil, nil)
+	descStuck   = prometheus.NewDesc("assent_stuck_undos", "Undos that have failed for a minute and are still asked for, at the shards that this node leads.", nil, nil)
 	descAppends = prometheus.NewDesc("assent_log_appends_total", "Entries appended by this node's proposals.", nil, nil)
 	descBytes   = prometheus.NewDesc("assent_log_appended_bytes_total", "Bytes of those entries.", nil, nil)
 	descFsyncs  = prometheus.NewDesc("assent_log_fsyncs_total", "Synced writes of the log's database, all shards.", nil, nil)
@@ -241,7 +242,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descOpen, descDone, descDoubt, descAge, descHazards, descPosted, descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW} {
+	for _, d := range []*prometheus.Desc{descOpen, descDone, descDoubt, descAge, descHazards, descPosted, descStuck, descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW} {
 		ch <- d
 	}
 }
@@ -254,7 +255,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	var open, done, doubt, hazards, posted, locks, waiters, queue, leading int
+	var open, done, doubt, hazards, posted, stuck, locks, waiters, queue, leading int
 	var age, w float64
 	for _, r := range n.runners {
 		err := r.run(ctx, func(sh *shard.Shard) {
@@ -263,6 +264,9 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			done += st.Done()
 			hazards += st.Hazards()
 			posted += st.Mail()
+			for _, undos := range sh.StuckUndos() {
+				stuck += undos
+			}
 			locks += st.LockOwners()
 			waiters += st.LockWaiters()
 			queue = max(queue, st.LongestLockQueue())
@@ -309,6 +313,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descAge, age)
 	gauge(descHazards, float64(hazards))
 	gauge(descPosted, float64(posted))
+	gauge(descStuck, float64(stuck))
 	gauge(descLocks, float64(locks))
 	gauge(descWaiters, float64(waiters))
 	gauge(descQueue, float64(queue))
@@ -351,7 +356,11 @@ func (n *Node) observe(idx uint32, e *shard.Notice) {
 	case shard.NoticeRetry:
 		// Each doubling of the failures in a row is worth a line, not each failure.
 		// The calls of what is not decided end with its timeout.
-		if (e.Phase == shard.PhaseCommit || e.Phase == shard.PhaseRollback || e.Phase == shard.PhaseUndo) && e.N >= 4 && e.N&(e.N-1) == 0 {
+		switch {
+		case e.N < 4 || e.N&(e.N-1) != 0:
+		case e.Phase == shard.PhaseDo: // in a saga or the outbox, that may go on for weeks
+			n.log.Warn("an action is not done yet", "transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", e.Text)
+		case e.Phase == shard.PhaseCommit || e.Phase == shard.PhaseRollback || e.Phase == shard.PhaseUndo:
 			n.log.Warn("a decided branch is not acknowledged yet", "transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", e.Text)
 		}
 	case shard.NoticeDeadlock:

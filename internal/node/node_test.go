@@ -479,11 +479,11 @@ func TestHazardIsStickyUntilResolved(t *testing.T) {
 	if err != nil || len(open.Transactions) != 1 {
 		t.Fatalf("%+v %v", open, err)
 	}
-	closed, err := s.node.Resolve(t.Context(), got.ID, "booked by hand")
+	closed, err := s.node.Resolve(t.Context(), got.ID, wire.Resolution{Note: "booked by hand"})
 	if err != nil || closed.Hazard || closed.Branches[0].Resolution != "booked by hand" {
 		t.Fatalf("%+v %v", closed, err)
 	}
-	_, err = s.node.Resolve(t.Context(), got.ID, "again")
+	_, err = s.node.Resolve(t.Context(), got.ID, wire.Resolution{Note: "again"})
 	wantCode(t, err, reason.NotAHazard)
 }
 

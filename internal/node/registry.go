@@ -115,6 +115,18 @@ func (n *Node) split(reg *registry, home uint32, set []lock.Need) (here []lock.N
 	return here, foreign
 }
 
+// active is a service that takes new work.
+func (reg *registry) active(name string) (*txn.Service, *reason.Error) {
+	switch e := reg.byName[name]; {
+	case e == nil:
+		return nil, unknownError(name)
+	case e.service.Draining:
+		return nil, drainingError(name)
+	default:
+		return e.service, nil
+	}
+}
+
 func (reg *registry) partitions(service string) uint32 {
 	if e := reg.byName[service]; e != nil {
 		return e.service.Partitions
@@ -182,7 +194,8 @@ func (reg *registry) is(services, prints []string) bool {
 // copy it is no answer, since who reads it does not try again.
 func fromRegistry(code reason.Code) bool {
 	switch code {
-	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.KeysRequired:
+	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.KeysRequired,
+		reason.UnknownAction, reason.CannotPrepare, reason.InvalidAction, reason.InvalidOrder:
 		return true
 	}
 	return false

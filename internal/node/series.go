@@ -19,11 +19,12 @@ var (
 	abortReasons = []reason.Code{
 		reason.VotedNo, reason.Timeout, reason.LockTimeout, reason.TooManyWaiters, reason.ClientRollback, reason.Deadlock, reason.Wounded,
 		reason.IdleTimeout, reason.ExecuteRefused, reason.ExecuteConflict, reason.ExecutionLost,
+		reason.ActionRefused, reason.ActionFailed, reason.CheckRefused, reason.PreparedTooLong,
 	}
 	refusalReasons = []reason.Code{
 		reason.Overloaded, reason.TooManyWaiters, reason.IDExpired, reason.IDFromFuture, reason.IDConflict, reason.UnknownService, reason.ServiceDraining,
 		reason.IdentityMismatch, reason.TooManyServices, reason.StepPending, reason.StepConflict, reason.AlreadyDecided, reason.AlreadyCommitted,
-		reason.CommitAsked, reason.OnePhasePending, reason.OutcomeUnknown, reason.UpgradePending, reason.NotFound, reason.NotLeader,
+		reason.CommitAsked, reason.OnePhasePending, reason.OutcomeUnknown, reason.UpgradePending, reason.NotFound, reason.NotLeader, reason.OutboxFull,
 	}
 )
 
@@ -53,7 +54,7 @@ func (m *Metrics) showService(name string) {
 	if m == nil {
 		return
 	}
-	for _, phase := range []shard.Phase{shard.PhasePrepare, shard.PhaseCommit, shard.PhaseRollback, shard.PhaseExecute} {
+	for _, phase := range []shard.Phase{shard.PhasePrepare, shard.PhaseCommit, shard.PhaseRollback, shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo} {
 		m.retries.WithLabelValues(name, phase.String())
 	}
 	for _, fate := range []txn.Fate{txn.FateHazardUnknown, txn.FateHazardCommitted, txn.FateHazardRolledBack} {

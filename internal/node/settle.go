@@ -9,13 +9,48 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
 const (
 	outcomeCommitted  = "committed"
 	outcomeRolledBack = "rolled_back"
+	outcomeDone       = "done"
+	outcomeUndone     = "undone"
 )
+
+// outcomeName is the word for a branch that has taken effect, or has not.
+func outcomeName(b *txn.Branch, effect bool) string {
+	switch {
+	case b.Act != nil && effect:
+		return outcomeDone
+	case b.Act != nil:
+		return outcomeUndone
+	case effect:
+		return outcomeCommitted
+	}
+	return outcomeRolledBack
+}
+
+// fitsBranch refuses the outcome of an action for a prepared branch, and the other way round: the
+// operator may have looked at another branch. One that is not there is the shard's to refuse.
+func (n *Node) fitsBranch(ctx context.Context, id txnid.ID, number uint64, s *wire.Settlement) (refused error) {
+	err := n.home(id).run(ctx, func(sh *shard.Shard) {
+		t := sh.State().Get(id)
+		if t == nil || number > uint64(len(t.Branches)) {
+			return
+		}
+		if b := &t.Branches[number-1]; (b.Act != nil) != s.OfAction() {
+			refused = reason.New(reason.InvalidField, "say "+outcomeName(b, true)+" or "+outcomeName(b, false),
+				"outcome %q does not fit branch %d at service %q: actions are done or undone, prepared branches committed or rolled back", s.Outcome, number, b.Service).About("outcome")
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return refused
+}
 
 // Settle ends one branch as an operator found it in the participant's data.
 func (n *Node) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
@@ -27,15 +62,18 @@ func (n *Node) Settle(ctx context.Context, id, branch string, s wire.Settlement)
 	if err != nil || number == 0 {
 		return wire.Transaction{}, reason.New(reason.InvalidField, `branches are "1", "2" and so on`, "%.40q is no branch", branch)
 	}
-	if s.Outcome != outcomeCommitted && s.Outcome != outcomeRolledBack {
-		return wire.Transaction{}, reason.New(reason.InvalidField, "committed or rolled_back", "outcome %.40q is neither", s.Outcome)
+	if s.Outcome != outcomeCommitted && s.Outcome != outcomeRolledBack && !s.OfAction() {
+		return wire.Transaction{}, reason.New(reason.InvalidField, "committed, rolled_back, done or undone", "outcome %.40q is not known", s.Outcome)
 	}
 	if len(s.Reason) == 0 || len(s.Reason) > txn.MaxMessageBytes {
 		return wire.Transaction{}, reason.New(reason.InvalidField, "say what was found", "reason: %d bytes; 1 to %d are accepted", len(s.Reason), txn.MaxMessageBytes)
 	}
+	if err := n.fitsBranch(ctx, tid, number, &s); err != nil {
+		return wire.Transaction{}, err
+	}
 	token := shard.Token(n.tokens.Add(1))
 	rep := n.home(tid).do(ctx, token, &shard.Settle{
-		Token: token, ID: tid, Branch: uint32(number - 1), Committed: s.Outcome == outcomeCommitted, Reason: s.Reason, DryRun: s.DryRun, Force: s.Force,
+		Token: token, ID: tid, Branch: uint32(number - 1), Committed: s.Outcome == outcomeCommitted || s.Outcome == outcomeDone, Reason: s.Reason, DryRun: s.DryRun, Force: s.Force,
 	}, &shard.Cancel{ID: tid})
 	t, failed := n.result(&rep)
 	if rep.View != nil {
@@ -83,20 +121,18 @@ func AddReleases(t *wire.Transaction, held []string) {
 
 // addSettlement tells how an operator ended a branch, and what its participant said against it.
 func addSettlement(out *wire.Branch, t *txn.Txn, b *txn.Branch) {
-	name := map[bool]string{true: outcomeCommitted, false: outcomeRolledBack}
-	out.Settlement = &wire.Settlement{Outcome: name[b.Settled.Committed], Reason: b.Settled.Reason, At: unixMs(b.Settled.AtMs)}
+	out.Settlement = &wire.Settlement{Outcome: outcomeName(b, b.Settled.Committed), Reason: b.Settled.Reason, At: unixMs(b.Settled.AtMs)}
 	if b.Settled.Denied && !b.Fate.Hazard() {
-		out.Hazard = name[t.Abort == nil]
+		out.Hazard = outcomeName(b, t.Abort == nil)
 	}
 }
 
 // addPayloads tells what the branches were to do that somebody has to look at.
 func addPayloads(out *wire.Transaction, t *txn.Txn) {
-	if !t.Marked() {
-		return
-	}
+	marked := t.Marked()
 	for i := range t.Branches {
-		if b := &t.Branches[i]; b.Settled != nil || b.Hazard() {
+		b, state := &t.Branches[i], out.Branches[i].State
+		if marked && (b.Settled != nil || b.Hazard()) || state == "stuck" || state == "held" {
 			out.Branches[i].Payloads = append(append([][]byte(nil), b.ExecuteOps...), b.Ops...)
 		}
 	}

@@ -67,7 +67,7 @@ func TestSettle(t *testing.T) {
 	if open, err := s.node.Transactions(t.Context(), wire.ListQuery{State: "hazard"}); err != nil || len(open.Transactions) != 1 {
 		t.Fatalf("%+v %v", open, err)
 	}
-	if closed, err := s.node.Resolve(t.Context(), got.ID, "done"); err != nil || closed.Branches[1].Resolution != "done" || closed.Branches[1].Payloads != nil {
+	if closed, err := s.node.Resolve(t.Context(), got.ID, wire.Resolution{Note: "done"}); err != nil || closed.Branches[1].Resolution != "done" || closed.Branches[1].Payloads != nil {
 		t.Fatalf("%+v %v", closed, err)
 	}
 }

@@ -49,7 +49,7 @@ func (n *Node) submit(ctx context.Context, text string, s wire.Submission) (wire
 			}
 		}
 	}
-	return t, asError(refused)
+	return t, asError(n.tooEarly(refused, s.Acts))
 }
 
 // asError has no error where there is no refusal.
@@ -97,7 +97,8 @@ func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire
 		return wire.Transaction{}, nil
 	}
 	var there, same bool
-	digest, work := submissionDigest(s), shard.WorkOf(branchesOf(s))
+	branches, _ := branchesOf(s, nil)
+	digest, work := submissionDigest(s), shard.WorkOf(branches)
 	err := n.settled(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
 		t := sh.State().Get(id)
 		there = t != nil
@@ -151,7 +152,7 @@ func (n *Node) timeoutMs(s *wire.Submission) uint32 {
 	if s.Timeout <= 0 {
 		return n.runners[0].sh.DefaultTimeoutMs()
 	}
-	return uint32(min(max(s.Timeout.Milliseconds(), 1), 1<<31))
+	return millis(s.Timeout, 0)
 }
 
 // begin computes the BEGIN record: branches in order of their first operation,
@@ -163,31 +164,34 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 	if len(s.Operations) == 0 {
 		return nil, 0, reason.New(reason.EmptyOperations, "name at least one operation", "the transaction has no operations")
 	}
-	b := &txn.Begin{ID: id, TimeoutMs: n.timeoutMs(s), TraceParent: s.TraceParent, Branches: branchesOf(s)}
+	var few [16]int
+	branches, places := branchesOf(s, few[:0])
+	b := &txn.Begin{ID: id, TimeoutMs: n.timeoutMs(s), TraceParent: s.TraceParent, Branches: branches}
 	b.Digest = submissionDigest(s)
 	needs := make([]lock.Need, 0, 4*len(s.Operations))
 	isolated := false
 	var only *txn.Service
 	for i := range s.Operations {
 		op := &s.Operations[i]
-		e := reg.byName[op.Service]
-		if e == nil {
-			return nil, 0, unknownError(op.Service)
-		}
-		v := e.service
-		if v.Draining {
-			return nil, 0, drainingError(v.Name)
+		v, err := reg.active(op.Service)
+		if err != nil {
+			return nil, 0, err
 		}
 		only = v
 		isolated = isolated || v.Isolated
-		at := branchOf(b.Branches, v.Name)
+		at := places[i]
 		b.Branches[at].Generation, b.Branches[at].Isolated = v.Generation, v.Isolated
-		var err *reason.Error
+		if b.Branches[at].Act, err = actionOf(op, false, v, place{id: id, index: i}); err != nil {
+			return nil, 0, err
+		}
 		if needs, err = n.needs(needs, op, v, place{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
 	}
-	b.OnePhase = len(b.Branches) == 1 && only.Capabilities&txn.OnePhase != 0
+	if err := checkBeginOrder(b); err != nil {
+		return nil, 0, err
+	}
+	b.OnePhase = len(b.Branches) == 1 && b.Branches[0].Act == nil && only.Capabilities&txn.OnePhase != 0
 	needs, err := foldNeeds(needs)
 	if err != nil {
 		return nil, 0, err
@@ -196,23 +200,33 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 	return b, waitMode(s.Wait, isolated), nil
 }
 
-// branchesOf are the operations by service, in the order of the first of each. What the
-// registry says of the services is not in them yet.
-func branchesOf(s *wire.Submission) []txn.BeginBranch {
+// branchesOf are the prepared operations by service and the actions one by one, in the order of the
+// first of each. It appends the branch of each operation to places. What the registry says is not in
+// them yet.
+func branchesOf(s *wire.Submission, places []int) ([]txn.BeginBranch, []int) {
 	list := make([]txn.BeginBranch, 0, min(len(s.Operations), 4))
 	for i := range s.Operations {
 		op := &s.Operations[i]
 		at := branchOf(list, op.Service)
-		if at < 0 {
+		if at < 0 || op.Action != "" {
 			at = len(list)
 			list = append(list, txn.BeginBranch{Service: op.Service})
 		}
-		list[at].Ops = append(list[at].Ops, op.Payload)
+		b := &list[at]
+		b.Ops, places = append(b.Ops, op.Payload), append(places, at)
+		if op.Action != "" {
+			b.Act, b.Digest = &txn.Action{Name: op.Action}, actionDigest(op)
+		}
+		for _, j := range op.After {
+			b.After = comesAfter(b.After, at, places[j])
+		}
 	}
 	for i := range list {
-		list[i].Digest = payloadDigest(list[i].Ops)
+		if list[i].Act == nil {
+			list[i].Digest = payloadDigest(list[i].Ops)
+		}
 	}
-	return list
+	return list, places
 }
 
 // foldNeeds is lock.Fold within the limit of a record: each key brings the segments above it.
@@ -250,7 +264,7 @@ func waitMode(w wire.WaitMode, isolated bool) shard.WaitMode {
 
 func branchOf(branches []txn.BeginBranch, service string) int {
 	for i := range branches {
-		if branches[i].Service == service {
+		if branches[i].Service == service && branches[i].Act == nil {
 			return i
 		}
 	}
@@ -258,9 +272,9 @@ func branchOf(branches []txn.BeginBranch, service string) int {
 }
 
 // needs appends the locks of an operation. One that declares no keys takes its whole
-// service, unless the service isolates itself ("No keys, whole service" in docs/PROTOCOL.md).
+// service, unless it is an action or the service isolates itself ("No keys, whole service" in docs/PROTOCOL.md).
 func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at place) ([]lock.Need, *reason.Error) {
-	if v.Isolated {
+	if v.Isolated || op.Action != "" && len(op.Locks) == 0 {
 		return dst, nil
 	}
 	if len(op.Locks) == 0 {
@@ -311,6 +325,10 @@ func submissionDigest(s *wire.Submission) [32]byte {
 		count(uint64(s.Timeout.Milliseconds()))
 		for i := range s.Operations {
 			op := &s.Operations[i]
+			if op.Acts() { // others have the digest that earlier versions give them
+				text(nil)
+				writeAction(op, text, count)
+			}
 			text([]byte(op.Service))
 			text(op.Payload)
 			count(uint64(len(op.Locks)))
@@ -368,17 +386,19 @@ func (n *Node) Rollback(ctx context.Context, id string) (wire.Transaction, error
 	return n.result(&rep)
 }
 
+var postedWork = map[string]shard.PostedWork{"run": shard.RunPosted, "drop": shard.DropPosted}
+
 // Resolve closes a hazard with an operator's note.
-func (n *Node) Resolve(ctx context.Context, id, note string) (wire.Transaction, error) {
+func (n *Node) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
 	tid, err := parseID(id)
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	if len(note) == 0 || len(note) > txn.MaxMessageBytes {
-		return wire.Transaction{}, reason.New(reason.InvalidField, "say what was found and done", "note: %d bytes; 1 to %d are accepted", len(note), txn.MaxMessageBytes)
+	if len(r.Note) == 0 || len(r.Note) > txn.MaxMessageBytes {
+		return wire.Transaction{}, reason.New(reason.InvalidField, "say what was found and done", "note: %d bytes; 1 to %d are accepted", len(r.Note), txn.MaxMessageBytes)
 	}
 	token := shard.Token(n.tokens.Add(1))
-	rep := n.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: note}, &shard.Cancel{ID: tid})
+	rep := n.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, Posted: postedWork[r.AfterCommit]}, &shard.Cancel{ID: tid})
 	return n.result(&rep)
 }
 

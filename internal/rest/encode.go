@@ -9,7 +9,7 @@ import (
 
 // answerOptions: what participants and operators wrote is passed on as it is, and
 // no odd byte of theirs may cost an answer.
-var answerOptions = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true))
+var answerOptions = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true), json.Deterministic(true))
 
 // Encode is the JSON of a request or an answer.
 func Encode(v any) ([]byte, error) { return json.Marshal(v, answerOptions) }

@@ -16,7 +16,7 @@ type Status struct {
 
 // Add appends a detail: one of the types below.
 func (s *Status) Add(detail any) error {
-	raw, err := json.Marshal(detail, answerOptions, json.Deterministic(true))
+	raw, err := json.Marshal(detail, answerOptions)
 	if err != nil {
 		return fmt.Errorf("encode an error's detail: %w", err)
 	}

@@ -119,6 +119,7 @@ func (a *answers) detail(p *problem) (free func()) {
 	size := transactionBytes
 	for i := range p.txn.Branches {
 		b := &p.txn.Branches[i]
+		size += len(b.Result)
 		for _, texts := range [][][]byte{b.Results, b.Payloads} {
 			for _, text := range texts {
 				size += len(text)
@@ -138,8 +139,8 @@ func (a *answers) detail(p *problem) (free func()) {
 
 func omitResults(t *rest.Transaction) {
 	for i := range t.Branches {
-		if b := &t.Branches[i]; len(b.Results)+len(b.Payloads) > 0 {
-			b.Results, b.Payloads, b.ResultsOmitted = nil, nil, true
+		if b := &t.Branches[i]; len(b.Result)+len(b.Results)+len(b.Payloads) > 0 {
+			b.Result, b.Results, b.Payloads, b.ResultsOmitted = nil, nil, nil, true
 		}
 	}
 }

@@ -73,10 +73,11 @@ func fitTransaction(t *assentv1.Transaction, limit int) {
 	if proto.Size(t) <= limit {
 		return
 	}
-	kept := make([][][]byte, len(t.GetBranches()))
+	kept := make([]*assentv1.Branch, len(t.GetBranches()))
 	for i, b := range t.GetBranches() {
-		if len(b.GetResults()) > 0 {
-			kept[i], b.Results, b.ResultsOmitted = b.GetResults(), nil, true
+		if len(b.GetResults())+len(b.GetResult()) > 0 {
+			kept[i] = &assentv1.Branch{Results: b.GetResults(), Result: b.GetResult()}
+			b.Results, b.Result, b.ResultsOmitted = nil, nil, true
 		}
 		if len(b.GetPayloads()) > 0 {
 			b.Payloads, b.ResultsOmitted = nil, true
@@ -85,9 +86,10 @@ func fitTransaction(t *assentv1.Transaction, limit int) {
 	size := proto.Size(t)
 	for i, results := range kept {
 		const perBranch = 8 // its length may take more bytes
-		more := proto.Size(&assentv1.Branch{Results: results}) + perBranch
-		if len(results) > 0 && size+more <= limit {
-			t.Branches[i].Results, t.Branches[i].ResultsOmitted = results, false
+		more := proto.Size(results) + perBranch
+		if results != nil && size+more <= limit {
+			b := t.GetBranches()[i]
+			b.Results, b.Result, b.ResultsOmitted = results.GetResults(), results.GetResult(), false
 			size += more
 		}
 	}

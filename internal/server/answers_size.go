@@ -35,6 +35,7 @@ const (
 	transactionBytes = 300
 	branchBytes      = 150
 	serviceBytes     = 500
+	actionBytes      = 50
 	lockBytes        = 100
 	ownerBytes       = 150
 	memberBytes      = 200
@@ -45,7 +46,7 @@ func sizeOfTransaction(t *rest.Transaction) int {
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		n += branchBytes + len(b.Service) + len(b.LastError) + len(b.Resolution)
-		n += sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
+		n += len(b.Action) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
 	}
 	for _, key := range t.Releases {
 		n += len(key) + 3
@@ -64,6 +65,9 @@ func sizeOfServices(l *rest.ServiceList) (n int) {
 	for i := range l.Services {
 		s := &l.Services[i]
 		n += serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) + len(s.HTTP.Status) + len(s.HTTP.Execute) + len(s.Health.LastError)
+		for name, a := range s.Actions {
+			n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Credential) + 4*len(a.Refused)
+		}
 		for _, r := range s.Resources {
 			n += len(r) + 3
 		}

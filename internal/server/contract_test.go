@@ -123,7 +123,7 @@ func TestBadInput(t *testing.T) {
 		{"long key", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"locks":[{"key":"` + strings.Repeat("k", 257) + `"}]}`), 400, "INVALID_KEY", "operations[0].locks[0].key"},
 		{"deep key", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"locks":[{"key":"` + strings.Repeat("k/", 16) + `k"}]}`), 400, "INVALID_KEY", "operations[0].locks[0].key"},
 		{"a range", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"locks":[{"key":"accounts/[100,200)"}]}`), 400, "INVALID_KEY", "operations[0].locks[0].key"},
-		{"when in a submission", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"when":"now"}`), 400, "UNKNOWN_FIELD", "operations[0].when"},
+		{"when in a submission", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"when":"now"}`), 400, "INVALID_FIELD", "operations[0].when"},
 		{"bad mode", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"locks":[{"key":"k","mode":"X"}]}`), 400, "INVALID_FIELD", "operations[0].locks[0].mode"},
 		{"too large", "POST", "/v1/transactions", operations(`{"service":"a","payload":"` + strings.Repeat("x", 1<<20) + `"}`), 413, "REQUEST_TOO_LARGE", "body"},
 

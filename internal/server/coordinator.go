@@ -16,7 +16,7 @@ type Coordinator interface { //nolint:interfacebloat // one method for each meth
 	Transaction(ctx context.Context, id string) (wire.Transaction, error)
 	Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
 	Rollback(ctx context.Context, id string) (wire.Transaction, error)
-	Resolve(ctx context.Context, id, note string) (wire.Transaction, error)
+	Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Service(ctx context.Context, name string) (wire.Service, error)

@@ -14,6 +14,7 @@
 //
 //   - transactions.go: submit, read, list, roll back
 //   - steps.go: transactions that are made step by step
+//   - actions.go: what operations and registrations say of actions
 //   - settle.go: what an operator ends by hand
 //   - locks.go: keys, who waits for them, deadlocks
 //   - services.go, cluster.go, backup.go

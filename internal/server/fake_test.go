@@ -120,9 +120,9 @@ func (f *fake) Rollback(ctx context.Context, id string) (wire.Transaction, error
 	return wire.Transaction{ID: id, State: "aborted", Abort: &wire.Abort{Reason: reason.ClientRollback, Message: "asked by the client"}, Branches: []wire.Branch{}}, nil
 }
 
-func (f *fake) Resolve(_ context.Context, id, note string) (wire.Transaction, error) {
+func (f *fake) Resolve(_ context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
 	f.mu.Lock()
-	f.notes = append(f.notes, note)
+	f.notes = append(f.notes, r.Note+r.AfterCommit)
 	f.mu.Unlock()
 	if id != someID {
 		return wire.Transaction{}, reason.New(reason.NotAHazard, "nothing is to be done", "transaction %s has no open hazard", id)

@@ -46,6 +46,7 @@ var (
 	capabilities      = newRESTEnum[assentv1.Capability]("Capability", assentv1.Capability_name)
 	isolations        = newRESTEnum[assentv1.Isolation]("Isolation", assentv1.Isolation_name)
 	whens             = newRESTEnum[assentv1.When]("When", assentv1.When_name)
+	afterCommits      = newRESTEnum[assentv1.AfterCommit]("AfterCommit", assentv1.AfterCommit_name)
 	serviceStates     = newRESTEnum[assentv1.ServiceState]("ServiceState", assentv1.ServiceState_name)
 	nodeStates        = newRESTEnum[assentv1.NodeState]("NodeState", assentv1.NodeState_name)
 )

@@ -59,6 +59,9 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
 	}
 	var err error
+	if b.Actions, err = actionsBody(m.GetActions()); err != nil {
+		return nil, err
+	}
 	if b.Isolation, err = isolations.read(m.GetIsolation(), "isolation"); err != nil {
 		return nil, err
 	}
@@ -85,7 +88,7 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 	s := wire.ServiceSpec{
 		Name: name, PrepareURL: b.HTTP.Prepare, CommitURL: b.HTTP.Commit, RollbackURL: b.HTTP.Rollback, StatusURL: b.HTTP.Status, ExecuteURL: b.HTTP.Execute,
 		Resources: b.Resources, Capabilities: b.Capabilities, Isolation: b.Isolation, RequireKeys: b.RequireKeys, LockPartitions: b.LockPartitions, Identity: b.Identity,
-		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration,
+		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration, Actions: actionSpecs(b.Actions),
 	}
 	if l.MaxInFlight != nil {
 		s.MaxInFlight = int(*l.MaxInFlight)
@@ -96,6 +99,11 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 	// Zero is the default in a ServiceSpec. Who writes it here wants something else.
 	if l.MaxInFlight != nil {
 		if err := wire.CheckMaxInFlight(s.MaxInFlight); err != nil {
+			return s, err
+		}
+	}
+	for _, a := range s.Actions {
+		if _, err := within(b.Actions[a.Name].Timeout, "actions."+a.Name+".timeout", wire.MinTimeout, wire.MaxTimeout); err != nil {
 			return s, err
 		}
 	}
@@ -239,9 +247,11 @@ func serviceJSON(s *wire.Service) rest.Service {
 		},
 		Generation: s.Generation, State: s.State, OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity,
+		Actions: actionsJSON(s.Actions),
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck),
 		},
 	}
 }
@@ -256,10 +266,15 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		},
 		Generation: s.Generation, State: serviceStates.values[s.State], OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity,
+		Actions: actionsProto(s.Actions),
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck),
 		},
+	}
+	if !s.Prepares() {
+		out.Http = nil
 	}
 	for _, c := range s.Capabilities {
 		out.Capabilities = append(out.Capabilities, capabilities.values[c])

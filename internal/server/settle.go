@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -21,25 +22,34 @@ func resolveTransaction(s *Server, ctx context.Context, r *request) (any, error)
 	if err := r.decode(&b); err != nil {
 		return nil, err
 	}
-	if err := s.limits.checkNote(b.Note); err != nil {
+	resolution := wire.Resolution(b)
+	if err := s.limits.checkResolution(resolution); err != nil {
 		return nil, err
 	}
-	return transactionAnswer(s.coordinator.Resolve(ctx, id, b.Note))
+	return transactionAnswer(s.coordinator.Resolve(ctx, id, resolution))
 }
 
 func (v *transactionService) ResolveTransaction(ctx context.Context, r *assentv1.ResolveTransactionRequest) (*assentv1.Transaction, error) {
 	if err := checkNamed(r, r.GetId()); err != nil {
 		return nil, err
 	}
-	if err := v.s.limits.checkNote(r.GetNote()); err != nil {
+	afterCommit, err := afterCommits.read(r.GetAfterCommit(), "after_commit")
+	if err != nil {
 		return nil, err
 	}
-	return transactionMessage(v.s.coordinator.Resolve(ctx, r.GetId(), r.GetNote()))
+	resolution := wire.Resolution{Note: r.GetNote(), AfterCommit: afterCommit}
+	if err := v.s.limits.checkResolution(resolution); err != nil {
+		return nil, err
+	}
+	return transactionMessage(v.s.coordinator.Resolve(ctx, r.GetId(), resolution))
 }
 
-func (l *Limits) checkNote(note string) error {
-	if note == "" || len(note) > l.MaxNoteBytes {
-		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("say what was found and done, in 1 to %d bytes", l.MaxNoteBytes), "it has %d bytes", len(note)), "note")
+func (l *Limits) checkResolution(r wire.Resolution) error {
+	if r.AfterCommit != "" && r.AfterCommit != "run" && r.AfterCommit != "drop" {
+		return reason.InField(reason.NotOneOf(r.AfterCommit, "run", "drop"), "after_commit")
+	}
+	if r.Note == "" || len(r.Note) > l.MaxNoteBytes {
+		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("say what was found and done, in 1 to %d bytes", l.MaxNoteBytes), "it has %d bytes", len(r.Note)), "note")
 	}
 	return nil
 }
@@ -80,8 +90,8 @@ func (l *Limits) settlement(branch string, b *rest.SettleBody) (wire.Settlement,
 	if n, err := strconv.ParseUint(branch, 10, 32); err != nil || n == 0 || strconv.FormatUint(n, 10) != branch {
 		return wire.Settlement{}, reason.InField(reason.New(reason.InvalidField, `the ids of a transaction's branches are "1", "2" and so on: see GET /v1/transactions/{id}`, "%.40q is no branch", branch), "branch")
 	}
-	if b.Outcome != "committed" && b.Outcome != "rolled_back" {
-		return wire.Settlement{}, reason.InField(reason.NotOneOf(b.Outcome, "committed", "rolled_back"), "outcome")
+	if known := []string{"committed", "rolled_back", "done", "undone"}; !slices.Contains(known, b.Outcome) {
+		return wire.Settlement{}, reason.InField(reason.NotOneOf(b.Outcome, known...), "outcome")
 	}
 	if strings.TrimSpace(b.Reason) == "" || len(b.Reason) > l.MaxNoteBytes {
 		return wire.Settlement{}, reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("say what was found, in 1 to %d bytes", l.MaxNoteBytes), "%.40q is blank, or has more", b.Reason), "reason")

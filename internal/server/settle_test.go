@@ -17,7 +17,7 @@ func TestSettlementIsChecked(t *testing.T) {
 		{"1", "rolled_back", strings.Repeat("x", l.MaxNoteBytes), ""},
 		{"0", "committed", "x", "branch"},
 		{"01", "committed", "x", "branch"},
-		{"1", "done", "x", "outcome"},
+		{"1", "finished", "x", "outcome"},
 		{"1", "committed", "", "reason"},
 		{"1", "committed", " \n", "reason"},
 		{"1", "committed", strings.Repeat("x", l.MaxNoteBytes+1), "reason"},

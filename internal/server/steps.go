@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -37,6 +36,12 @@ func (v *transactionService) BeginTransaction(ctx context.Context, r *assentv1.B
 	if b.IdleTimeout, err = duration(r.GetIdleTimeout(), "idle_timeout"); err != nil {
 		return nil, err
 	}
+	if c := r.GetCheck(); c != nil {
+		if err := noUnknown(c, "check"); err != nil {
+			return nil, err
+		}
+		b.Check = &rest.CheckBody{Service: c.GetService(), Action: c.GetAction(), Payload: c.GetPayload()}
+	}
 	begin, err := v.s.limits.beginning(b, traceOfCall(ctx))
 	if err != nil {
 		return nil, err
@@ -59,7 +64,14 @@ func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginnin
 		begin.RetryOf = *b.RetryOf
 	}
 	var err error
-	if begin.Timeout, err = within(b.Timeout, "timeout", l.MinTimeout, l.MaxInteractiveTimeout); err != nil {
+	longest := l.MaxInteractiveTimeout
+	if b.Check != nil {
+		longest = wire.MaxSagaTime // it can have actions alone
+		if begin.Check, err = checkBack(b.Check); err != nil {
+			return begin, err
+		}
+	}
+	if begin.Timeout, err = within(b.Timeout, "timeout", l.MinTimeout, longest); err != nil {
 		return begin, err
 	}
 	begin.IdleTimeout, err = within(b.IdleTimeout, "idle_timeout", l.MinIdleTimeout, l.MaxTimeout)
@@ -106,22 +118,13 @@ func (v *transactionService) EnlistOperations(ctx context.Context, r *assentv1.E
 	if err := checkNamed(r, r.GetId()); err != nil {
 		return nil, err
 	}
-	b := &rest.EnlistBody{Step: r.GetStep(), StepKey: given(r.GetStepKey()), Operations: make([]rest.StepOperationBody, len(r.GetOperations()))}
+	b := &rest.EnlistBody{Step: r.GetStep(), StepKey: given(r.GetStepKey()), Operations: make([]rest.OperationBody, len(r.GetOperations()))}
+	var err error
 	for i, op := range r.GetOperations() {
-		at := fmt.Sprintf("operations[%d]", i)
-		if err := noUnknown(op, at); err != nil {
-			return nil, err
-		}
-		when, err := whens.read(op.GetWhen(), at+".when")
-		if err != nil {
-			return nil, err
-		}
-		b.Operations[i] = rest.StepOperationBody{Service: op.GetService(), Payload: op.GetPayload(), When: when}
-		if b.Operations[i].Locks, err = locksOfOperation(op.GetLocks(), i); err != nil {
+		if b.Operations[i], err = operationBody(op, i); err != nil {
 			return nil, err
 		}
 	}
-	var err error
 	if b.Locks, err = serviceLocks(r.GetLocks()); err != nil {
 		return nil, err
 	}
@@ -189,18 +192,19 @@ func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 		return s, reason.New(reason.EmptyOperations, "name at least one operation; locks alone go to …/locks", "the step has no operations").About("operations")
 	}
 	keys := len(b.Locks)
+	var names operationNames
 	for i := range b.Operations {
 		op := &b.Operations[i]
 		keys += len(op.Locks)
-		if err := operation(&rest.OperationBody{Service: op.Service, Payload: op.Payload, Locks: op.Locks}, i, &s.Operations[i].Operation); err != nil {
+		if err := operation(op, i, &names, &s.Operations[i].Operation); err != nil {
 			return s, err
 		}
 		switch op.When {
-		case "", "prepare":
+		case "", "prepare", "after_commit":
 		case "now":
 			s.Operations[i].Now = true
 		default:
-			return s, reason.InField(reason.NotOneOf(op.When, "now", "prepare"), "operations["+strconv.Itoa(i)+"].when")
+			return s, reason.InField(reason.NotOneOf(op.When, "now", "prepare", "after_commit"), operationField(i, "when"))
 		}
 	}
 	if n := len(b.Operations); n > l.MaxOperations {

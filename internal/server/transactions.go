@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -11,6 +12,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/reason"
@@ -136,15 +138,50 @@ func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) 
 		return nil, err
 	}
 	for i, op := range m.GetOperations() {
-		if err := noUnknown(op, fmt.Sprintf("operations[%d]", i)); err != nil {
-			return nil, err
-		}
-		b.Operations[i] = rest.OperationBody{Service: op.GetService(), Payload: op.GetPayload()}
-		if b.Operations[i].Locks, err = locksOfOperation(op.GetLocks(), i); err != nil {
+		if b.Operations[i], err = operationBody(op, i); err != nil {
 			return nil, err
 		}
 	}
 	return b, nil
+}
+
+// operationMessage is an operation of a submission or of a step.
+type operationMessage interface {
+	proto.Message
+	GetService() string
+	GetPayload() []byte
+	GetLocks() []*assentv1.Lock
+	GetWhen() assentv1.When
+	GetAction() string
+	GetName() string
+	GetAfter() *structpb.ListValue
+	GetDelay() *durationpb.Duration
+	GetAttempts() uint32
+}
+
+func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) {
+	if err := noUnknown(m, fmt.Sprintf("operations[%d]", i)); err != nil {
+		return b, err
+	}
+	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName()}
+	if m.GetAttempts() != 0 {
+		b.Attempts = proto.Uint32(m.GetAttempts())
+	}
+	if m.GetWhen() != 0 {
+		if b.When, err = whens.read(m.GetWhen(), operationField(i, "when")); err != nil {
+			return b, err
+		}
+	}
+	if m.GetDelay() != nil {
+		if b.Delay, err = duration(m.GetDelay(), operationField(i, "delay")); err != nil {
+			return b, err
+		}
+	}
+	if b.After, err = afterBody(m.GetAfter(), i); err != nil {
+		return b, err
+	}
+	b.Locks, err = locksOfOperation(m.GetLocks(), i)
+	return b, err
 }
 
 // submission checks a request and makes it the coordinator's. Payloads are
@@ -165,8 +202,12 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 		s.Refusal = reason.New(reason.TooManyOperations, "split the work, or put more of it into one payload",
 			"the transaction has %d operations; at most %d are accepted", n, l.MaxOperations).Exceeds("operations", l.MaxOperations)
 	}
+	longest := wire.MaxSagaTime
+	if slices.ContainsFunc(b.Operations, func(op rest.OperationBody) bool { return op.Action == "" }) {
+		longest = l.MaxTimeout
+	}
 	var err error
-	if s.Timeout, err = within(b.Timeout, "timeout", l.MinTimeout, l.MaxTimeout); err != nil {
+	if s.Timeout, err = within(b.Timeout, "timeout", l.MinTimeout, longest); err != nil {
 		return s, err
 	}
 	if s.Wait, err = parseWait(b.Wait); err != nil {
@@ -181,23 +222,29 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 			"the transaction declares %d keys; at most %d are accepted", keys, l.MaxKeys).Exceeds("operations", l.MaxKeys)
 	}
 	s.Operations = make([]wire.Operation, len(b.Operations))
+	var names operationNames
 	for i := range b.Operations {
-		if err := operation(&b.Operations[i], i, &s.Operations[i]); err != nil {
+		if when := b.Operations[i].When; when != "" && when != "after_commit" {
+			return s, reason.InField(reason.New(reason.InvalidField, `write "after_commit" for an action, or leave it out; "now" is for steps`, "a submission does not take %.60q", when), operationField(i, "when"))
+		}
+		if err := operation(&b.Operations[i], i, &names, &s.Operations[i]); err != nil {
 			return s, err
 		}
 	}
 	return s, nil
 }
 
-func operation(b *rest.OperationBody, i int, op *wire.Operation) error {
+func operation(b *rest.OperationBody, i int, names *operationNames, op *wire.Operation) error {
 	at := func(rest string) string { return "operations[" + strconv.Itoa(i) + "]" + rest }
 	if err := wire.CheckServiceName(b.Service); err != nil {
 		return reason.InField(err, at(".service"))
 	}
 	op.Service = b.Service
-	if len(b.Payload) == 0 {
-		field := at(".payload")
-		return reason.New(reason.InvalidField, "send any JSON value; null is one", "field %q is missing", field).About(field)
+	if err := action(b, i, op); err != nil {
+		return err
+	}
+	if err := names.order(b, i, op); err != nil {
+		return err
 	}
 	var err error
 	if op.Payload, err = compactPayload(b.Payload, at(".payload")); err != nil {
@@ -219,6 +266,9 @@ func operation(b *rest.OperationBody, i int, op *wire.Operation) error {
 // compactPayload removes white space between the tokens, in place, so that equal
 // requests have equal bytes; strings and numbers stay as they are written.
 func compactPayload(payload []byte, field string) ([]byte, error) {
+	if len(payload) == 0 {
+		return nil, reason.New(reason.InvalidField, "send any JSON value; null is one", "field %q is missing", field).About(field)
+	}
 	v := jsontext.Value(payload)
 	if err := v.Compact(jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false)); err != nil {
 		return nil, reason.New(reason.InvalidJSON, "send one JSON value in UTF-8 with every name once in its object",
@@ -244,9 +294,9 @@ func parseWait(s string) (wire.WaitMode, error) {
 // listQuery checks what selects a page. pageSize zero is absent.
 func (l *Limits) listQuery(q wire.ListQuery) (wire.ListQuery, error) {
 	switch q.State {
-	case "", "active", "preparing", "committing", "committed", "aborting", "aborted", "in_doubt", "hazard":
+	case "", "active", "preparing", "committing", "committed", "aborting", "aborted", "in_doubt", "hazard", "stuck", "outbox":
 	default:
-		return q, reason.InField(reason.NotOneOf(q.State, "active", "preparing", "committing", "committed", "aborting", "aborted", "in_doubt", "hazard"), "state")
+		return q, reason.InField(reason.NotOneOf(q.State, "active", "preparing", "committing", "committed", "aborting", "aborted", "in_doubt", "hazard", "stuck", "outbox"), "state")
 	}
 	if q.Service != "" {
 		if err := wire.CheckServiceName(q.Service); err != nil {
@@ -308,7 +358,7 @@ func transactionJSON(t *wire.Transaction) rest.Transaction {
 		out.Branches[i] = rest.Branch{
 			ID: b.ID, Service: b.Service, State: b.State, Vote: b.Vote, Operations: b.Operations, Attempts: b.Attempts,
 			LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt),
-			Results: values(b.Results), Payloads: values(b.Payloads),
+			Results: values(b.Results), Payloads: values(b.Payloads), Action: b.Action, When: b.When, Result: readable(b.Result),
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &rest.Settlement{Outcome: s.Outcome, Reason: s.Reason, At: rest.TimeOf(s.At)}
@@ -366,6 +416,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 			Id: b.ID, Service: b.Service, State: branchStates.values[b.State], Vote: votes.values[b.Vote], Results: b.Results,
 			Operations: b.Operations, Attempts: b.Attempts, LastError: utf8Only(b.LastError),
 			Hazard: outcomes.values[b.Hazard], Resolution: utf8Only(b.Resolution), RetryAt: timestamp(b.RetryAt), Payloads: b.Payloads,
+			Action: b.Action, When: whens.values[b.When], Result: b.Result,
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &assentv1.Settlement{Outcome: outcomes.values[s.Outcome], Reason: utf8Only(s.Reason), At: timestamp(s.At)}

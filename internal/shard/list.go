@@ -17,13 +17,14 @@ type Listed struct {
 	// What the record said when the shard stood still: one that has not ended goes on changing.
 	Status   txn.Status
 	Marked   bool         // listed among the hazards
+	Posted   bool         // it has actions in the outbox
 	Branches []txn.Branch // only the names of their services may be read
 
 	Unrecorded bool // that it has ended: the record follows, or this was a leader's who is deposed
 }
 
 func listed(t *txn.Txn) Listed {
-	return Listed{ID: t.ID, Txn: t, Status: t.Status, Marked: t.Marked(), Branches: t.Branches}
+	return Listed{ID: t.ID, Txn: t, Status: t.Status, Marked: t.Marked(), Posted: t.Posted(), Branches: t.Branches}
 }
 
 // relist notes what an effect changes in lists. An entry often has several effects on one
@@ -87,4 +88,20 @@ func (s *Shard) InDoubt() (n int, oldestMs uint64) {
 		}
 	}
 	return n, oldestMs
+}
+
+// StuckUndos counts the undos that have failed for long, by service.
+func (s *Shard) StuckUndos() map[string]int {
+	stuck := map[string]int{}
+	for _, r := range s.runs { // order does not matter: counts
+		if !r.acts || r.t.Status != txn.Aborting {
+			continue
+		}
+		for i := range r.branches {
+			if b, rec := &r.branches[i], &r.t.Branches[i]; b.stuck && b.ackedFate == 0 && rec.Fate == txn.FateFinishing {
+				stuck[rec.Service]++
+			}
+		}
+	}
+	return stuck
 }

@@ -22,7 +22,7 @@ var Interactive = Work{1}
 func WorkOf(branches []txn.BeginBranch) Work {
 	var b []byte
 	for i := range branches {
-		b = appendWork(b, branches[i].Service, uint32(len(branches[i].Ops)), &branches[i].Digest)
+		b = appendWork(b, branches[i].Service, uint32(len(branches[i].Ops)), &branches[i].Digest, branches[i].After)
 	}
 	return sha256.Sum256(b)
 }
@@ -33,16 +33,19 @@ func workOf(t *txn.Txn) Work {
 	}
 	var b []byte
 	for i := range t.Branches {
-		b = appendWork(b, t.Branches[i].Service, t.Branches[i].Count, &t.Branches[i].Digest)
+		b = appendWork(b, t.Branches[i].Service, t.Branches[i].Count, &t.Branches[i].Digest, t.Branches[i].After)
 	}
 	return sha256.Sum256(b)
 }
 
-func appendWork(dst []byte, service string, operations uint32, digest *[32]byte) []byte {
+func appendWork(dst []byte, service string, operations uint32, digest *[32]byte, after []uint32) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(service)))
 	dst = append(dst, service...)
 	dst = binary.AppendUvarint(dst, uint64(operations))
-	return append(dst, digest[:]...)
+	for _, i := range after {
+		dst = binary.AppendUvarint(dst, uint64(i)+1)
+	}
+	return append(append(dst, 0), digest[:]...)
 }
 
 // Asks reports whether a transaction is what a request asks for, by the digest of the

@@ -48,7 +48,7 @@ func (s *ServiceSpec) Check() error {
 		{"http.status", s.StatusURL, true},
 		{"http.execute", s.ExecuteURL, true},
 	} {
-		if u.url == "" && u.optional {
+		if u.url == "" && (u.optional || !s.Prepares()) {
 			continue
 		}
 		if err := checkURL(u.url); err != nil {
@@ -70,6 +70,9 @@ func (s *ServiceSpec) Check() error {
 	case "", "coordinator", "participant":
 	default:
 		return reason.InField(reason.NotOneOf(s.Isolation, "coordinator", "participant"), "isolation")
+	}
+	if err := s.checkActions(); err != nil {
+		return err
 	}
 	return s.checkCalls()
 }
@@ -141,17 +144,24 @@ func checkCapabilities(names []string) error {
 	return nil
 }
 
-const maxServiceNameBytes = 63
+const (
+	maxNameBytes = 63
+	nameHint     = "1 to 63 characters: a-z, 0-9, '.', '_' and '-', the first a letter or digit"
+)
 
-// CheckServiceName refuses what cannot be the name of a service.
-func CheckServiceName(name string) error {
-	ok := name != "" && len(name) <= maxServiceNameBytes
+func isName(name string) bool {
+	ok := name != "" && len(name) <= maxNameBytes
 	for i := 0; ok && i < len(name); i++ {
 		c := name[i]
 		ok = c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || i > 0 && (c == '.' || c == '_' || c == '-')
 	}
-	if !ok {
-		return reason.New(reason.InvalidService, "1 to 63 characters: a-z, 0-9, '.', '_' and '-', the first a letter or digit", "%.80q is not a service name", name)
+	return ok
+}
+
+// CheckServiceName refuses what cannot be the name of a service.
+func CheckServiceName(name string) error {
+	if !isName(name) {
+		return reason.New(reason.InvalidService, nameHint, "%.80q is not a service name", name)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ type ServiceHealth struct {
 	RetryAt      time.Time `json:"RetryAt"` // when the next of them is asked
 
 	Outbox int `json:"Outbox,omitzero"` // actions that are to follow commits
-	Stuck  int `json:"Stuck,omitzero"`  // transactions with an undo here that has failed for long
+	Stuck  int `json:"Stuck,omitzero"`  // undos that have failed for long
 }
 
 // Waking is what a service said when it was asked at once for what it owes.

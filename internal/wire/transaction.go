@@ -151,6 +151,12 @@ type Settlement struct {
 	Force  bool `json:"Force"`  // also while the participant answers
 }
 
+// Resolution is how an operator closes a hazard.
+type Resolution struct {
+	Note        string `json:"Note"`
+	AfterCommit string `json:"AfterCommit,omitzero"` // run or drop: what becomes of the actions that it holds back
+}
+
 // ListQuery selects transactions.
 type ListQuery struct {
 	State     string `json:"State"`     // empty: all; "in_doubt": committing and aborting; "hazard": open hazards; "stuck", "outbox": with such actions

@@ -892,8 +892,8 @@ type BeginTransactionRequest struct {
 	// UUIDv7 in canonical text. Made by the server when absent; the request is then
 	// not safely repeatable.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// How long the transaction may take until its decision: 10 ms to 1 hour. Absent:
-	// the server's default (1 minute).
+	// How long the transaction may take until its decision: 10 ms to 1 hour, or to 30
+	// days with a check. Absent: the server's default (1 minute).
 	Timeout *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// How long nothing may be heard of the client: 100 ms to 10 minutes. Absent: the
 	// server's default (10 s).
@@ -1136,7 +1136,7 @@ type StepOperation struct {
 	// An action of the service. It locks only the keys that it names. With an undo it runs
 	// before the decision, without one after the commit. Absent: the operation is prepared.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
-	// What later operations of this request call this one: 1 to 63 characters.
+	// What later operations of this request call this one: at most 128 bytes.
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	// Names of earlier operations of this request that must be prepared or done first. Empty:
 	// none. Absent: an action with an undo follows the prepares and the one before it.
@@ -2105,7 +2105,7 @@ type Operation struct {
 	// An action of the service. It locks only the keys that it names. With an undo it runs
 	// before the decision, without one after the commit. Absent: the operation is prepared.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
-	// What later operations of this request call this one: 1 to 63 characters.
+	// What later operations of this request call this one: at most 128 bytes.
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	// Names of earlier operations of this request that must be prepared or done first. Empty:
 	// none. Absent: an action with an undo follows the prepares and the one before it.
@@ -3803,7 +3803,7 @@ type ServiceHealth struct {
 	RetryAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=retry_at,proto3" json:"retry_at,omitempty"`
 	// Actions that are to follow commits, those of undecided transactions included.
 	Outbox uint32 `protobuf:"varint,8,opt,name=outbox,proto3" json:"outbox,omitempty"`
-	// Transactions with an undo here that has failed for a minute.
+	// Undos that have failed for a minute.
 	Stuck         uint32 `protobuf:"varint,9,opt,name=stuck,proto3" json:"stuck,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

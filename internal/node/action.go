@@ -1,0 +1,190 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// What requests say of actions, made into records. When an action runs is taken from the registry
+// once, and stays as the record has it. What operations wait for is in order.go.
+
+// actionOf is what the record says of an operation's action; nil: it is prepared.
+func actionOf(op *wire.Operation, now bool, v *txn.Service, at place) (*txn.Action, *reason.Error) {
+	if op.Action == "" {
+		if v.PrepareURL == "" {
+			return nil, reason.New(reason.CannotPrepare, actionsHint(v), "%s names no action, and service %q has actions alone", at, v.Name).About(at.String() + ".action")
+		}
+		return nil, nil
+	}
+	known := v.Action(op.Action)
+	if known == nil {
+		return nil, unknownAction(v, op.Action).About(at.String() + ".action")
+	}
+	misfit := func(field, hint, why string) (*txn.Action, *reason.Error) {
+		field = at.String() + "." + field
+		return nil, reason.New(reason.InvalidAction, hint, "field %q: action %q of service %q %s", field, op.Action, v.Name, why).About(field)
+	}
+	undoable := known.UndoURL != "" && !op.AfterCommit
+	switch {
+	case undoable && op.Delay != 0:
+		return misfit("delay", `add "when": "after_commit", or leave it out`, "runs before the decision, and only what follows the commit can be delayed")
+	case undoable:
+		return &txn.Action{Name: known.Name, Kind: txn.Undoable, InOrder: op.After == nil, Now: now, Tombstone: known.Tombstone, Attempts: op.Attempts}, nil
+	case now:
+		return misfit("when", `register it with an "undo", or let it run after the commit`, "has no undo, so an abort could not take it back")
+	case op.Attempts != 0:
+		return misfit("attempts", "leave it out", "runs after the commit, and is repeated until it succeeds")
+	case len(op.Locks) > 0:
+		return misfit("locks", "leave them out", "runs after the commit, when the transaction holds no locks any more")
+	}
+	return &txn.Action{Name: known.Name, Kind: txn.Retriable, DelayMs: uint64(op.Delay.Milliseconds())}, nil
+}
+
+func unknownAction(v *txn.Service, name string) *reason.Error {
+	return reason.New(reason.UnknownAction, actionsHint(v), "service %q has no action %q", v.Name, name)
+}
+
+func actionsHint(v *txn.Service) string {
+	const shown = 10
+	if len(v.Actions) == 0 || len(v.Actions) > shown {
+		return `name one of the "actions" that are registered at /v1/services/` + v.Name
+	}
+	names := make([]string, len(v.Actions))
+	for i := range v.Actions {
+		names[i] = v.Actions[i].Name
+	}
+	return "name one of its actions: " + strings.Join(names, ", ")
+}
+
+// tooEarly says why a request's action is not registered, while none can be.
+func (n *Node) tooEarly(refused *reason.Error, acts func() bool) *reason.Error {
+	if refused == nil || refused.Code != reason.UnknownAction && refused.Code != reason.UnknownService || n.Level() >= txn.LevelActions || !acts() {
+		return refused
+	}
+	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again", "there are no actions until every node knows them")
+	err.RetryAfterMs = 1000
+	return err
+}
+
+// writeAction adds to a digest which action an operation is, and when it is to run. How often it is
+// tried is left out, as the timeout is of shard.Work.
+func writeAction(op *wire.Operation, text func([]byte), count func(uint64)) {
+	text([]byte(op.Action))
+	flags := uint64(0)
+	if op.AfterCommit {
+		flags |= 1
+	}
+	if op.After != nil && op.Action != "" {
+		flags |= 2
+	}
+	count(flags)
+	count(uint64(op.Delay.Milliseconds()))
+	count(uint64(len(op.After)))
+	for _, i := range op.After {
+		count(uint64(i))
+	}
+}
+
+// actionDigest is that of an action's branch. No participant sees it: it tells one request's work from another's.
+func actionDigest(op *wire.Operation) [32]byte {
+	return digestOf(func(text func([]byte), count func(uint64)) {
+		count(0) // no payload begins like that
+		text(op.Payload)
+		writeAction(op, text, count)
+	})
+}
+
+// openChecked begins a transaction that has a check.
+func (n *Node) openChecked(ctx context.Context, c txn.Open, q *wire.Check) (wire.Transaction, *reason.Error) {
+	t, refused := n.withRegistry(ctx, func() []string { return []string{q.Service} }, func(reg *registry) (wire.Transaction, *reason.Error) {
+		c.Check = &txn.CheckBack{Service: q.Service, Action: q.Action, Payload: q.Payload}
+		v, refused := reg.active(q.Service)
+		if refused == nil && v.Action(q.Action) == nil {
+			refused = unknownAction(v, q.Action).About("check.action")
+		}
+		if refused == nil {
+			c.Check.Generation = v.Generation
+		} else if refused = n.unlessBegun(ctx, c.ID, refused); refused != nil {
+			return wire.Transaction{}, refused
+		}
+		return n.open(ctx, &c)
+	})
+	return t, n.tooEarly(refused, func() bool { return true })
+}
+
+// unlessBegun drops the refusal of an id that has a record: that answers, whatever the registry says by now.
+func (n *Node) unlessBegun(ctx context.Context, id txnid.ID, refused *reason.Error) *reason.Error {
+	if err := n.settled(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
+		if sh.State().Get(id) != nil {
+			refused = nil
+		}
+	}); err != nil {
+		return err
+	}
+	return refused
+}
+
+// sameCheck reports whether a transaction has the check that a request names, or both have none.
+func sameCheck(t *txn.Txn, q *txn.CheckBack) bool {
+	i := t.CheckBranch()
+	if i < 0 || q == nil {
+		return t.NeverBegun || i < 0 && q == nil
+	}
+	b := &t.Branches[i]
+	if b.Service != q.Service || b.Act.Name != q.Action {
+		return false
+	}
+	if len(b.Ops) == 0 { // the payload is not kept once it is of no use
+		return true
+	}
+	same := func(payloads [][]byte) bool { return bytes.Equal(payloads[0], b.Ops[0]) }
+	given := [][]byte{q.Payload}
+	return same(given) || slices.ContainsFunc(respelled(given), same)
+}
+
+var actionTimes = [...]string{txn.Undoable: "before_commit", txn.Retriable: "after_commit", txn.Check: "check"}
+
+// addAction tells what a branch is that is an action, and what it has answered.
+func addAction(out *wire.Branch, b *txn.Branch) {
+	a := b.Act
+	out.Action, out.When = a.Name, actionTimes[a.Kind]
+	switch {
+	case a.Progress == txn.Refused && len(a.Result) > 0: // its reason, which is no JSON
+		out.LastError = string(a.Result)
+	case len(a.Result) > 0:
+		out.Result = a.Result
+	case len(out.Results) > 0:
+		out.Result = out.Results[0]
+	}
+	out.Results = nil
+	if b.Fate == txn.FateHazardCommitted || b.Fate == txn.FateHazardRolledBack {
+		out.Hazard = outcomeName(b, b.Fate == txn.FateHazardCommitted)
+	}
+}
+
+func serviceActions(specs []wire.Action) (list []txn.ServiceAction) {
+	for _, a := range specs {
+		list = append(list, txn.ServiceAction{
+			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, TimeoutMs: uint32(a.Timeout.Milliseconds()),
+		})
+	}
+	return list
+}
+
+func describeActions(list []txn.ServiceAction) (specs []wire.Action) {
+	for _, a := range list {
+		specs = append(specs, wire.Action{
+			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond,
+		})
+	}
+	return specs
+}

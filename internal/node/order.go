@@ -1,0 +1,100 @@
+package node
+
+import (
+	"context"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// Operations name earlier ones, and yet may wait in a circle: all that is prepared at one service is
+// one branch, which waits for whatever any of its operations names.
+
+// comesAfter adds another branch to those that one waits for.
+func comesAfter(after []uint32, self, other int) []uint32 {
+	if self == other || slices.Contains(after, uint32(other)) {
+		return after
+	}
+	return append(after, uint32(other))
+}
+
+// checkOrder refuses branches of which one could never begin.
+func checkOrder(branches []txn.Branch) *reason.Error {
+	follows := func(i uint32) bool { return branches[i].Act != nil && branches[i].Act.Kind == txn.Retriable }
+	t := txn.Txn{Branches: branches}
+	entered, left := make([]bool, len(branches)), make([]bool, len(branches))
+	var visit func(i uint32) *reason.Error
+	visit = func(i uint32) *reason.Error {
+		switch {
+		case left[i]:
+			return nil
+		case entered[i]:
+			return reason.New(reason.InvalidOrder, `change "after": the operations that one service prepares are prepared together`,
+				"an operation at service %q waits for one that waits for it", branches[i].Service).About("operations")
+		}
+		entered[i] = true
+		for _, j := range t.Needs(int(i)) {
+			if follows(j) && !follows(i) {
+				return reason.New(reason.InvalidOrder, `take it out of "after"`, "an operation at service %q comes before the commit, and waits for action %q of service %q, which comes after it",
+					branches[i].Service, branches[j].Act.Name, branches[j].Service).About("operations")
+			}
+			if err := visit(j); err != nil {
+				return err
+			}
+		}
+		left[i] = true
+		return nil
+	}
+	for i := range branches {
+		if err := visit(uint32(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkBeginOrder(c *txn.Begin) *reason.Error {
+	if !slices.ContainsFunc(c.Branches, func(b txn.BeginBranch) bool { return len(b.After) > 0 }) {
+		return nil
+	}
+	branches := make([]txn.Branch, len(c.Branches))
+	for i, b := range c.Branches {
+		branches[i] = txn.Branch{Service: b.Service, Act: b.Act, After: b.After}
+	}
+	return checkOrder(branches)
+}
+
+// checkStepOrder looks at a step together with those that were taken. A circle that two steps close
+// which are under way at once ends with the transaction's timeout.
+func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist) *reason.Error {
+	if !slices.ContainsFunc(c.Ops, func(op txn.EnlistOp) bool { return len(op.After) > 0 }) {
+		return nil
+	}
+	var branches []txn.Branch
+	if err := n.home(c.ID).run(ctx, func(sh *shard.Shard) {
+		if t := sh.State().Get(c.ID); t != nil {
+			for i := range t.Branches {
+				b := &t.Branches[i]
+				branches = append(branches, txn.Branch{Service: b.Service, Act: b.Act, After: slices.Clone(b.After)})
+			}
+		}
+	}); err != nil {
+		return asReason(err)
+	}
+	places := make([]int, len(c.Ops))
+	for i, op := range c.Ops {
+		service := c.Branches[op.Branch].Service
+		at := slices.IndexFunc(branches, func(b txn.Branch) bool { return b.Service == service && b.Act == nil })
+		if at < 0 || op.Act != nil {
+			at = len(branches)
+			branches = append(branches, txn.Branch{Service: service, Act: op.Act})
+		}
+		places[i] = at
+		for _, j := range op.After {
+			branches[at].After = comesAfter(branches[at].After, at, places[j])
+		}
+	}
+	return checkOrder(branches)
+}

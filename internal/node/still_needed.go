@@ -1,0 +1,72 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// StillNeeded refuses a registration that leaves out what some transaction has yet to call. One that
+// begins meanwhile is not seen. It loses nothing: it asks until the URL is registered again, or its branch
+// is settled.
+func (l Lists) StillNeeded(ctx context.Context, spec *wire.ServiceSpec) error {
+	old, err := l.Parts.ServicesAt(ctx, spec.Name)
+	if err != nil || len(old) == 0 {
+		return err
+	}
+	if (spec.Prepares() || !old[0].Prepares()) && !slices.ContainsFunc(old[0].Actions, func(a wire.Action) bool { return lacks(spec, a.Name, a.UndoURL != "") != "" }) {
+		return nil
+	}
+	// In the order in which transactions go through them, so that none slips by.
+	for _, state := range []string{"active", "preparing", "in_doubt", "outbox"} {
+		q := wire.ListQuery{State: state, Service: spec.Name, PageSize: 1000}
+		for more := true; more; more = q.PageToken != "" {
+			page, err := l.Transactions(ctx, q)
+			if err != nil {
+				return err
+			}
+			for i := range page.Transactions {
+				if err := misses(&page.Transactions[i], spec); err != nil {
+					return err
+				}
+			}
+			q.PageToken = page.NextPageToken
+		}
+	}
+	return nil
+}
+
+// misses refuses a registration with which a transaction could not end.
+func misses(t *wire.Transaction, spec *wire.ServiceSpec) error {
+	over := []string{"committed", "rolled_back", "read_only", "refused", "hazard", "not_contacted", "done", "undone", "dropped"}
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		if b.Service != spec.Name || t.Terminal() && slices.Contains(over, b.State) {
+			continue
+		}
+		if what := lacks(spec, b.Action, b.When == "before_commit"); what != "" {
+			err := reason.New(reason.StillNeeded, "keep it until the transaction's branch has ended, or settle that branch",
+				"the registration leaves out %s, which branch %s of transaction %s still needs", what, b.ID, t.ID)
+			err.Details = map[string]string{"service": spec.Name, "id": t.ID}
+			return err
+		}
+	}
+	return nil
+}
+
+// lacks names what a registration does not have of an action, or of preparing if none is named.
+func lacks(spec *wire.ServiceSpec, action string, undo bool) string {
+	switch at := slices.IndexFunc(spec.Actions, func(a wire.Action) bool { return a.Name == action }); {
+	case action == "" && !spec.Prepares():
+		return `"http"`
+	case action == "":
+	case at < 0:
+		return "action " + strconv.Quote(action)
+	case undo && spec.Actions[at].UndoURL == "":
+		return "the undo of action " + strconv.Quote(action)
+	}
+	return ""
+}

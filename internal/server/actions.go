@@ -1,0 +1,160 @@
+package server
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+const maxOperationNameBytes = 128
+
+// operationNames are the places of a request's operations so far, by the names that they were given.
+type operationNames map[string]uint32
+
+func operationField(i int, name string) string { return fmt.Sprintf("operations[%d].%s", i, name) }
+
+// order turns the names that an operation comes after into places, and notes its own.
+func (names *operationNames) order(b *rest.OperationBody, i int, op *wire.Operation) error {
+	if b.After != nil {
+		op.After = make([]uint32, 0, len(b.After))
+	}
+	for _, name := range b.After {
+		at, known := (*names)[name]
+		if !known {
+			return reason.InField(reason.New(reason.InvalidOrder, `give an earlier operation of the same request this "name"`, "no operation before this one is named %.80q", name), operationField(i, "after"))
+		}
+		op.After = append(op.After, at)
+	}
+	slices.Sort(op.After)
+	op.After = slices.Compact(op.After)
+	if b.When == "now" && len(op.After) > 0 {
+		return reason.InField(reason.New(reason.InvalidOrder, "send it in a later step", "what runs now waits for no other operation"), operationField(i, "after"))
+	}
+	if b.Name == "" {
+		return nil
+	}
+	if len(b.Name) > maxOperationNameBytes {
+		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("at most %d bytes", maxOperationNameBytes), "it has %d bytes", len(b.Name)), operationField(i, "name"))
+	}
+	if other, taken := (*names)[b.Name]; taken {
+		return reason.InField(reason.New(reason.InvalidField, "give each operation a name of its own", "operations[%d] is named %q, too", other, b.Name), operationField(i, "name"))
+	}
+	if *names == nil {
+		*names = operationNames{}
+	}
+	(*names)[b.Name] = uint32(i)
+	return nil
+}
+
+// action checks what an operation says of its action. Whether that has an undo is the registry's to say.
+func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
+	op.Action, op.AfterCommit = b.Action, b.When == "after_commit"
+	if b.Action == "" {
+		field := ""
+		switch {
+		case op.AfterCommit:
+			field = "when"
+		case b.Delay.Set:
+			field = "delay"
+		case b.Attempts != nil:
+			field = "attempts"
+		default:
+			return nil
+		}
+		return reason.InField(reason.New(reason.InvalidAction, `name an "action", or leave it out`, "this is for actions, and the operation is prepared"), operationField(i, field))
+	}
+	if err := wire.CheckActionName(b.Action, operationField(i, "action")); err != nil {
+		return err
+	}
+	if b.When == "prepare" {
+		return reason.InField(reason.New(reason.InvalidAction, "leave it out", "an action is not prepared"), operationField(i, "when"))
+	}
+	if b.Attempts != nil {
+		if op.Attempts = *b.Attempts; op.Attempts == 0 {
+			return reason.InField(reason.New(reason.InvalidField, "1 or more; without it the action is asked until the timeout", "0 is out of range"), operationField(i, "attempts"))
+		}
+	}
+	if b.Delay.Set {
+		op.Delay, err = within(b.Delay, operationField(i, "delay"), 0, wire.MaxSagaTime)
+	}
+	return err
+}
+
+// afterBody reads a list of names. One that is absent says something else than one that is empty.
+func afterBody(list *structpb.ListValue, i int) ([]string, error) {
+	if list == nil {
+		return nil, nil
+	}
+	names := make([]string, len(list.GetValues()))
+	for j, v := range list.GetValues() {
+		name, ok := v.GetKind().(*structpb.Value_StringValue)
+		if !ok {
+			return nil, reason.InField(reason.New(reason.InvalidField, "write names of operations", "value %d is not a string", j), operationField(i, "after"))
+		}
+		names[j] = name.StringValue
+	}
+	return names, nil
+}
+
+// checkBack checks what is to be asked while a client is silent.
+func checkBack(b *rest.CheckBody) (*wire.Check, error) {
+	if err := wire.CheckServiceName(b.Service); err != nil {
+		return nil, reason.InField(err, "check.service")
+	}
+	if err := wire.CheckActionName(b.Action, "check.action"); err != nil {
+		return nil, err
+	}
+	payload, err := compactPayload(b.Payload, "check.payload")
+	return &wire.Check{Service: b.Service, Action: b.Action, Payload: payload}, err
+}
+
+func actionsBody(m map[string]*assentv1.Action) (map[string]rest.Action, error) {
+	out := make(map[string]rest.Action, len(m))
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		a, at := m[name], fmt.Sprintf("actions.%.80s", name)
+		if err := noUnknown(a, at); err != nil {
+			return nil, err
+		}
+		timeout, err := duration(a.GetTimeout(), at+".timeout")
+		if err != nil {
+			return nil, err
+		}
+		out[name] = rest.Action{Do: a.GetDo(), Undo: a.GetUndo(), Tombstone: a.GetTombstone(), Refused: a.GetRefused(), Credential: a.GetCredential(), Timeout: timeout}
+	}
+	return out, nil
+}
+
+func actionSpecs(m map[string]rest.Action) (list []wire.Action) {
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		a := m[name]
+		list = append(list, wire.Action{Name: name, DoURL: a.Do, UndoURL: a.Undo, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: a.Timeout.Duration})
+	}
+	return list
+}
+
+func actionsJSON(list []wire.Action) map[string]rest.Action {
+	out := make(map[string]rest.Action, len(list))
+	for _, a := range list {
+		out[a.Name] = rest.Action{Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: rest.NonZero(a.Timeout)}
+	}
+	return out
+}
+
+func actionsProto(list []wire.Action) map[string]*assentv1.Action {
+	out := make(map[string]*assentv1.Action, len(list))
+	for _, a := range list {
+		out[a.Name] = &assentv1.Action{Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential}
+		if a.Timeout != 0 {
+			out[a.Name].Timeout = durationpb.New(a.Timeout)
+		}
+	}
+	return out
+}
