@@ -68,6 +68,9 @@ func (c *serveCmd) shard() shard.Config {
 	s.MaxWaitingRequests = c.MaxWaitingRequests
 	s.MaxKeyWaiters = c.MaxKeyWaiters
 	s.MaxLockWaitUs = c.MaxLockWait.Microseconds()
+	s.MaxPreparedUs = c.MaxPreparedTime.Microseconds()
+	s.MaxOutboxActions = c.MaxOutboxActions
+	s.MaxOutboxBytes = int(c.MaxOutboxBytes)
 	s.RetainedTransactions = c.TransactionsRetained
 	s.RetentionMs = uint64(c.Retention.Milliseconds())
 	s.DefaultTimeoutMs = uint32(c.TransactionTimeout.Milliseconds())

@@ -82,6 +82,10 @@ type Serve struct {
 	MaxKeyWaiters        int           `group:"transactions" default:"1000" help:"Transactions that wait for one key; more are refused, unless they are older than those."`
 	MaxLockWait          time.Duration `group:"transactions" default:"0s" help:"Wait for the locks of a one-shot transaction, or of one step, before it is aborted; 0: until its timeout."`
 
+	MaxPreparedTime  time.Duration `group:"actions" default:"5s" help:"Time from the first prepare to the decision, of a transaction with actions that can be undone; then it is aborted, so that databases release their locks. 0: until its timeout."`
+	MaxOutboxActions int           `group:"actions" default:"10000" help:"After-commit actions that wait for one service, in each shard; transactions that add more are refused."`
+	MaxOutboxBytes   Bytes         `group:"actions" default:"64MiB" help:"Size of their payloads, in the same way."`
+
 	MaxRequestBytes    Bytes         `group:"requests" default:"1MiB" help:"Size of a request."`
 	MaxWaitingRequests int           `group:"requests" default:"50000" help:"Requests that wait for an answer; more are refused."`
 	MaxAnswerMemory    Bytes         `group:"requests" default:"128MiB" help:"Memory for large answers that clients have not read yet; further ones wait for it, then are refused."`
@@ -114,6 +118,7 @@ type Serve struct {
 var Groups = kong.Groups{
 	"cluster":      "Cluster",
 	"transactions": "Transactions",
+	"actions":      "Actions",
 	"requests":     "Requests",
 	"services":     "Calls to services",
 	"log":          "Log",
@@ -240,6 +245,7 @@ func (s *Serve) Validate() error {
 		{"max-operations", int64(s.MaxOperations), 1, 1024},
 		{"max-keys", int64(s.MaxKeys), 1, 4096},
 		{"max-key-waiters", int64(s.MaxKeyWaiters), 1, 1_000_000},
+		{"max-outbox-actions", int64(s.MaxOutboxActions), 1, 1_000_000},
 		{"max-waiting-requests", int64(s.MaxWaitingRequests), 1, 1_000_000},
 		{"max-in-flight", int64(s.MaxInFlight), 1, 10_000},
 		{"replicas", int64(s.Replicas), 0, 7},
@@ -255,6 +261,7 @@ func (s *Serve) Validate() error {
 		{"retention", s.Retention, time.Second, 30 * 24 * time.Hour},
 		{"transaction-timeout", s.TransactionTimeout, 10 * time.Millisecond, 10 * time.Minute},
 		{"max-lock-wait", s.MaxLockWait, 0, 10 * time.Minute},
+		{"max-prepared-time", s.MaxPreparedTime, 0, 10 * time.Minute},
 		{"request-timeout", s.RequestTimeout, 10 * time.Millisecond, 10 * time.Minute},
 		{"shutdown-timeout", s.ShutdownTimeout, 0, 10 * time.Minute},
 		{"prepare-timeout", s.PrepareTimeout, 10 * time.Millisecond, 10 * time.Minute},
@@ -270,7 +277,8 @@ func (s *Serve) Validate() error {
 		name          string
 		value, lo, hi Bytes
 	}{
-		{"max-request-bytes", s.MaxRequestBytes, 1 << 10, 8 << 20}, // an entry of the log holds 16 MiB
+		{"max-request-bytes", s.MaxRequestBytes, 1 << 10, 8 << 20},         // an entry of the log holds 16 MiB
+		{"max-outbox-bytes", s.MaxOutboxBytes, s.MaxRequestBytes, 1 << 30}, // an empty outbox takes any payload
 		{"snapshot-bytes", s.SnapshotBytes, 1 << 20, 1 << 40},
 		{"max-answer-memory", s.MaxAnswerMemory, 1 << 20, 1 << 40},
 	} {

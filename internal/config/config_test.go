@@ -43,7 +43,8 @@ func TestDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.HTTP != "127.0.0.1:7070" || s.GRPC != "127.0.0.1:7071" || s.TransactionsRetained != 100_000 || s.Retention != 10*time.Minute ||
-		s.MaxOperations != 64 || s.MaxKeys != 256 || s.MaxRequestBytes != 1<<20 || s.Node != "node-1" {
+		s.MaxOperations != 64 || s.MaxKeys != 256 || s.MaxRequestBytes != 1<<20 || s.Node != "node-1" ||
+		s.MaxPreparedTime != 5*time.Second || s.MaxOutboxActions != 10_000 || s.MaxOutboxBytes != 64<<20 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -137,6 +138,9 @@ func TestErrors(t *testing.T) {
 		want []string // in the message
 	}{
 		{name: "no data", want: []string{"--data"}},
+		{name: "no outbox", args: []string{"--data", "d", "--max-outbox-actions", "0"}, want: []string{"--max-outbox-actions is 0"}},
+		{name: "outbox below a request", args: []string{"--data", "d", "--max-outbox-bytes", "512KiB"}, want: []string{"--max-outbox-bytes is 512KiB", "1.0MiB"}},
+		{name: "prepared for hours", args: []string{"--data", "d", "--max-prepared-time", "2h"}, want: []string{"--max-prepared-time is 2h"}},
 		{name: "bad flag", args: []string{"--data", "d", "--retention", "soon"}, want: []string{"--retention", "soon"}},
 		{name: "unknown flag", args: []string{"--data", "d", "--retentoin", "1m"}, want: []string{"--retentoin", "--retention"}},
 		{name: "bad environment", env: [2]string{"ASSENT_MAX_KEYS", "many"}, args: []string{"--data", "d"}, want: []string{"ASSENT_MAX_KEYS", "many"}},
