@@ -18,7 +18,8 @@ import (
 type benchCmd struct {
 	Concurrency  int           `default:"64" help:"Clients that each wait for their answer."`
 	Branches     int           `default:"2" help:"Participants in a transaction."`
-	Keys         int           `default:"1" help:"Locks that each operation declares; 0: it takes its whole service."`
+	Actions      bool          `help:"Measure sagas: each participant does an action that can be undone, one after the other, instead of preparing."`
+	Keys         int           `default:"1" help:"Locks that each operation declares; 0: it takes its whole service, and an action nothing."`
 	Payload      int           `default:"64" help:"Bytes of each operation's payload."`
 	Services     int           `help:"Services to register besides, which take part in nothing."`
 	Open         int           `help:"Transactions to keep open besides, waiting for a lock."`
@@ -50,7 +51,10 @@ Rates depend on the machine, so the same run measures a floor, in turns with the
 transactions: the bare HTTP calls that one transaction needs (one from the client,
 two for each participant, with the same bodies, clients and code) and bare appends
 of the same number and size to the same kind of log. ratio_to_floor is transactions
-per second over what the slower of the two would allow.`
+per second over what the slower of the two would allow.
+
+With --actions a participant gets one call, and so does the floor. The audit wants
+every action done exactly once, after the one before it, and none undone.`
 }
 
 // Run runs the benchmark.
@@ -60,6 +64,9 @@ func (c *benchCmd) Run() error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
+	}
+	if c.Actions && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || len(c.DSN) > 0 || c.Participants != "http") {
+		return &exitError{exitUsage, errors.New("--actions is a measurement of its own: leave out --suite, --scaling, --contention, --by-hand, --dsn and --participants")}
 	}
 	if c.Suite {
 		suite, err := bench.RunSuite(ctx, self, c.Dir, os.Stderr)
@@ -102,7 +109,7 @@ func (c *benchCmd) Run() error {
 	cfg := bench.Config{
 		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
 		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
-		Apart: c.Participants == "postgres-agents",
+		Apart: c.Participants == "postgres-agents", Actions: c.Actions,
 	}
 	if c.ByHand != "" {
 		if err := c.onItsOwn("--by-hand"); err != nil {

@@ -33,6 +33,7 @@ type Config struct {
 	Shards      int    // that it spreads transactions over; 0: 1
 	Concurrency int    // clients that wait for their answer
 	Branches    int    // participants in a transaction, one operation each
+	Actions     bool   // the operations are actions with an undo: a saga
 	Keys        int    // locks of each operation; 0: its whole service
 	Payload     int    // bytes of each operation's payload
 	Services    int    // registered besides, taking part in nothing
@@ -59,6 +60,8 @@ type Report struct {
 	Open        int `json:"open_transactions"`
 	Rounds      int `json:"rounds"`
 
+	Actions bool `json:"actions,omitempty"` // the branches are those of a saga
+
 	Transactions int64   `json:"transactions"` // committed and audited
 	Refused      int64   `json:"refused"`      // by an overloaded coordinator; not counted above
 	TxnPerSecond float64 `json:"txn_per_second"`
@@ -72,7 +75,7 @@ type Report struct {
 	RatioToFloor      float64 `json:"ratio_to_floor"`
 	FloorCallP50      float64 `json:"floor_call_p50_ms"`
 	FloorAppendP50    float64 `json:"floor_append_p50_ms"`
-	// P50ToFloor is P50 over three bare calls and two bare appends, one after the other.
+	// P50ToFloor is P50 over the bare calls and appends that a client waits for, one after the other.
 	P50ToFloor float64 `json:"p50_to_floor"`
 
 	CoordinatorCPU  float64 `json:"coordinator_cpu_us_per_txn"`
@@ -88,8 +91,8 @@ type Report struct {
 	Ratios []float64 `json:"ratios"` // of each round
 }
 
-// Run runs the benchmark. It fails if any transaction was not prepared and
-// committed exactly once at each of its participants.
+// Run runs the benchmark. It fails if any transaction did not take effect
+// exactly once at each of its participants.
 func Run(ctx context.Context, cfg Config, progress io.Writer) (*Report, error) {
 	if cfg.URL != "" && (cfg.Open > 0 || cfg.Nodes > 1 || cfg.Shards > 1) {
 		return nil, errors.New("transactions that stay open, several nodes and shards are for a coordinator of the benchmark's own: leave out --url, or the others")
@@ -235,7 +238,7 @@ func (b *run) warmUp(ctx context.Context) error {
 
 func (b *run) report(rounds []round, spent use, total int) *Report {
 	cfg := b.cfg
-	r := &Report{Concurrency: cfg.Concurrency, Branches: cfg.Branches, Keys: cfg.Keys, Payload: cfg.Payload, Services: cfg.Services, Nodes: max(cfg.Nodes, 1), Shards: max(cfg.Shards, 1), Open: cfg.Open, Rounds: cfg.Rounds, Transactions: int64(total)}
+	r := &Report{Concurrency: cfg.Concurrency, Branches: cfg.Branches, Actions: cfg.Actions, Keys: cfg.Keys, Payload: cfg.Payload, Services: cfg.Services, Nodes: max(cfg.Nodes, 1), Shards: max(cfg.Shards, 1), Open: cfg.Open, Rounds: cfg.Rounds, Transactions: int64(total)}
 	var all, calls []time.Duration
 	var rates, floors, callRates, appendRates, appendTimes []float64
 	for _, x := range rounds {
@@ -255,7 +258,8 @@ func (b *run) report(rounds []round, spent use, total int) *Report {
 	slices.Sort(calls)
 	r.P50, r.P99, r.P999 = ms(quantile(all, 0.5)), ms(quantile(all, 0.99)), ms(quantile(all, 0.999))
 	r.FloorCallP50 = ms(quantile(calls, 0.5))
-	if floor := 3*r.FloorCallP50 + 2*r.FloorAppendP50; floor > 0 {
+	s := shapeOf(r.Branches, r.Actions)
+	if floor := float64(s.awaitedCalls)*r.FloorCallP50 + float64(s.awaitedAppends)*r.FloorAppendP50; floor > 0 {
 		r.P50ToFloor = r.P50 / floor
 	}
 	per := spent.perTxn(total)
@@ -287,19 +291,20 @@ func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 // Print writes the report for people.
 func (r *Report) Print(w io.Writer) {
+	s := shapeOf(r.Branches, r.Actions)
 	fmt.Fprintf(w, `
-%d clients, %d participants, %d keys each, payloads of %d bytes; %d nodes, %d shards; medians of %d rounds
+%d clients, %d %s, %d keys each, payloads of %d bytes; %d nodes, %d shards; medians of %d rounds
 besides             %9d idle services, %d open transactions
-transactions        %9.0f /s     %d committed, each prepared and committed exactly once; %d refused
+transactions        %9.0f /s     %d committed, each %s; %d refused
 latency             %9.2f ms p50   %.2f ms p99   %.2f ms p99.9
 floor               %9.0f txn/s  (%d bare calls at %.0f/s beside %.2f bare appends at %.0f/s)
 ratio_to_floor      %9.2f        rounds: %v
-p50 to its floor    %9.2f        of 3 bare calls (%.3f ms) and 2 bare appends (%.3f ms)
+p50 to its floor    %9.2f        of %d bare calls (%.3f ms) and %d bare appends (%.3f ms)
 CPU per transaction %9.0f us     coordinator; %.0f us participants, %.0f us clients
 log per transaction %9.2f appends of %.1f commands, %.0f bytes, %.2f fsyncs
 coordinator memory  %9.0f MiB
-`, r.Concurrency, r.Branches, r.Keys, r.Payload, r.Nodes, r.Shards, r.Rounds, r.Services, r.Open, r.TxnPerSecond, r.Transactions, r.Refused, r.P50, r.P99, r.P999,
-		r.FloorTxnPerSecond, 1+2*r.Branches, r.FloorCalls, r.AppendsPerTxn, r.FloorAppends, r.RatioToFloor, r.Ratios,
-		r.P50ToFloor, r.FloorCallP50, r.FloorAppendP50, r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU,
+`, r.Concurrency, r.Branches, s.branches, r.Keys, r.Payload, r.Nodes, r.Shards, r.Rounds, r.Services, r.Open, r.TxnPerSecond, r.Transactions, s.audited, r.Refused, r.P50, r.P99, r.P999,
+		r.FloorTxnPerSecond, s.calls, r.FloorCalls, r.AppendsPerTxn, r.FloorAppends, r.RatioToFloor, r.Ratios,
+		r.P50ToFloor, s.awaitedCalls, r.FloorCallP50, s.awaitedAppends, r.FloorAppendP50, r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU,
 		r.AppendsPerTxn, r.CommandsPerAppend, r.BytesPerTxn, r.FsyncsPerTxn, r.CoordinatorRSS)
 }

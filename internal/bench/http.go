@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -28,8 +29,12 @@ func (w *httpWorkload) start(ctx context.Context, b *run) (err error) {
 	if w.log, err = openFloorLog(b.dir + "/floor"); err != nil {
 		return err
 	}
+	register := b.register
+	if w.cfg.Actions {
+		register = b.registerAction
+	}
 	for i := range w.cfg.Branches { // each a service of its own
-		if err := b.register(ctx, service(i), w.parts.url+w.path, 1024); err != nil {
+		if err := register(ctx, service(i), w.parts.url+w.path, 1024); err != nil {
 			return err
 		}
 	}
@@ -69,32 +74,46 @@ func (w *httpWorkload) floor(ctx context.Context, b *run, perTxn use, duration t
 		return floor{}, err
 	}
 	// Calls need the processors and appends the disk: side by side at best.
-	f.txnRate = 1 / max(float64(w.callsPerTxn())/f.callRate, perTxn.appends/f.appendRate)
+	f.txnRate = 1 / max(float64(w.shape().calls)/f.callRate, perTxn.appends/f.appendRate)
 	return f, nil
 }
 
-func (w *httpWorkload) callsPerTxn() int { return 1 + 2*w.cfg.Branches }
+func (w *httpWorkload) shape() shape { return shapeOf(w.cfg.Branches, w.cfg.Actions) }
 
-// bareCalls sends the bodies of a transaction's calls - one submission, and for
-// every branch a prepare and a commit - to a handler that reads and answers.
-func (w *httpWorkload) bareCalls(ctx context.Context, b *run, duration time.Duration) (sample, error) {
+// bareCall stands for a call in the floor. Its header is only read.
+type bareCall struct {
+	body   string
+	header http.Header
+}
+
+var jsonHeader = http.Header{"Content-Type": jsonType}
+
+// calls are those that the coordinator makes for a transaction.
+func (w *httpWorkload) calls() []bareCall {
+	if w.cfg.Actions {
+		return sagaCalls(&w.cfg)
+	}
 	const call = `{"transaction":"01a20917-6642-7b1d-9424-f813609991db","cluster":"3f9a60d2c1b84e7f9a0c5d1e2b3f4a5b","branch":1,"service":"bench-0","phase":"commit","attempt":1,"term":1,"token":"00000001-0000000000000001-0000000000000001","shard":0,"shards":1}`
 	prepare := call[:len(call)-1] + `,"operations":[{"payload":"` + strings.Repeat("x", w.cfg.Payload) + `"}],"count":1,"digest":"` + strings.Repeat("0", 64) + `"}`
+	return slices.Repeat([]bareCall{{prepare, jsonHeader}, {call, jsonHeader}}, w.cfg.Branches)
+}
+
+// bareCalls sends a transaction's calls, and its submission, to a handler that reads and answers.
+func (w *httpWorkload) bareCalls(ctx context.Context, b *run, duration time.Duration) (sample, error) {
 	var n atomic.Uint64
-	each := uint64(w.callsPerTxn())
+	calls := w.calls()
 	return b.inParallel(ctx, duration, func(c *client) error {
-		body := call
-		switch k := n.Add(1) % each; {
-		case k == 0:
-			body = b.submission(newID())
-		case k <= uint64(w.cfg.Branches):
-			body = prepare
+		var call bareCall
+		if k := n.Add(1) % uint64(1+len(calls)); k == 0 {
+			call = bareCall{b.submission(newID()), jsonHeader}
+		} else {
+			call = calls[k-1]
 		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.parts.url+"/bare", strings.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.parts.url+"/bare", strings.NewReader(call.body))
 		if err != nil {
 			return err
 		}
-		req.Header["Content-Type"] = jsonType
+		req.Header = call.header
 		status, answer, err := b.do(req, &c.buf)
 		if err == nil && status != http.StatusOK {
 			err = fmt.Errorf("bare call: status %d: %s", status, answer)
@@ -103,13 +122,13 @@ func (w *httpWorkload) bareCalls(ctx context.Context, b *run, duration time.Dura
 	})
 }
 
-// audit waits until every branch has been asked both things once.
+// audit waits until every branch has been asked everything once.
 func (w *httpWorkload) audit(ctx context.Context, transactions int) error {
 	want := transactions * w.cfg.Branches
 	return audited(ctx, func() error {
 		a, err := w.parts.audit(ctx)
 		if err == nil && (a.Once != want || a.Wrong != 0) {
-			err = fmt.Errorf("%d of %d branches were prepared and committed exactly once, %d were not (%s)", a.Once, want, a.Wrong, a.Example)
+			err = fmt.Errorf("%d of %d branches were %s, %d were not (%s)", a.Once, want, w.shape().audited, a.Wrong, a.Example)
 		}
 		return err
 	})

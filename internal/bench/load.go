@@ -144,8 +144,12 @@ func service(i int) string { return "bench-" + strconv.Itoa(i) }
 
 // register registers a service; url takes all its calls.
 func (b *run) register(ctx context.Context, name, url string, inFlight int) error {
+	return b.putService(ctx, name, inFlight, "http", map[string]string{"prepare": url, "commit": url, "rollback": url})
+}
+
+func (b *run) putService(ctx context.Context, name string, inFlight int, kind string, endpoints any) error {
 	body, err := json.Marshal(map[string]any{
-		"http":   map[string]string{"prepare": url, "commit": url, "rollback": url},
+		kind:     endpoints,
 		"limits": map[string]any{"max_in_flight": inFlight, "prepare_timeout": "5m"},
 	})
 	if err != nil {

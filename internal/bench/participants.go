@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// Participants serves services that vote yes and acknowledge at once, and counts
+// Participants serves services that vote yes, acknowledge and act at once, and counts
 // what each branch was asked. It runs in a process of its own.
 //
 //	POST /assent  a participant call       POST /bare  the same body, answered without counting
@@ -40,12 +40,12 @@ type stripe struct {
 	seen map[[38]byte]*counts // transaction and branch as text
 }
 
-type counts struct{ prepared, committed, other uint32 }
+type counts struct{ prepared, committed, done, other uint32 }
 
 // Audit sums up what the branches were asked.
 type Audit struct {
 	Branches  int    `json:"branches"`
-	Once      int    `json:"once"`  // prepared exactly once and committed exactly once
+	Once      int    `json:"once"`  // prepared exactly once and committed exactly once; an action: done exactly once, in its turn
 	Wrong     int    `json:"wrong"` // anything else
 	Example   string `json:"example"`
 	Malformed int    `json:"malformed"`
@@ -132,6 +132,15 @@ func (p *Participants) count(key string) ([]byte, bool) {
 		return yes, true
 	case "commit":
 		c.committed++
+	case "do":
+		before := id
+		before[37]--
+		if id[37] == '1' || s.seen[before] != nil { // the branches of a transaction share a stripe
+			c.done++
+		} else {
+			c.other++
+		}
+		return booked, true
 	default:
 		c.other++
 	}
@@ -145,11 +154,11 @@ func (p *Participants) audit() Audit {
 		s.mu.Lock()
 		for id, c := range s.seen {
 			a.Branches++
-			if *c == (counts{prepared: 1, committed: 1}) {
+			if *c == (counts{prepared: 1, committed: 1}) || *c == (counts{done: 1}) {
 				a.Once++
 			} else {
 				a.Wrong++
-				a.Example = fmt.Sprintf("%s: prepared %d times, committed %d times, %d other calls", id, c.prepared, c.committed, c.other)
+				a.Example = fmt.Sprintf("%s: prepared %d times, committed %d times, done in its turn %d times, %d other calls", id, c.prepared, c.committed, c.done, c.other)
 			}
 		}
 		s.mu.Unlock()

@@ -30,6 +30,21 @@ type workload interface {
 	stop()
 }
 
+// shape is what a transaction over HTTP services cannot do without, and what the audit wants of it.
+type shape struct {
+	calls int // that of the client among them
+	// The client waits for these, one after the other.
+	awaitedCalls, awaitedAppends int
+	branches, audited            string
+}
+
+func shapeOf(branches int, actions bool) shape {
+	if actions { // an append before the first action, and one after each
+		return shape{1 + branches, 1 + branches, 1 + branches, "actions", "done exactly once and in order"}
+	}
+	return shape{1 + 2*branches, 3, 2, "participants", "prepared and committed exactly once"}
+}
+
 // floor is one measurement of it.
 type floor struct {
 	txnRate    float64
@@ -63,6 +78,9 @@ func (b *run) submission(of txnid.ID) string {
 		}
 		s.WriteString(`{"service":"`)
 		s.WriteString(service(i))
+		if b.cfg.Actions {
+			s.WriteString(`","action":"` + actionName)
+		}
 		s.WriteString(`","payload":`)
 		key := b.work.operation(&s, i, id)
 		for k := range b.cfg.Keys {

@@ -18,7 +18,7 @@ func TestBench(t *testing.T) {
 	binary := must(t, released) // built in its own time
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for _, flags := range [][]string{nil, {"--branches", "3", "--keys", "0", "--services", "5", "--open", "20"}} {
+	for _, flags := range [][]string{nil, {"--actions"}, {"--branches", "3", "--keys", "0", "--services", "5", "--open", "20"}} {
 		args := append([]string{"bench", "--concurrency", "8", "--rounds", "2", "--duration", "400ms", "--warmup", "50ms", "--output", "json"}, flags...)
 		cmd := exec.CommandContext(ctx, binary, args...)
 		out, err := cmd.Output()

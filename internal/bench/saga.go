@@ -1,0 +1,41 @@
+package bench
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// This file is what differs when a transaction is a saga: one action at each service, one after the other.
+
+// actionName is the one action of every service.
+const actionName = "book"
+
+// booked is the result of an action, which the coordinator logs for its undo.
+var booked = []byte(`{"booking":"b-0000000001"}`)
+
+// registerAction registers a service with an action that can be undone; url takes all its calls.
+func (b *run) registerAction(ctx context.Context, name, url string, inFlight int) error {
+	return b.putService(ctx, name, inFlight, "actions", map[string]any{actionName: map[string]string{"do": url, "undo": url}})
+}
+
+// sagaCalls are those that the coordinator makes for a saga. What a prepare has in its body besides the
+// payload, they have in headers.
+func sagaCalls(cfg *Config) []bareCall {
+	do := bareCall{body: `"` + strings.Repeat("x", cfg.Payload) + `"`, header: http.Header{
+		"Content-Type":       jsonType,
+		"Idempotency-Key":    {"01a20917-6642-7b1d-9424-f813609991db/1/do"},
+		"Assent-Transaction": {"01a20917-6642-7b1d-9424-f813609991db"},
+		"Assent-Branch":      {"1"},
+		"Assent-Service":     {service(0)},
+		"Assent-Action":      {actionName},
+		"Assent-Cluster":     {"3f9a60d2c1b84e7f9a0c5d1e2b3f4a5b"},
+		"Assent-Token":       {"00000001-0000000000000001-0000000000000001"},
+		"Assent-Term":        {"1"},
+		"Assent-Attempt":     {"1"},
+		"Assent-Shard":       {"0"},
+		"Assent-Shards":      {"1"},
+	}}
+	return slices.Repeat([]bareCall{do}, cfg.Branches)
+}

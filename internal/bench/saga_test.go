@@ -1,0 +1,50 @@
+package bench
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestAuditOfSagas(t *testing.T) {
+	for calls, wrong := range map[string]int{
+		"1/do 2/do":               0,
+		"1/do 1/do 2/do":          1,
+		"2/do 1/do":               1,
+		"1/do 2/do 2/undo 1/undo": 2,
+		"1/do 2/do 2/commit":      1,
+	} {
+		p := NewParticipants()
+		for call := range strings.FieldsSeq(calls) {
+			p.count("01a20917-6642-7b1d-9424-f813609991db/" + call)
+		}
+		if a := p.audit(); a.Wrong != wrong || a.Once != 2-wrong {
+			t.Errorf("%s: %+v, want %d wrong", calls, a, wrong)
+		}
+	}
+}
+
+// A floor with more calls than a transaction needs would flatter the coordinator.
+func TestFloorMakesTheCallsThatItCounts(t *testing.T) {
+	for actions, want := range map[bool]int{false: 5, true: 3} {
+		w := httpWorkload{cfg: Config{Branches: 2, Actions: actions}}
+		if made, counted := 1+len(w.calls()), w.shape().calls; made != want || counted != want {
+			t.Errorf("actions %v: %d calls made, %d counted, want %d", actions, made, counted, want)
+		}
+	}
+}
+
+func TestReportOfSagas(t *testing.T) {
+	b := &run{cfg: Config{Branches: 2, Actions: true}}
+	r := b.report([]round{{
+		txns:  sample{took: []time.Duration{18 * time.Millisecond}, elapsed: time.Second},
+		floor: floor{callTook: []time.Duration{time.Millisecond}, appendTook: 2 * time.Millisecond},
+	}}, use{}, 1)
+	var out strings.Builder
+	r.Print(&out)
+	for _, want := range []string{"2 actions", "done exactly once", "(3 bare calls at", "2.00        of 3 bare calls (1.000 ms) and 3 bare appends (2.000 ms)"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in\n%s", want, out.String())
+		}
+	}
+}
