@@ -11,6 +11,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/assent-tx/assent/internal/rest"
 )
 
@@ -100,9 +102,12 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		row(w, "REASON", abortText(t.Abort))
 	}
 	if t.Hazard {
-		row(w, "HAZARD", "a participant ended otherwise than decided; repair, then: assent txn resolve "+t.ID+" --note ...")
+		row(w, "HAZARD", "a participant ended otherwise than decided; repair, then: "+resolveCommand(t))
 	} else if settled(t) {
-		row(w, "SETTLED", "by an operator; when nothing is left to do: assent txn resolve "+t.ID+" --note ...")
+		row(w, "SETTLED", "by an operator; when nothing is left to do: "+resolveCommand(t))
+	}
+	for _, left := range actionsLeft(t) {
+		row(w, left.label, strings.Join(left.names, ", ")+": "+left.meaning)
 	}
 	if t.WaitsFor != nil {
 		row(w, "WAITS FOR", fmt.Sprintf("%s (%s), held or wanted by %s", plain(t.WaitsFor.Key), t.WaitsFor.Mode, strings.Join(t.WaitsFor.For, ", ")))
@@ -125,21 +130,31 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 	fmt.Fprintln(out)
 	w = table(out, "BRANCH", "SERVICE", "STATE", "VOTE", "TRIES", "NOTE")
 	for _, b := range t.Branches {
-		row(w, b.ID, b.Service, b.State, b.Vote, fmt.Sprint(b.Attempts), branchNote(&b))
+		row(w, b.ID, target(b.Service, b.Action), b.State, b.Vote, fmt.Sprint(b.Attempts), branchNote(&b))
 	}
 	_ = w.Flush() // into memory
 	silentText(out, t)
+	pendingActionsText(out, t)
 	for _, b := range t.Branches {
 		payloadText(out, &b)
+		if len(b.Result) > 0 {
+			b.Results = []jsontext.Value{b.Result}
+		}
 		for _, r := range b.Results {
-			fmt.Fprintf(out, "\nresult of %s: %s\n", b.Service, r)
+			fmt.Fprintf(out, "\nresult of %s: %s\n", target(b.Service, b.Action), r)
 		}
 	}
 }
 
 func branchNote(b *rest.Branch) string {
 	var notes []string
-	if b.Hazard != "" && (b.Settlement == nil || b.Settlement.Outcome != b.Hazard) { // else nobody but the operator says so
+	switch b.When {
+	case afterCommit:
+		notes = append(notes, "after the commit")
+	case "check":
+		notes = append(notes, "decides if the client is silent")
+	}
+	if b.Hazard != "" && b.Action == "" && (b.Settlement == nil || b.Settlement.Outcome != b.Hazard) { // else nobody but the operator says so
 		notes = append(notes, "says "+b.Hazard)
 	}
 	if b.Settlement != nil {
@@ -152,7 +167,11 @@ func branchNote(b *rest.Branch) string {
 		notes = append(notes, "last error: "+plain(b.LastError))
 	}
 	if !b.RetryAt.IsZero() {
-		notes = append(notes, "asked again at "+b.RetryAt.Format(time.RFC3339))
+		at := "asked again at "
+		if b.When == afterCommit && b.Attempts == 0 {
+			at = "due at "
+		}
+		notes = append(notes, at+b.RetryAt.Format(time.RFC3339))
 	}
 	return strings.Join(notes, "; ")
 }

@@ -15,7 +15,7 @@ import (
 
 // serviceCmd is `assent service`.
 type serviceCmd struct {
-	Put    servicePutCmd    `cmd:"" help:"Register a service, or replace its endpoints and limits."`
+	Put    servicePutCmd    `cmd:"" help:"Register a service, or replace its endpoints, actions and limits."`
 	Get    serviceGetCmd    `cmd:"" help:"Show a service."`
 	List   serviceListCmd   `cmd:"" help:"List the services."`
 	Delete serviceDeleteCmd `cmd:"" help:"Drain a service, then remove it."`
@@ -41,6 +41,8 @@ type servicePutCmd struct {
 	MaxInFlight    uint32        `placeholder:"N" help:"Calls at one time."`
 	PrepareTimeout time.Duration `placeholder:"D" help:"One try of prepare."`
 	FinishTimeout  time.Duration `placeholder:"D" help:"One try of commit or rollback."`
+
+	actionFlags
 }
 
 // Help is shown by --help.
@@ -48,14 +50,22 @@ func (*servicePutCmd) Help() string {
 	return `  assent service put bank-a --base http://127.0.0.1:7081
   assent service put bank-b --prepare http://b/p --commit http://b/c --rollback http://b/r --max-in-flight 64
   assent service put bank-c --base http://c/assent --execute http://c/assent/execute
+  assent service put hotel --action book=http://h/book --undo book=http://h/cancel --action mail=http://h/mail
 
-Endpoints and limits of a registered service change at once: what is not named is
+A service prepares operations, has actions, or both.
+
+Endpoints, actions and limits of a registered service change at once: what is not named is
 gone. The identity of the data behind it stays.`
 }
 
 // Run registers.
 func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
+	actions, err := c.actions()
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
 	body := rest.PutServiceBody{
+		Actions:      actions,
 		HTTP:         rest.HTTPEndpoints{Prepare: c.Prepare, Commit: c.Commit, Rollback: c.Rollback, Status: c.Status, Execute: c.Execute},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys, LockPartitions: c.LockPartitions,
 		Limits: rest.ServiceLimits{
@@ -76,8 +86,9 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 			}
 		}
 	}
-	if body.HTTP.Prepare == "" || body.HTTP.Commit == "" || body.HTTP.Rollback == "" {
-		return &exitError{exitUsage, fmt.Errorf("name --prepare, --commit and --rollback, or --base for all of them")}
+	prepares := len(actions) == 0 || body.HTTP != rest.HTTPEndpoints{}
+	if prepares && (body.HTTP.Prepare == "" || body.HTTP.Commit == "" || body.HTTP.Rollback == "") {
+		return &exitError{exitUsage, fmt.Errorf("name --prepare, --commit and --rollback, or --base for all of them; or only --action, for a service that prepares nothing")}
 	}
 	answer, err := c.client().do(ctx, http.MethodPut, servicePath(c.Name), body)
 	if err != nil {
@@ -115,7 +126,7 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 			fmt.Fprintln(out, "no services; register one with: assent service put NAME --base URL")
 			return
 		}
-		w := table(out, "NAME", "STATE", "OPEN", "ANSWERS", "CAPABILITIES", "PREPARE")
+		w := table(out, "NAME", "STATE", "OPEN", "ANSWERS", "CAPABILITIES", "PREPARE", "ACTIONS")
 		for _, s := range list.Services {
 			answers := ""
 			switch {
@@ -124,7 +135,7 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 			case !s.Health.AnsweredAt.IsZero():
 				answers = "yes"
 			}
-			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), answers, strings.Join(s.Capabilities, ","), s.HTTP.Prepare)
+			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), answers, strings.Join(s.Capabilities, ","), s.HTTP.Prepare, actionsSummary(&s))
 		}
 		_ = w.Flush() // into memory
 	})
@@ -138,8 +149,8 @@ type serviceDeleteCmd struct {
 // Help is shown by --help.
 func (*serviceDeleteCmd) Help() string {
 	return `The service takes no new transactions and is removed when its last open one has
-ended. The command waits for that; when --request-wait is over first it shows the
-draining service, which is removed all the same (exit code 3).`
+ended and its outbox is empty. The command waits for that; when --request-wait is over
+first it shows the draining service, which is removed all the same (exit code 3).`
 }
 
 // Run drains and removes.
@@ -158,7 +169,11 @@ func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	if s.State != "removed" {
-		return &exitError{exitUnknown, fmt.Errorf("%s waits for %d open transactions: assent txn list --service %s\n  if it is gone for good, end them by hand: assent txn settle --help", c.Name, s.OpenTransactions, c.Name)}
+		left := fmt.Sprintf("%d open transactions", s.OpenTransactions)
+		if s.Health.Outbox > 0 {
+			left += fmt.Sprintf(" and %d actions in its outbox", s.Health.Outbox)
+		}
+		return &exitError{exitUnknown, fmt.Errorf("%s waits for %s: assent txn list --service %s\n  if it is gone for good, end them by hand: assent txn settle --help", c.Name, left, c.Name)}
 	}
 	return nil
 }
@@ -179,13 +194,16 @@ func serviceText(out io.Writer, s *rest.Service) {
 		}
 		row(w, "CALLS", calls)
 	}
+	backlogRows(w, s)
 	row(w, "GENERATION", fmt.Sprint(s.Generation))
 	optional(w, "IDENTITY", s.Identity)
-	row(w, "PREPARE", s.HTTP.Prepare)
-	row(w, "COMMIT", s.HTTP.Commit)
-	row(w, "ROLLBACK", s.HTTP.Rollback)
-	optional(w, "STATUS", s.HTTP.Status)
-	row(w, "EXECUTE", cmp.Or(s.HTTP.Execute, "none: its operations run at the commit (service put --execute URL)"))
+	if s.HTTP.Prepare != "" {
+		row(w, "PREPARE", s.HTTP.Prepare)
+		row(w, "COMMIT", s.HTTP.Commit)
+		row(w, "ROLLBACK", s.HTTP.Rollback)
+		optional(w, "STATUS", s.HTTP.Status)
+		row(w, "EXECUTE", cmp.Or(s.HTTP.Execute, "none: its operations run at the commit (service put --execute URL)"))
+	}
 	optional(w, "RESOURCES", strings.Join(s.Resources, ", "))
 	row(w, "CAPABILITIES", strings.Join(s.Capabilities, ", "))
 	row(w, "ISOLATION", s.Isolation)
@@ -195,6 +213,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 		row(w, "LIMITS", fmt.Sprintf("%d calls, prepare %v, finish %v", *s.Limits.MaxInFlight, s.Limits.PrepareTimeout, s.Limits.FinishTimeout))
 	}
 	_ = w.Flush() // into memory
+	actionsText(out, s)
 }
 
 func healthText(s *rest.Service) string {

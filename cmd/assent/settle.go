@@ -15,7 +15,7 @@ type txnSettleCmd struct {
 	clientFlags
 	ID      string `arg:"" help:"Id of the transaction."`
 	Branch  string `arg:"" help:"Id of the branch: 1, 2 and so on, as assent txn get shows them."`
-	Outcome string `arg:"" enum:"committed,rolled_back" help:"As found in the participant's data: committed or rolled_back."`
+	Outcome string `arg:"" enum:"committed,rolled_back,done,undone" help:"As found in the participant's data: committed or rolled_back; of an action: done or undone."`
 	Reason  string `required:"" help:"What was found, and who says so; kept with the transaction."`
 	DryRun  bool   `help:"Change nothing, show which keys would be free."`
 	Force   bool   `help:"Also while the participant answers."`
@@ -32,6 +32,14 @@ its data, or a copy of it, and do by hand what is missing there. Then say what i
   assent txn settle ID 2 committed --reason "booked in the restored database" --dry-run
   assent txn settle ID 2 committed --reason "booked in the restored database"
   assent txn resolve ID --note "done"
+
+An action is done if it is in effect, and undone if it is not. One that was to follow
+the commit is dropped by undone:
+
+  assent txn list --state stuck
+  assent txn settle ID 1 undone --reason "refunded by hand"
+  assent txn list --service mail --state outbox
+  assent txn settle ID 3 undone --reason "no such address"
 
 The decision stays: an outcome that contradicts it is a hazard. A settlement cannot be
 changed.
@@ -52,7 +60,7 @@ func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 		heading := "KEYS THAT ARE FREE"
 		if c.DryRun {
 			heading = "KEYS THAT WOULD BE FREE"
-			if t.State == "committing" && c.Outcome != "committed" || t.State == "aborting" && c.Outcome == "committed" {
+			if t.State == "committing" && c.Outcome == "rolled_back" || t.State == "aborting" && (c.Outcome == "committed" || c.Outcome == "done") {
 				fmt.Fprintf(out, "\nThe decision stays: that it is %s here would be a hazard.\n", c.Outcome)
 			}
 		}
@@ -77,9 +85,10 @@ func silentText(out io.Writer, t *rest.Transaction) {
 	}
 }
 
-// settled reports whether an operator ended a branch, and nobody has looked at it since.
+// settled reports whether an operator ended a branch, and nobody has looked at it since. An action
+// after the commit is over with its settlement: there is nothing to resolve.
 func settled(t *rest.Transaction) bool {
-	return slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.Settlement != nil && b.Resolution == "" })
+	return slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.Settlement != nil && b.Resolution == "" && b.When != afterCommit })
 }
 
 func settlementNote(s *rest.Settlement) string {
@@ -89,6 +98,6 @@ func settlementNote(s *rest.Settlement) string {
 // payloadText tells what was to be done by a branch that somebody may have to repair.
 func payloadText(out io.Writer, b *rest.Branch) {
 	for _, p := range b.Payloads {
-		fmt.Fprintf(out, "\noperation of %s: %s\n", b.Service, p)
+		fmt.Fprintf(out, "\noperation of %s: %s\n", target(b.Service, b.Action), p)
 	}
 }

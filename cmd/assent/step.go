@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-json-experiment/json/jsontext"
-
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -24,6 +22,7 @@ type txnBeginCmd struct {
 	Timeout     time.Duration `placeholder:"D" help:"Time until the decision (default: 1m)."`
 	IdleTimeout time.Duration `placeholder:"D" help:"How long nothing may be heard of you (default: 10s)."`
 	RetryOf     string        `placeholder:"ID" help:"An aborted transaction that this one tries again: it keeps that one's age."`
+	Check       string        `placeholder:"SERVICE/ACTION=JSON" help:"An action that decides if nothing is heard of you: done commits, refused aborts. The transaction then takes only after-commit actions."`
 }
 
 // Help is shown by --help.
@@ -33,6 +32,12 @@ func (*txnBeginCmd) Help() string {
   assent txn step $TX 2 --op bank-a='{"transfer":"t2","account":1,"amount":-30}' --lock bank-a=accounts/1
   assent txn commit $TX
 
+A message that is sent if, and only if, your own local transaction commits:
+
+  TX=$(assent txn begin --check shop/placed='{"order":7}')
+  assent txn step $TX 1 --after-commit mail/send='{"order":7}'
+  assent txn commit $TX     # after the local commit; if you never get here, the check is asked
+
 Writes the id alone; --output json shows the transaction.`
 }
 
@@ -41,6 +46,13 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 	b := rest.BeginBody{ID: &c.ID}
 	if c.RetryOf != "" {
 		b.RetryOf = &c.RetryOf
+	}
+	if c.Check != "" {
+		o, err := parseAction("--check", c.Check)
+		if err != nil {
+			return &exitError{exitUsage, err}
+		}
+		b.Check = &rest.CheckBody{Service: o.Service, Action: o.Action, Payload: o.Payload}
 	}
 	cl := c.client()
 	if c.ID == "" {
@@ -69,10 +81,10 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 
 type txnStepCmd struct {
 	clientFlags
-	ID     string   `arg:"" help:"Id of the transaction."`
-	Number uint32   `arg:"" help:"Number of the step, your choice: the same number and work again is done once."`
-	Op     []string `sep:"none" placeholder:"SERVICE=JSON" help:"An operation and its payload; repeatable."`
-	Now    bool     `help:"Execute the operations at once and show their results; else they run at commit."`
+	ID     string `arg:"" help:"Id of the transaction."`
+	Number uint32 `arg:"" help:"Number of the step, your choice: the same number and work again is done once."`
+	operationFlags
+	Now    bool     `help:"Execute each --op at once and show its result; else it runs at commit. An action needs an undo for that."`
 	Lock   []string `sep:"none" placeholder:"SERVICE=KEY" help:"A key to lock first, exclusively; repeatable."`
 	Shared []string `sep:"none" placeholder:"SERVICE=KEY" help:"The same, shared."`
 	Update []string `sep:"none" placeholder:"SERVICE=KEY" help:"The same, to read now and write later."`
@@ -90,28 +102,26 @@ func (c *txnStepCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return &exitError{exitUsage, err}
 	}
-	if len(c.Op) == 0 {
-		if c.Now {
+	operations, err := c.operations()
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
+	if c.Now {
+		if len(c.Op) == 0 {
 			return &exitError{exitUsage, errors.New("--now without --op: name what is to be executed at once")}
 		}
+		for i := range c.Op {
+			operations[i].When = "now"
+		}
+	}
+	if len(operations) == 0 {
 		answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/locks", rest.LocksBody{Step: c.Number, Locks: locks})
 		if err != nil {
 			return err
 		}
 		return stepShown(&c.clientFlags, std.out, answer, func(t *rest.Transaction) *rest.Transaction { return t }, transactionText)
 	}
-	b := rest.EnlistBody{Step: c.Number, Locks: locks}
-	for _, op := range c.Op {
-		service, payload, ok := strings.Cut(op, "=")
-		if !ok || !jsontext.Value(payload).IsValid() {
-			return &exitError{exitUsage, fmt.Errorf("--op %s: write SERVICE=JSON, in quotes: --op bank-a='{\"amount\":30}'", op)}
-		}
-		o := rest.StepOperationBody{Service: service, Payload: jsontext.Value(payload)}
-		if c.Now {
-			o.When = "now"
-		}
-		b.Operations = append(b.Operations, o)
-	}
+	b := rest.EnlistBody{Step: c.Number, Locks: locks, Operations: operations}
 	answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/operations", b)
 	if err != nil {
 		return err

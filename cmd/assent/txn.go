@@ -8,11 +8,10 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/reason"
@@ -31,16 +30,16 @@ type txnCmd struct {
 	Step     txnStepCmd     `cmd:"" help:"Lock keys and add operations to an interactive transaction."`
 	Commit   txnCommitCmd   `cmd:"" help:"Commit an interactive transaction."`
 	Resolve  txnResolveCmd  `cmd:"" help:"Acknowledge a heuristic hazard after it was repaired."`
-	Settle   txnSettleCmd   `cmd:"" help:"End a branch by hand, because its participant is gone for good."`
+	Settle   txnSettleCmd   `cmd:"" help:"End a branch by hand: its participant is gone for good, or its action keeps failing."`
 }
 
 type txnSubmitCmd struct {
 	clientFlags
 	File string `arg:"" optional:"" help:"File with the request body as the API takes it; - is standard input."`
 
-	ID      string        `help:"UUIDv7 (default: a new one). The same id and body again give the same outcome, executed once."`
-	Op      []string      `sep:"none" placeholder:"SERVICE=JSON" help:"An operation and its payload; repeatable."`
-	Lock    []string      `sep:"none" placeholder:"SERVICE=KEY" help:"A key that the first operation on the service uses, exclusively; repeatable."`
+	ID string `help:"UUIDv7 (default: a new one). The same id and body again give the same outcome, executed once."`
+	operationFlags
+	Lock    []string      `sep:"none" placeholder:"SERVICE=KEY" help:"A key that the first operation on the service uses, exclusively; SERVICE/ACTION=KEY for one of its actions; repeatable."`
 	Shared  []string      `sep:"none" placeholder:"SERVICE=KEY" help:"The same, shared."`
 	Timeout time.Duration `placeholder:"D" help:"Time until the decision."`
 	WaitFor string        `name:"wait" placeholder:"UNTIL" help:"When to answer: decided, completed or none."`
@@ -54,6 +53,11 @@ func (*txnSubmitCmd) Help() string {
                     --op bank-b='{"transfer":"t1","account":7,"amount":30}' --lock bank-b=accounts/7
   assent txn submit request.json
   echo '{"operations":[{"service":"bank-a","payload":{}}]}' | assent txn submit -
+  assent txn submit --op hotel/book='{"room":12}' --op hotel/mail='{"to":"guest@example.com"}'
+
+Actions with an undo run in the order given, after the prepares, and are undone if the
+transaction aborts. Those without one run after the commit. For another order (name,
+after) and for attempts, write the request as a file.
 
 Exit codes: 0 committed (or durable, with --wait none); 1 aborted; 3 not decided yet,
 or not known: run the command again with the --id that it shows; 4 refused.`
@@ -105,10 +109,14 @@ func (c *txnSubmitCmd) Run(ctx context.Context, std *streams) error {
 
 // body is the request of the file and the flags; it has an id in any case.
 func (c *txnSubmitCmd) body(in io.Reader) (*rest.SubmitBody, error) {
-	b := &rest.SubmitBody{}
+	operations, err := c.operations()
+	if err != nil {
+		return nil, err
+	}
+	b := &rest.SubmitBody{Operations: operations}
 	switch {
-	case c.File != "" && len(c.Op)+len(c.Lock)+len(c.Shared) > 0:
-		return nil, errors.New("name a file, or --op and --lock, not both")
+	case c.File != "" && len(operations)+len(c.Lock)+len(c.Shared) > 0:
+		return nil, errors.New("name a file, or --op, --after-commit and --lock, not both")
 	case c.File != "":
 		raw, err := readInput(c.File, in)
 		if err != nil {
@@ -117,15 +125,8 @@ func (c *txnSubmitCmd) body(in io.Reader) (*rest.SubmitBody, error) {
 		if err := rest.Decode(raw, b); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.File, err)
 		}
-	case len(c.Op) == 0:
+	case len(operations) == 0:
 		return nil, errors.New(`name a file, or at least one --op SERVICE='{"any":"JSON"}'`)
-	}
-	for _, op := range c.Op {
-		service, payload, ok := strings.Cut(op, "=")
-		if !ok || !jsontext.Value(payload).IsValid() {
-			return nil, fmt.Errorf("--op %s: write SERVICE=JSON, in quotes: --op bank-a='{\"amount\":30}'", op)
-		}
-		b.Operations = append(b.Operations, rest.OperationBody{Service: service, Payload: jsontext.Value(payload)})
 	}
 	for _, l := range c.Lock {
 		if err := addLock(b, "--lock", l, "exclusive"); err != nil {
@@ -158,13 +159,16 @@ func addLock(b *rest.SubmitBody, flag, text, mode string) error {
 	if !ok {
 		return fmt.Errorf("%s %s: write SERVICE=KEY", flag, text)
 	}
-	for i := range b.Operations {
-		if b.Operations[i].Service == service {
-			b.Operations[i].Locks = append(b.Operations[i].Locks, rest.LockBody{Key: key, Mode: mode})
-			return nil
-		}
+	// What is prepared goes before the actions of its service: without a key it locks all of that.
+	i := slices.IndexFunc(b.Operations, func(o rest.OperationBody) bool { return target(o.Service, o.Action) == service })
+	if i < 0 {
+		i = slices.IndexFunc(b.Operations, func(o rest.OperationBody) bool { return o.Service == service })
 	}
-	return fmt.Errorf("%s %s: no --op names service %q", flag, text, service)
+	if i < 0 {
+		return fmt.Errorf("%s %s: no --op names service %q", flag, text, service)
+	}
+	b.Operations[i].Locks = append(b.Operations[i].Locks, rest.LockBody{Key: key, Mode: mode})
+	return nil
 }
 
 // maxInputBytes bounds a request file; the server's limit is its own.
@@ -209,7 +213,7 @@ func (c *txnGetCmd) Run(ctx context.Context, std *streams) error {
 
 type txnListCmd struct {
 	clientFlags
-	State       string `placeholder:"STATE" help:"active, preparing, committing, committed, aborting, aborted, in_doubt or hazard."`
+	State       string `placeholder:"STATE" help:"active, preparing, committing, committed, aborting, aborted, in_doubt or hazard; stuck (an undo has failed for a minute) or outbox (committed, with actions still to be done)."`
 	Service     string `placeholder:"NAME" help:"With a branch at this service."`
 	OldestFirst bool   `help:"Begin with the oldest instead of the latest."`
 	PageSize    int    `default:"100" help:"Transactions on a page, at most 1000."`
@@ -252,16 +256,21 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 		return
 	}
 	w := table(out, "TRANSACTION", "STATE", "BEGAN", "SERVICES", "NOTE")
+	pending := false
 	for i := range list.Transactions {
 		t := &list.Transactions[i]
 		var services, notes []string
 		for _, b := range t.Branches {
-			services = append(services, b.Service)
+			services = append(services, target(b.Service, b.Action))
 		}
 		if t.Hazard {
 			notes = append(notes, "HAZARD")
 		} else if settled(t) {
 			notes = append(notes, "SETTLED")
+		}
+		for _, left := range actionsLeft(t) {
+			notes = append(notes, left.label+" "+strings.Join(left.names, ","))
+			pending = true
 		}
 		if t.Abort != nil {
 			notes = append(notes, abortText(t.Abort))
@@ -276,6 +285,9 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 		row(w, t.ID, t.State, began, strings.Join(services, ","), strings.Join(notes, "; "))
 	}
 	_ = w.Flush() // into memory
+	if pending {
+		fmt.Fprintln(out, "\nassent txn get ID shows what actions wait for, and the command that ends them")
+	}
 	if list.NextPageToken != "" {
 		order := ""
 		if c.OldestFirst {
@@ -309,12 +321,28 @@ type txnResolveCmd struct {
 	clientFlags
 	ID   string `arg:"" help:"Id of the transaction."`
 	Note string `required:"" help:"What was found and done; kept with the transaction."`
+
+	AfterCommit *string `enum:"run,drop" placeholder:"run|drop" help:"What becomes of the after-commit actions that the hazard holds back; required if there are any."`
+}
+
+// Help is shown by --help.
+func (*txnResolveCmd) Help() string {
+	return `  assent txn resolve ID --note "booked 30 to account 2 by hand"
+  assent txn resolve ID --note "booked by hand, the order stands" --after-commit run
+  assent txn resolve ID --note "refunded, the order is void" --after-commit drop`
 }
 
 // Run records the note.
 func (c *txnResolveCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/resolve", rest.ResolveBody{Note: c.Note})
+	body := rest.ResolveBody{Note: c.Note}
+	if c.AfterCommit != nil {
+		body.AfterCommit = *c.AfterCommit
+	}
+	answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/resolve", body)
 	var refused *refusal
+	if errors.As(err, &refused) && refused.Reason == string(reason.AfterCommitUndecided) {
+		return fmt.Errorf("%w\n  add --after-commit run, or --after-commit drop", err)
+	}
 	if errors.As(err, &refused) && refused.Reason == string(reason.NotAHazard) {
 		return fmt.Errorf("%w\n  assent txn get %s shows what is known of it", err, c.ID)
 	}

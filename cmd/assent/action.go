@@ -1,0 +1,198 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/typed"
+)
+
+// This file registers actions, and shows those of services and transactions.
+
+// actionFlags are the actions of `assent service put`.
+type actionFlags struct {
+	Action        []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"An action, and the URL that does it; repeatable, as are the flags below."`
+	Undo          []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"Undoes the action. With an undo it runs before the decision, without one after the commit."`
+	Refused       []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses by which the action says no, besides 422."`
+	Credential    []string `group:"actions" sep:"none" placeholder:"ACTION=NAME" help:"Calls of the action get the headers that assent serve --credential has under this name."`
+	ActionTimeout []string `group:"actions" sep:"none" placeholder:"ACTION=D" help:"One try of the action (default: --prepare-timeout)."`
+	Tombstone     []string `group:"actions" placeholder:"ACTION" help:"The action refuses once its undo has come, so an abort need not wait for its answer."`
+}
+
+// actions are those of the flags, by name. The coordinator judges their values.
+func (f *actionFlags) actions() (map[string]rest.Action, error) {
+	actions := map[string]rest.Action{}
+	for _, flag := range []struct {
+		name, form string
+		texts      []string
+		set        func(a *rest.Action, value string) error
+	}{
+		{"--action", "URL", f.Action, func(a *rest.Action, v string) error { a.Do = v; return nil }},
+		{"--undo", "URL", f.Undo, func(a *rest.Action, v string) error { a.Undo = v; return nil }},
+		{"--credential", "NAME", f.Credential, func(a *rest.Action, v string) error { a.Credential = v; return nil }},
+		{"--refused", "STATUS", f.Refused, setRefused},
+		{"--action-timeout", "DURATION", f.ActionTimeout, setTimeout},
+	} {
+		seen := map[string]bool{}
+		for _, text := range flag.texts {
+			name, value, _ := strings.Cut(text, "=")
+			a, known := actions[name]
+			switch {
+			case name == "" || value == "":
+				return nil, fmt.Errorf("%s %s: write ACTION=%s", flag.name, text, flag.form)
+			case seen[name]:
+				return nil, fmt.Errorf("%s names %q twice: give it once for each action", flag.name, name)
+			case !known && flag.name != "--action":
+				return nil, fmt.Errorf("%s: no --action is named %q", flag.name, name)
+			}
+			if err := flag.set(&a, value); err != nil {
+				return nil, fmt.Errorf("%s %s: %w", flag.name, text, err)
+			}
+			actions[name], seen[name] = a, true
+		}
+	}
+	for _, name := range f.Tombstone {
+		a, known := actions[name]
+		if !known {
+			return nil, fmt.Errorf("--tombstone: no --action is named %q", name)
+		}
+		a.Tombstone = true
+		actions[name] = a
+	}
+	return actions, nil
+}
+
+func setRefused(a *rest.Action, list string) error {
+	for text := range strings.SplitSeq(list, ",") {
+		status, err := strconv.ParseUint(strings.TrimSpace(text), 10, 32)
+		if err != nil {
+			return errors.New("write HTTP statuses, such as 402,404")
+		}
+		a.Refused = append(a.Refused, uint32(status))
+	}
+	return nil
+}
+
+func setTimeout(a *rest.Action, text string) error {
+	d, err := typed.Duration(text)
+	a.Timeout = rest.NonZero(d)
+	return err
+}
+
+func actionNames(s *rest.Service) []string { return slices.Sorted(maps.Keys(s.Actions)) }
+
+// actionsText is the table of a service's actions, if it has any.
+func actionsText(out io.Writer, s *rest.Service) {
+	if len(s.Actions) == 0 {
+		return
+	}
+	fmt.Fprintln(out)
+	w := table(out, "ACTION", "DO", "UNDO", "NOTE")
+	for _, name := range actionNames(s) {
+		a := s.Actions[name]
+		var notes []string
+		if a.Tombstone {
+			notes = append(notes, "tombstone")
+		}
+		if len(a.Refused) > 0 {
+			notes = append(notes, fmt.Sprint("refuses by ", a.Refused))
+		}
+		if a.Credential != "" {
+			notes = append(notes, "credential "+a.Credential)
+		}
+		if a.Timeout.Set {
+			notes = append(notes, fmt.Sprint("timeout ", a.Timeout))
+		}
+		row(w, name, a.Do, cmp.Or(a.Undo, "none: runs after the commit"), strings.Join(notes, "; "))
+	}
+	_ = w.Flush() // into memory
+}
+
+// backlogRows say what of a service's actions is left to do, and where to see it.
+func backlogRows(w io.Writer, s *rest.Service) {
+	list := "assent txn list --service " + s.Name + " --state "
+	if s.Health.Outbox > 0 {
+		row(w, "OUTBOX", fmt.Sprintf("%d to do after commits: %soutbox", s.Health.Outbox, list))
+	} else if len(s.Actions) > 0 {
+		row(w, "OUTBOX", "empty")
+	}
+	if s.Health.Stuck > 0 {
+		row(w, "STUCK", fmt.Sprintf("%d to undo: %sstuck", s.Health.Stuck, list))
+	}
+}
+
+// actionsSummary is a service's actions in a list.
+func actionsSummary(s *rest.Service) string {
+	text := strings.Join(actionNames(s), ",")
+	if s.Health.Outbox > 0 {
+		text += fmt.Sprintf("; %d in the outbox", s.Health.Outbox)
+	}
+	if s.Health.Stuck > 0 {
+		text += fmt.Sprintf("; %d STUCK", s.Health.Stuck)
+	}
+	return text
+}
+
+// posted reports whether a branch is an action in the outbox that nothing holds back.
+func posted(t *rest.Transaction, b *rest.Branch) bool {
+	return t.State == "committed" && b.When == afterCommit && (b.State == "waiting" || b.State == "acting")
+}
+
+// leftActions are those that the state of their transaction does not tell of.
+type leftActions struct {
+	label, meaning string
+	names          []string
+}
+
+func actionsLeft(t *rest.Transaction) []leftActions {
+	var stuck, held, outbox []string
+	for _, b := range t.Branches {
+		switch name := target(b.Service, b.Action); {
+		case b.State == "stuck":
+			stuck = append(stuck, name)
+		case b.State == "held":
+			held = append(held, name)
+		case posted(t, &b):
+			outbox = append(outbox, name)
+		}
+	}
+	return slices.DeleteFunc([]leftActions{
+		{"STUCK", "not undone for over a minute, and still asked for", stuck},
+		{"HELD", "not done until the hazard is resolved", held},
+		{"OUTBOX", "still to be done", outbox},
+	}, func(l leftActions) bool { return len(l.names) == 0 })
+}
+
+// pendingActionsText names the commands that end actions which fail or wait.
+func pendingActionsText(out io.Writer, t *rest.Transaction) {
+	for _, b := range t.Branches {
+		name, wake := plain(target(b.Service, b.Action)), "assent service wake "+plain(b.Service)
+		settle := "assent txn settle " + plain(t.ID) + " " + plain(b.ID)
+		switch {
+		case b.State == "stuck", b.State == "undoing" && b.LastError != "":
+			fmt.Fprintf(out, "\n%s is not undone yet. Once it is mended: %s\n", name, wake)
+			fmt.Fprintf(out, "If you have undone it by hand: %s undone --reason ... (done, if it stays in effect)\n", settle)
+		case posted(t, &b) && b.LastError != "":
+			fmt.Fprintf(out, "\n%s is not done yet. Once it is mended: %s\n", name, wake)
+			fmt.Fprintf(out, "If you have done it by hand: %s done --reason ... (undone, to drop it)\n", settle)
+		case posted(t, &b) && b.State == "waiting":
+			fmt.Fprintf(out, "\n%s waits for its turn. To drop it: %s undone --force --reason ...\n", name, settle)
+		}
+	}
+}
+
+// resolveCommand closes the hazard or the settlement of a transaction.
+func resolveCommand(t *rest.Transaction) string {
+	command := "assent txn resolve " + t.ID + " --note ..."
+	if slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.State == "held" }) {
+		command += " --after-commit run (or drop)"
+	}
+	return command
+}

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/assent-tx/assent/internal/rest"
+)
+
+// operationFlags are the work of a submission or a step.
+type operationFlags struct {
+	Op          []string      `sep:"none" placeholder:"SERVICE=JSON" help:"An operation and its payload, or an action as SERVICE/ACTION=JSON; repeatable."`
+	AfterCommit []string      `sep:"none" placeholder:"SERVICE/ACTION=JSON" help:"An action to do after the commit, even if it has an undo; repeatable."`
+	Delay       time.Duration `placeholder:"D" help:"How long after the commit the actions of --after-commit are done."`
+}
+
+// afterCommit is the API's word for when such an action runs.
+const afterCommit = "after_commit"
+
+// operations are those of --op, then those of --after-commit.
+func (f *operationFlags) operations() ([]rest.OperationBody, error) {
+	if f.Delay != 0 && len(f.AfterCommit) == 0 {
+		return nil, errors.New("--delay without --after-commit: name the action that is to wait")
+	}
+	var list []rest.OperationBody
+	for _, text := range f.Op {
+		o, ok := parseOperation(text)
+		if !ok {
+			return nil, fmt.Errorf(`--op %s: write SERVICE=JSON or SERVICE/ACTION=JSON, in quotes: --op bank-a='{"amount":30}'`, text)
+		}
+		list = append(list, o)
+	}
+	for _, text := range f.AfterCommit {
+		o, err := parseAction("--after-commit", text)
+		if err != nil {
+			return nil, err
+		}
+		o.When, o.Delay = afterCommit, rest.NonZero(f.Delay)
+		list = append(list, o)
+	}
+	return list, nil
+}
+
+func parseOperation(text string) (o rest.OperationBody, ok bool) {
+	name, payload, _ := strings.Cut(text, "=")
+	service, action, slash := strings.Cut(name, "/")
+	o = rest.OperationBody{Service: service, Action: action, Payload: jsontext.Value(payload)}
+	return o, o.Payload.IsValid() && slash == (action != "")
+}
+
+func parseAction(flag, text string) (rest.OperationBody, error) {
+	o, ok := parseOperation(text)
+	if !ok || o.Action == "" {
+		return o, fmt.Errorf(`%s %s: write SERVICE/ACTION=JSON, in quotes: %[1]s shop/order='{"id":7}'`, flag, text)
+	}
+	return o, nil
+}
+
+// target names a service, or an action of it, as the flags do.
+func target(service, action string) string {
+	if action == "" {
+		return service
+	}
+	return service + "/" + action
+}
