@@ -46,7 +46,7 @@ const (
 const (
 	outcomeTable = "assent_outcome"
 	actionTable  = "assent_action"
-	maxActions   = 64 // of a service, as the coordinator has it
+	maxActions   = 256 // of a service, as the coordinator has it
 )
 
 var actionName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
