@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Answer is what a Service does with an operation, whether that is executed at once or with
-// prepare. The result is anything that encoding/json takes. Errors mean what they do in a
+// Answer is what a Service or an Action does with an operation, whenever that is
+// executed. The result is anything that encoding/json takes. Errors mean what they do in a
 // service that is made with the SDK: participant.No and participant.Conflict refuse,
 // participant.ReadOnly says that there is nothing to commit, and after any other error the
 // coordinator asks again, until the transaction's timeout.

@@ -1,5 +1,5 @@
 // Package assenttest is for tests of code that runs transactions. A test gets a coordinator
-// of its own, in its own process, and services that vote as they are told:
+// of its own, in its own process, and services that vote and act as they are told:
 //
 //	func TestSoldOut(t *testing.T) {
 //		c := assenttest.Start(t)
@@ -91,10 +91,6 @@ func Start(t testing.TB) *Coordinator {
 // capabilities.
 func (c *Coordinator) Register(service string, handler http.Handler, registration func(baseURL string) participant.Registration) {
 	c.t.Helper()
-	server := httptest.NewServer(handler)
-	c.mu.Lock()
-	c.servers = append(c.servers, server)
-	c.mu.Unlock()
 	if registration == nil {
 		registration = func(base string) participant.Registration {
 			return participant.Registration{HTTP: participant.Endpoints{
@@ -102,7 +98,21 @@ func (c *Coordinator) Register(service string, handler http.Handler, registratio
 			}}
 		}
 	}
-	if err := participant.Register(c.t.Context(), nil, c.URL, service, registration(server.URL)); err != nil {
+	c.register(service, registration(c.serve(handler)))
+}
+
+// serve returns the URL at which a handler is served until the test ends.
+func (c *Coordinator) serve(handler http.Handler) string {
+	server := httptest.NewServer(handler)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.servers = append(c.servers, server)
+	return server.URL
+}
+
+func (c *Coordinator) register(service string, r participant.Registration) {
+	c.t.Helper()
+	if err := participant.Register(c.t.Context(), nil, c.URL, service, r); err != nil {
 		c.t.Fatalf("assenttest: %v", err)
 	}
 }

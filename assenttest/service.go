@@ -18,7 +18,11 @@ import (
 // Service takes part in transactions as a test tells it to, and remembers what it was asked.
 type Service struct {
 	t    testing.TB
+	c    *Coordinator
 	name string
+
+	registering  sync.Mutex
+	registration participant.Registration
 
 	mu       sync.Mutex
 	answers  map[participant.Phase]Answer
@@ -49,16 +53,17 @@ type branch struct {
 // Service registers a service that says yes to everything, until Answer tells it otherwise.
 func (c *Coordinator) Service(name string) *Service {
 	c.t.Helper()
-	s := &Service{t: c.t, name: name, answers: map[participant.Phase]Answer{}, changed: make(chan struct{})}
+	s := &Service{t: c.t, c: c, name: name, answers: map[participant.Phase]Answer{}, changed: make(chan struct{})}
 	h := participant.NewHandler(name, (*resource)(s), participant.Limits{}, slog.New(slog.DiscardHandler))
-	c.Register(name, h, func(base string) participant.Registration {
-		return participant.Registration{
-			HTTP: participant.Endpoints{
-				Prepare: base + "/prepare", Commit: base + "/commit", Rollback: base + "/rollback", Status: base + "/status", Execute: base + "/execute",
-			},
-			Capabilities: []string{"read_only", "tombstone"},
-		}
-	})
+	base := c.serve(h)
+	s.registration = participant.Registration{
+		HTTP: participant.Endpoints{
+			Prepare: base + "/prepare", Commit: base + "/commit", Rollback: base + "/rollback", Status: base + "/status", Execute: base + "/execute",
+		},
+		Capabilities: []string{"read_only", "tombstone"},
+		Actions:      map[string]participant.ActionEndpoints{},
+	}
+	c.register(name, s.registration)
 	return s
 }
 
