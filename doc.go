@@ -13,6 +13,9 @@
 //		return tx.Defer(ctx, "bank-b", posting, assent.Exclusive("accounts/7"))
 //	})
 //
+// What cannot be prepared, such as a payment or a mail, is an action: Tx.Act has it done
+// at once and undone after an abort, Tx.AfterCommit has it done after the commit.
+//
 // Every request carries an id or a step number, so the client repeats it freely: after
 // a broken connection, a restart of the coordinator, an answer that never came. A
 // transaction that lost a deadlock, or a lock's time-out, is tried again and keeps its

@@ -40,7 +40,8 @@ const (
 	ReasonCommitAsked      = discovery.ReasonCommitAsked
 )
 
-// AbortedError: the transaction did not happen, anywhere, and never will.
+// AbortedError: the transaction did not happen, anywhere, and never will. Actions that it has
+// run are undone, which may not have happened yet.
 type AbortedError struct {
 	ID      string
 	Reason  string // stable, one of the constants above
