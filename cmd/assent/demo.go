@@ -42,10 +42,14 @@ func (*demoCmd) Help() string {
 	return `Runs the main job with nothing to install: a coordinator of three nodes (real child
 processes that elect a leader) and two ledgers (SQLite files that use the public SDK
 over HTTP). Thousands of concurrent transfers move money between the ledgers; some are
-refused for lack of funds. Meanwhile the leader is killed with SIGKILL, again and again;
-the others go on, and it comes back. At the end an audit reads both ledgers: every transfer must
-be on both or on neither, as its client was told, with no money made or lost,
-nothing in doubt and no lock left. The exit code is 1 if anything is wrong.`
+refused for lack of funds. Every fourth one pays for a trip: it also books a hotel that
+is sometimes full, and mails the guest after the commit. Meanwhile the leader is killed
+with SIGKILL, again and again; the others go on, and it comes back.
+
+At the end an audit reads the ledgers and the hotel: every transfer must be on both
+ledgers or on neither, as its client was told, with no money made or lost, nothing in
+doubt and no lock left. A trip that was paid must have one room and one mail, and any
+other none. The exit code is 1 if anything is wrong.`
 }
 
 // Run runs the demo.
@@ -102,6 +106,16 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		say("ledger %s: %d accounts with %d each, at %s", name, d.Accounts, demoBalance, book.URL())
 		books = append(books, book)
 	}
+	hotel, err := ledger.OpenHotel(dir, "hotel")
+	if err != nil {
+		return err
+	}
+	defer hotel.Close()
+	if err := hotel.Serve("127.0.0.1:0"); err != nil {
+		return err
+	}
+	hotel.Join(load)
+	say("hotel: books a room with every fourth transfer, and mails the guest after the commit, at %s", hotel.URL())
 
 	nodes, err := d.nodes(dir)
 	if err != nil {
@@ -123,6 +137,9 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		if err := book.Register(ctx, nodes[0].URL); err != nil {
 			return fmt.Errorf("register %s: %w", names[i], err)
 		}
+	}
+	if err := hotel.Register(ctx, nodes[0].URL); err != nil {
+		return err
 	}
 
 	load.Coordinator, load.Services = nodes[0].URL, [2]string{names[0], names[1]}
@@ -151,6 +168,12 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 	if err != nil {
 		return err
 	}
+	trips, ofTrips, err := hotel.Audit(ctx, books[0])
+	if err != nil {
+		return err
+	}
+	say("%d trips: %d paid, %d found the hotel full, %d bookings undone, %d mails", trips.All, trips.Paid, trips.Full, trips.Undone, trips.Mails)
+	found = append(found, ofTrips...)
 	for _, f := range found {
 		fmt.Fprintln(out, "WRONG:", f)
 	}
@@ -161,6 +184,7 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		return fmt.Errorf("the demo proved too little: %d committed, %d refused, %d of %d kills; give it more --transfers", load.Committed.Load(), load.Aborted.Load(), kills, d.Kills)
 	}
 	say("audit passed: every transfer is on both ledgers or on neither, as its client was told;")
+	say("every paid trip has its room and its mail, nobody was mailed twice or for nothing;")
 	say("money conserved, nothing in doubt, no lock left")
 	return nil
 }

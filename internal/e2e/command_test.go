@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,6 +22,9 @@ func TestDemo(t *testing.T) {
 	out, err := exec.CommandContext(ctx, build(t), "demo", "--transfers", "800", "--kills", "2", "--every", "500ms").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "audit passed") || strings.Count(string(out), "KILLED") != 2 {
 		t.Fatalf("%v\n%s", err, out)
+	}
+	if !regexp.MustCompile(`trips: [1-9]\d* paid, [1-9]\d* found the hotel full`).Match(out) {
+		t.Errorf("the trips have shown too little:\n%s", out)
 	}
 }
 

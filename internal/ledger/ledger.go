@@ -1,6 +1,6 @@
 // Package ledger is a small bank for demonstrations and crash tests: account
 // books on SQLite or PostgreSQL that take part in transactions through the public SDK, a load
-// of transfers between two of them, and an audit that trusts neither.
+// of transfers between two of them, and an audit that trusts neither. A Hotel adds actions to them.
 //
 // It works by reserve, confirm, cancel: prepare takes the money out of a debited
 // account's balance and writes a hold; commit turns the hold into an entry;
@@ -14,10 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/url"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -29,12 +26,8 @@ import (
 
 // Ledger is one account book and its participant.
 type Ledger struct {
-	name string
-	db   *sql.DB
-	sql  func(string) string // from ?1 to the database's placeholders
-	part *participant.Participant
-	srv  *http.Server
-	url  string
+	service
+	sql func(string) string // from ?1 to the database's placeholders
 }
 
 const schema = `
@@ -53,15 +46,11 @@ func Open(dir, name string, accounts int, balance int64, logger *slog.Logger) (*
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	file := url.URL{Path: filepath.Join(dir, name+".db")} // its characters must not be read as a query or fragment
-	dsn := "file:" + file.EscapedPath() + "?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)&_txlock=immediate"
-	db, err := sql.Open("sqlite", dsn)
+	db, err := openSQLite(dir, name)
 	if err != nil {
-		return nil, fmt.Errorf("open ledger %s: %w", name, err)
+		return nil, err
 	}
-	// The participant queues the writers; the others read while a branch is open.
-	db.SetMaxOpenConns(maxSQLiteConns)
-	l := &Ledger{name: name, db: db, sql: func(q string) string { return q }}
+	l := &Ledger{service: service{name: name, db: db}, sql: func(q string) string { return q }}
 	return l.open(schema, participant.SQLite(), accounts, balance, logger)
 }
 
@@ -86,7 +75,7 @@ func OpenPostgreSQL(dsn, name string, accounts int, balance int64, logger *slog.
 	}
 	db.SetMaxOpenConns(maxPostgresConns)
 	db.SetMaxIdleConns(maxPostgresConns)
-	l := &Ledger{name: name, db: db, sql: func(q string) string { return strings.ReplaceAll(q, "?", "$") }}
+	l := &Ledger{service: service{name: name, db: db}, sql: func(q string) string { return strings.ReplaceAll(q, "?", "$") }}
 	return l.open(strings.ReplaceAll(schema, "INTEGER", "BIGINT"), participant.PostgreSQL(), accounts, balance, logger)
 }
 
@@ -100,6 +89,7 @@ func (l *Ledger) open(schema string, dialect participant.Dialect, accounts int, 
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("participant %s: %w", l.name, err), l.db.Close())
 	}
+	l.mux.HandleFunc("GET /accounts/{id}", l.account)
 	return l, nil
 }
 
@@ -120,25 +110,6 @@ func (l *Ledger) create(schema string, accounts int, balance int64) error {
 	return tx.Commit()
 }
 
-// Serve serves the participant, and the book for people, on a loopback address
-// ("127.0.0.1:0": a free port).
-func (l *Ledger) Serve(listen string) error {
-	ln, err := net.Listen("tcp", listen)
-	if err != nil {
-		return fmt.Errorf("ledger %s: %w", l.name, err)
-	}
-	mux := http.NewServeMux()
-	mux.Handle("/assent/", http.StripPrefix("/assent", l.part.Handler()))
-	mux.HandleFunc("GET /accounts/{id}", l.account)
-	l.srv = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	l.url = "http://" + ln.Addr().String()
-	go func() { _ = l.srv.Serve(ln) }()
-	return nil
-}
-
-// URL is where Serve listens.
-func (l *Ledger) URL() string { return l.url }
-
 func (l *Ledger) account(w http.ResponseWriter, r *http.Request) {
 	var balance int64
 	err := l.db.QueryRowContext(r.Context(), l.sql(`SELECT balance FROM account WHERE id = ?1`), r.PathValue("id")).Scan(&balance)
@@ -151,24 +122,4 @@ func (l *Ledger) account(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = fmt.Fprintf(w, "{\"ledger\":%q,\"account\":%s,\"balance\":%d}\n", l.name, r.PathValue("id"), balance)
 	}
-}
-
-// Close stops serving and closes the book.
-func (l *Ledger) Close() error {
-	var err error
-	if l.srv != nil {
-		err = l.srv.Close()
-	}
-	l.part.Close()
-	return errors.Join(err, l.db.Close())
-}
-
-// Register registers the book at a coordinator, trying again until ctx ends.
-func (l *Ledger) Register(ctx context.Context, coordinator string) error {
-	return l.part.Register(ctx, coordinator, l.url+"/assent")
-}
-
-// RegisterAt is Register for a book that is reached at another URL than its own.
-func (l *Ledger) RegisterAt(ctx context.Context, coordinator, url string) error {
-	return l.part.Register(ctx, coordinator, url+"/assent")
 }

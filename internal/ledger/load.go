@@ -132,6 +132,11 @@ func (l *Load) transfer(ctx context.Context, client *http.Client) error {
 }
 
 func (l *Load) postings(id string) []any {
+	debit, credit := l.sides(id)
+	return []any{debit, credit}
+}
+
+func (l *Load) sides(id string) (debit, credit map[string]any) {
 	way := mathrand.IntN(2)
 	from, to, amount := 1+mathrand.IntN(l.Accounts), 1+mathrand.IntN(l.Accounts), 1+mathrand.IntN(60)
 	posting := func(service string, account, amount int) map[string]any {
@@ -141,7 +146,7 @@ func (l *Load) postings(id string) []any {
 			"locks":   []map[string]string{{"key": fmt.Sprintf("accounts/%d", account)}},
 		}
 	}
-	return []any{posting(l.Services[way], from, -amount), posting(l.Services[1-way], to, amount)}
+	return posting(l.Services[way], from, -amount), posting(l.Services[1-way], to, amount)
 }
 
 // submit returns the state that the coordinator told, "" if it told none, and an

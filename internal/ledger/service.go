@@ -1,0 +1,75 @@
+package ledger
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"time"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+// service is a database whose participant is served over HTTP.
+type service struct {
+	name string
+	db   *sql.DB
+	part *participant.Participant
+	mux  http.ServeMux // what it serves besides
+	srv  *http.Server
+	url  string
+}
+
+func openSQLite(dir, name string) (*sql.DB, error) {
+	file := url.URL{Path: filepath.Join(dir, name+".db")} // its characters must not be read as a query or fragment
+	dsn := "file:" + file.EscapedPath() + "?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)&_txlock=immediate"
+	db, err := sql.Open("sqlite", dsn)
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", name, err)
+	}
+	// The participant queues the writers; the others read while a branch is open.
+	db.SetMaxOpenConns(maxSQLiteConns)
+	return db, nil
+}
+
+// Serve serves on a loopback address ("127.0.0.1:0": a free port).
+func (s *service) Serve(listen string) error {
+	ln, err := net.Listen("tcp", listen)
+	if err != nil {
+		return fmt.Errorf("serve %s: %w", s.name, err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/assent/", http.StripPrefix("/assent", s.part.Handler()))
+	mux.Handle("/", &s.mux)
+	s.srv = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
+	s.url = "http://" + ln.Addr().String()
+	go func() { _ = s.srv.Serve(ln) }()
+	return nil
+}
+
+// URL is where Serve listens.
+func (s *service) URL() string { return s.url }
+
+// Close stops serving and closes the database.
+func (s *service) Close() error {
+	var err error
+	if s.srv != nil {
+		err = s.srv.Close()
+	}
+	s.part.Close()
+	return errors.Join(err, s.db.Close())
+}
+
+// Register registers the service at a coordinator, trying again until ctx ends.
+func (s *service) Register(ctx context.Context, coordinator string) error {
+	return s.RegisterAt(ctx, coordinator, s.url)
+}
+
+// RegisterAt is Register for a service that is reached at another URL than its own.
+func (s *service) RegisterAt(ctx context.Context, coordinator, url string) error {
+	return s.part.Register(ctx, coordinator, url+"/assent")
+}
