@@ -194,7 +194,7 @@ linters:
       - std-error-handling
     rules:
       # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|internal/(agent|bench|cluster|listen|member|node|peer|pgtest|replog|rm|server|ledger|serveproc|e2e)|participant|discovery|rm|[^/]+\.go)
+      - path: ^(assenttest|cmd/assent|examples|internal/(agent|bench|cluster|listen|member|node|peer|pgtest|replog|rm|server|ledger|serveproc|e2e)|participant|discovery|rm|[^/]+\.go)
         linters: [forbidigo]
         text: outside the edges
       - path: _test\.go$
@@ -203,7 +203,7 @@ linters:
       - linters: [exhaustive]
         text: (jsontext|reason)\.
       # A command's main exits; a node whose disk fails must not live on.
-      - path: ^(cmd/assent|scripts/.*|internal/replog)/
+      - path: ^(cmd/assent|examples|scripts/.*|internal/replog)/
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.

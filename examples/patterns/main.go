@@ -1,0 +1,39 @@
+// Command patterns runs the patterns of docs/PATTERNS.md, one to a file, against a coordinator:
+//
+//	go run ./examples/patterns saga
+//
+// Each starts the services that it needs, and runs transactions that commit and abort.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+)
+
+var patterns = map[string]func(context.Context, *stage) error{
+	"saga": saga, "payment": payment, "outbox": outbox, "tcc": tcc,
+}
+
+func main() {
+	if err := run(context.Background(), os.Args[1:], os.Stdout); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, args []string, out io.Writer) error {
+	if len(args) != 1 || patterns[args[0]] == nil {
+		return errors.New("name one pattern: saga, payment, outbox or tcc")
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	s, err := newStage(ctx, out)
+	if err != nil {
+		return err
+	}
+	return errors.Join(patterns[args[0]](ctx, s), s.close(ctx))
+}

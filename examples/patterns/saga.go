@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// saga books a flight and then a room. The second trip finds the hotel full, so its flight is cancelled.
+func saga(ctx context.Context, s *stage) error {
+	airline, err := s.start(ctx, bookings, participant.Config{Service: "example-airline", Actions: booking(100)})
+	if err != nil {
+		return err
+	}
+	hotel, err := s.start(ctx, bookings, participant.Config{Service: "example-hotel", Actions: booking(1)})
+	if err != nil {
+		return err
+	}
+	for trip := 1; trip <= 2; trip++ {
+		_, err := s.client.Submit(ctx, assent.Submission{Completed: true, Operations: []assent.Operation{
+			{Service: "example-airline", Action: "book", Payload: trip},
+			{Service: "example-hotel", Action: "book", Payload: trip},
+		}})
+		if err := s.tell(fmt.Sprint("trip ", trip), err); err != nil {
+			return err
+		}
+	}
+	const all = `SELECT group_concat('trip ' || trip || ' ' || state, ', ' ORDER BY id) FROM booking`
+	return errors.Join(s.show(ctx, "airline", airline, all), s.show(ctx, "hotel", hotel, all))
+}
+
+const bookings = `CREATE TABLE booking (id INTEGER PRIMARY KEY, trip INTEGER, state TEXT)`
+
+// booking is what a service with so many places offers. Do returns the booking's id, by which Undo finds it.
+func booking(places int) map[string]participant.Action {
+	return map[string]participant.Action{"book": {
+		Do: func(ctx context.Context, tx *sql.Tx, trip json.RawMessage) (json.RawMessage, error) {
+			var taken, id int
+			if err := tx.QueryRowContext(ctx, `SELECT count(*) FROM booking WHERE state = 'booked'`).Scan(&taken); err != nil {
+				return nil, err
+			}
+			if taken >= places {
+				return nil, participant.No("fully booked")
+			}
+			if err := tx.QueryRowContext(ctx, `INSERT INTO booking (trip, state) VALUES (?, 'booked') RETURNING id`, string(trip)).Scan(&id); err != nil {
+				return nil, err
+			}
+			return json.Marshal(id)
+		},
+		Undo: func(ctx context.Context, tx *sql.Tx, _, id json.RawMessage) error {
+			_, err := tx.ExecContext(ctx, `UPDATE booking SET state = 'cancelled' WHERE id = ?`, string(id))
+			return err
+		},
+	}}
+}
