@@ -17,6 +17,9 @@ sim='internal/sim/single|^TestSeeds$|-seeds=399'
 sessions='internal/sim/sessions|^TestSessions$|-seeds=99'
 # The same for clusters.
 cluster='internal/sim/cluster|^TestSeeds$|-seeds=299'
+# The same for actions, and their exhaustive search.
+actions='internal/sim/actions|^TestSeeds$|-seeds=199'
+search='internal/sim/exhaust|^TestSearch$/^actions|'
 table="
 abort-told-before-applied    |$sim
 apply-reads-unreplicated     |$sim
@@ -98,6 +101,27 @@ unknown-is-success           |$sim
 victim-is-prepared           |$sessions
 locks-of-any-registration    |internal/sim/sessions|^TestMoves$|
 removal-misses-locks         |internal/shard|^TestRemovalWaitsForLocks$|
+acting-gives-way             |$actions
+acting-gives-way             |internal/shard|^TestActionsGiveWayOnlyWhileTheyWait$|
+action-before-its-record     |$actions
+action-before-its-record     |$search
+action-in-one-phase          |internal/shard|^TestActionsAreNeverOnePhase$|
+action-payload-dropped       |$actions
+action-payload-dropped       |$search
+actions-forgotten-early      |$actions
+commit-before-actions        |internal/txn|^TestCommitRestsOnActions$|
+hazard-holds-nothing         |$actions
+one-outbox-for-all           |internal/shard|^TestOutboxRefusesOnlyWhoNeedsIt$|
+posted-may-refuse            |$actions
+release-at-first-branch      |$actions
+silence-aborts-checked       |$actions
+stuck-holds-everything       |internal/shard|^TestActionsAreUndoneInReverse$|
+unanswered-action-forgotten  |$actions
+unanswered-action-forgotten  |$search
+undo-in-any-order            |$actions
+undo-in-any-order            |$search
+undo-without-answer          |$actions
+undo-without-answer          |$search
 log-ack-after-failure        |internal/replog|^TestWriteErrorsAreFatal$|
 log-no-floor-check           |internal/replog|^TestDamageAfterCleanClose$|
 log-no-promise-check         |internal/replog|^TestEveryFlippedByteOfAKilledLogIsFound$|
@@ -155,6 +179,8 @@ while IFS='|' read -r m package tests args; do
 	if ! run "$m" "$package" "$tests" "$args"; then
 		if seed=$(grep -m1 -oE 'seed [0-9]+, step [0-9]+' "$dir/out"); then
 			verdict=$seed
+		elif choices=$(grep -m1 -oE 'after [0-9]+ choices:' "$dir/out"); then
+			verdict=${choices%:}
 		elif failed=$(grep -m1 -oE '^ *--- FAIL: [^ ]+' "$dir/out"); then
 			verdict=${failed##* }
 		elif grep -qE '^panic:|^fatal error:' "$dir/out"; then

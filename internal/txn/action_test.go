@@ -148,6 +148,15 @@ func TestActionsThatMakeNoSenseAreNotRestored(t *testing.T) {
 	}
 }
 
+func TestCommitRestsOnActions(t *testing.T) {
+	id := testID(70)
+	commit := AppendCommit(nil, Commit{ID: id, Enlisted: 4, Yes: []uint32{0, 1, 2, 3}})
+	s := withEntry(t, actingState(t), commit, AppendActed(nil, &Acted{ID: id, Branch: 2, Refused: true}), commit)
+	if got := s.Get(id).Status; got != Preparing {
+		t.Errorf("%s with an action that had no answer, and then refused", got)
+	}
+}
+
 func TestActionsAreNeverReadOnly(t *testing.T) {
 	id := testID(70)
 	s := withEntry(t, actingState(t), AppendActed(nil, &Acted{ID: id, Branch: 2}), AppendCommit(nil, Commit{ID: id, Enlisted: 4, Yes: []uint32{0, 1, 2}, ReadOnly: []uint32{3}}))

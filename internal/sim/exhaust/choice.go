@@ -146,7 +146,7 @@ func (w *world) choices() (list []choice) {
 func (w *world) callChoices(k int, c *call, add func(choiceKind, int, int, int)) {
 	if c.inNetwork {
 		votes := []shard.AnswerKind{shard.Indefinite}
-		if c.Phase == shard.PhasePrepare && w.rows[c.txn][c.Branch].vote == shard.Indefinite && w.rows[c.txn][c.Branch].outcome == sim.Nothing {
+		if (c.Phase == shard.PhasePrepare || c.Phase == shard.PhaseDo) && w.rows[c.txn][c.Branch].vote == shard.Indefinite && w.rows[c.txn][c.Branch].outcome == sim.Nothing {
 			votes = w.cfg.Work[c.txn].Branches[c.Branch].Votes
 		}
 		for _, v := range votes {
@@ -286,7 +286,11 @@ func (w *world) done(c *call, a shard.AnswerKind, why string) {
 	i := c.from
 	c.from, c.answered = -1, false
 	w.sweep()
-	w.step(i, &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: a, Reason: why, Undelivered: why == refused})
+	ev := &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: a, Reason: why, Undelivered: why == refused}
+	if a == shard.Executed {
+		ev.Results = [][]byte{result(c.Branch)}
+	}
+	w.step(i, ev)
 }
 
 // explain says what a choice would do, for people.

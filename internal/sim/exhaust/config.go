@@ -3,6 +3,7 @@ package exhaust
 import (
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
 )
 
 // Config bounds one search. Budgets count over a whole sequence of choices.
@@ -36,6 +37,8 @@ type Work struct {
 	OnePhase bool
 	Branches []Part
 	Wait     shard.WaitMode
+	// Actions makes actions of some branches. Their votes are their answers to do.
+	Actions map[int]*txn.Action
 }
 
 // Part is one branch: its service, its one key there, and how it may vote.
@@ -46,16 +49,32 @@ type Part struct {
 }
 
 var (
-	yes      = []shard.AnswerKind{shard.VoteYes}
-	yesNo    = []shard.AnswerKind{shard.VoteYes, shard.VoteNo}
-	yesRead  = []shard.AnswerKind{shard.VoteYes, shard.VoteReadOnly}
-	any3     = []shard.AnswerKind{shard.VoteYes, shard.VoteNo, shard.VoteReadOnly}
-	services = [2]string{"a", "b"}
+	yes       = []shard.AnswerKind{shard.VoteYes}
+	yesNo     = []shard.AnswerKind{shard.VoteYes, shard.VoteNo}
+	yesRead   = []shard.AnswerKind{shard.VoteYes, shard.VoteReadOnly}
+	any3      = []shard.AnswerKind{shard.VoteYes, shard.VoteNo, shard.VoteReadOnly}
+	does      = []shard.AnswerKind{shard.Executed}
+	mayRefuse = []shard.AnswerKind{shard.Executed, shard.Refused}
+	services  = [2]string{"a", "b"}
 )
 
 // transfer has a branch at both services.
 func transfer(wait shard.WaitMode, mode lock.Mode, votesA, votesB []shard.AnswerKind) Work {
 	return Work{Wait: wait, Branches: []Part{{0, mode, votesA}, {1, mode, votesB}}}
+}
+
+// trip has a prepared branch, two actions with an undo, and one that follows the commit. Only the second
+// action leaves tombstones.
+func trip(votes, first, second []shard.AnswerKind) Work {
+	return Work{
+		Wait:     shard.WaitCompleted,
+		Branches: []Part{{0, lock.X, votes}, {1, lock.X, first}, {1, lock.X, second}, {1, lock.X, does}},
+		Actions: map[int]*txn.Action{
+			1: {Name: "pay", Kind: txn.Undoable, InOrder: true},
+			2: {Name: "book", Kind: txn.Undoable, InOrder: true, Tombstone: true},
+			3: {Name: "mail", Kind: txn.Retriable},
+		},
+	}
 }
 
 // single commits in one phase.

@@ -113,6 +113,30 @@ var configurations = []struct {
 		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
 	}, 3164},
 	{Config{
+		Name: "actions", Work: []Work{trip(yesNo, mayRefuse, mayRefuse)},
+		MaxAppendsInFlight: 3, Crashes: 1,
+	}, 852},
+	{Config{
+		Name: "actions ended early", Work: []Work{trip(yes, does, does)},
+		MaxAppendsInFlight: 3, Deadlines: 1,
+	}, 275},
+	{Config{
+		Name: "actions deposed", Work: []Work{trip(yes, does, does)},
+		MaxAppendsInFlight: 3, Depose: 1,
+	}, 1315},
+	{Config{
+		Name: "large actions", Large: true, Work: []Work{trip(yesNo, mayRefuse, mayRefuse)},
+		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
+	}, 12290},
+	{Config{
+		Name: "large actions lost", Large: true, Work: []Work{trip(yes, does, mayRefuse)},
+		MaxAppendsInFlight: 3, Crashes: 1, Timeouts: 1,
+	}, 8443},
+	{Config{
+		Name: "large actions deposed", Large: true, Work: []Work{trip(yes, does, mayRefuse)},
+		MaxAppendsInFlight: 3, Depose: 1, Late: 1,
+	}, 13734},
+	{Config{
 		Name: "large votes", Large: true, Work: []Work{transfer(shard.WaitDecided, lock.X, yesNo, yesNo)},
 		MaxAppendsInFlight: 3, Crashes: 1, Timeouts: 1, Deadlines: 1,
 	}, 311291},

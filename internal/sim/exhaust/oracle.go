@@ -16,6 +16,7 @@ type fact struct {
 	begun    bool
 	decision sim.Decision
 	told     [3]bool // by decision: some client was told
+	actionFacts
 }
 
 // judge follows one appended entry with the oracle's own books, and checks that
@@ -66,6 +67,9 @@ func (w *world) record(words []string, was []txn.Status, effects []txn.Effect) {
 	}
 	t := w.named[id]
 	f := &w.facts[t]
+	if len(w.cfg.Work[t].Actions) > 0 {
+		f.note(words)
+	}
 	if f.decision != sim.Undecided {
 		return // the first decision wins
 	}
@@ -77,6 +81,9 @@ func (w *world) record(words []string, was []txn.Status, effects []txn.Effect) {
 		for b := range w.rows[t] {
 			r := &w.rows[t][b]
 			voted := r.outcome == sim.Prepared || r.outcome == sim.Committed || r.outcome == sim.Nothing && r.vote == shard.VoteReadOnly
+			if a := w.cfg.Work[t].Actions[b]; a != nil {
+				voted = a.Kind == txn.Retriable || r.outcome == sim.Done && f.done.has(b)
+			}
 			w.unless(voted || r.endedBy, "COMMIT of t%d, but its branch %d is %s", t+1, b+1, r.outcome)
 		}
 		f.decision = sim.Commit
@@ -147,8 +154,10 @@ func (w *world) called(i int, c *shard.Call) {
 		w.unless(rec.Status.Decided() && f == sim.Commit, "commit of t%d is sent, but it is %s", t+1, rec.Status)
 	case shard.PhaseRollback:
 		w.unless(rec.Status.Decided() && f == sim.Abort || rec.Revoked != nil && c.OnePhase, "rollback of t%d is sent, but it is %s", t+1, rec.Status)
-	case shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo:
-		w.fail("%s of t%d, which was submitted as a whole, without actions", c.Phase, t+1)
+	case shard.PhaseDo, shard.PhaseUndo:
+		w.calledAction(t, c)
+	case shard.PhaseExecute:
+		w.fail("%s of t%d, which was submitted as a whole", c.Phase, t+1)
 	}
 	for _, o := range w.calls {
 		w.unless(o.from != i || o.opened != n.opened || o.ID != c.ID || o.Branch != c.Branch || o.Attempt != c.Attempt,
@@ -243,6 +252,7 @@ func (w *world) excludes(c *call) {
 func (w *world) settled(t int) {
 	for b := range w.rows[t] {
 		w.unless(!w.rows[t][b].outcome.InDoubt() || w.defects, "t%d has ended, but its branch %d is prepared", t+1, b+1)
+		w.unless(w.rows[t][b].outcome != sim.Done || w.facts[t].decision == sim.Commit, "t%d has ended, but its action %d is not undone", t+1, b+1)
 	}
 }
 
@@ -269,6 +279,7 @@ func (w *world) rests() {
 	n := w.nodes[w.leader]
 	w.unless(n.sh.Leading(), "nobody leads")
 	w.unless(n.sh.State().Live() == 0, "%d transactions never end", n.sh.State().Live())
+	w.unless(n.sh.State().Mail() == 0, "%d actions stay in the outbox", n.sh.State().Mail())
 	w.unless(n.sh.State().LockOwners() == 0, "%d owners hold locks for ever", n.sh.State().LockOwners())
 	for i := range w.requests {
 		q := &w.requests[i]
@@ -284,6 +295,9 @@ func (w *world) rests() {
 				continue
 			}
 			done := !r.outcome.InDoubt() && (w.facts[t].decision != sim.Commit || r.outcome == sim.Committed || r.vote == shard.VoteReadOnly)
+			if a := w.cfg.Work[t].Actions[b]; a != nil {
+				done = r.outcome.FitsAction(a.Kind, w.facts[t].decision)
+			}
 			w.unless(done, "branch %d of t%d is %s for ever, the decision is %s", b+1, t+1, r.outcome, w.facts[t].decision)
 		}
 		if rec != nil {

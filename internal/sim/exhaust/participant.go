@@ -27,6 +27,9 @@ func (w *world) deliver(c *call, vote shard.AnswerKind, keep bool) {
 
 func (w *world) execute(c *call, vote shard.AnswerKind) shard.AnswerKind {
 	r := &w.rows[c.txn][c.Branch]
+	if c.Action != "" {
+		return w.act(c, r, vote)
+	}
 	answer, next := r.outcome.Told(c.Phase)
 	if answer == shard.Indefinite {
 		return w.prepare(c, r, vote)

@@ -139,8 +139,8 @@ func (w *world) begin(t int, variant byte) (cmd []byte, digest [32]byte) {
 		b.TimeoutMs *= 10
 	}
 	var needs []lock.Need
-	for _, p := range work.Branches {
-		b.Branches = append(b.Branches, txn.BeginBranch{Service: services[p.Service], Generation: 1, Ops: [][]byte{{variant}}})
+	for i, p := range work.Branches {
+		b.Branches = append(b.Branches, txn.BeginBranch{Service: services[p.Service], Generation: 1, Ops: [][]byte{{variant}}, Act: work.Actions[i]})
 		needs = append(needs, lock.Need{Key: services[p.Service] + "/k", Mode: p.Mode})
 	}
 	b.Locks = lock.Fold(needs)
