@@ -15,10 +15,6 @@ import (
 //	prepare, prepare --yes--> START --> do --> ACTED --> do --> ACTED, COMMIT
 //	                                                    no, timeout --> ABORT --> undo --> ACK --> undo --> ACK
 
-// stuckUs is how long an undo fails until somebody is told, and those that only came before it by the
-// order of their transaction no longer wait for it.
-const stuckUs = 60_000_000
-
 // proceed asks for whatever a transaction with actions can be asked for now, and decides when that is
 // all.
 func (s *Shard) proceed(r *run) {
@@ -260,7 +256,7 @@ func (s *Shard) noteStuck(r *run, i int) {
 	if b.undoFailsSinceUs == 0 {
 		b.undoFailsSinceUs = max(s.now.MonoUs, 1)
 	}
-	if b.stuck || s.now.MonoUs-b.undoFailsSinceUs < stuckUs {
+	if b.stuck || s.now.MonoUs-b.undoFailsSinceUs < s.cfg.StuckUs {
 		return
 	}
 	b.stuck = true

@@ -208,7 +208,9 @@ func (s *Shard) delivery(ev *CallDone) {
 	l.calling = false
 	x := l.box
 	x.calls--
+	p := s.participant(x.service)
 	if ev.Answer == Executed || mutant.On("posted-may-refuse") && ev.Answer == Refused {
+		p.answeredUs = s.now.MonoUs
 		l.box, x.window = nil, min(2*x.window, maxLetters)
 		s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
 		s.unpauseBoxes(x.service, func(x *box) { x.failures = 0 })
@@ -225,6 +227,7 @@ func (s *Shard) delivery(ev *CallDone) {
 	}
 	l.atUs = s.now.MonoUs + s.pausePosted(l.failures, l)
 	l.failures++
+	p.failed(s.now.MonoUs, l.lastError)
 	s.notice(Notice{Kind: NoticeRetry, ID: ev.ID, Service: x.service, Phase: PhaseDo, Text: l.lastError, N: int(l.failures)})
 	s.put(l, boxName{x.service, true})
 	s.deliver(x)

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -323,8 +324,9 @@ func (s *Shard) resolved(e *txn.Effect) {
 		return
 	}
 	s.notice(Notice{Kind: NoticeResolved, ID: e.ID})
-	s.attachAll(e.Txn)
-	s.post(s.st.Get(e.ID))
+	t := cmp.Or(s.st.Get(e.ID), e.Txn) // the same record may have dropped actions since
+	s.attachAll(t)
+	s.post(t)
 }
 
 // view copies what a client is told of a transaction.

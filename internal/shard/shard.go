@@ -63,6 +63,7 @@ type Config struct {
 	HashCheckEntries      uint64 // but not before as many entries
 	ResendUs              int64  // a message between shards without an answer is sent again after this
 	MaxPreparedUs         int64  // for so long databases are prepared while actions run; 0: until the timeout
+	StuckUs               int64  // an undo that has failed for so long is told of, and holds up only what it names
 	MaxOutboxActions      int    // to be done at a service after commits; work that needs more is refused
 	MaxOutboxBytes        int    // the same of their payloads
 	SweepUs               int64  // how often a lock of another shard's transaction is asked about that nobody waits for
@@ -97,6 +98,7 @@ func DefaultConfig() Config {
 		ResendUs:              200_000,
 		SweepUs:               5_000_000,
 		MaxPreparedUs:         5_000_000,
+		StuckUs:               60_000_000,
 		MaxOutboxActions:      10_000,
 		MaxOutboxBytes:        64 << 20,
 	}

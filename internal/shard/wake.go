@@ -48,7 +48,8 @@ func (s *Shard) wake(ev *Wake) {
 		return
 	}
 	s.remindAnew(ev.Service) // also of what an operator ended there
-	if s.owed(ev.Service) == 0 {
+	letters := s.wakeLetters(ev.Service)
+	if s.owed(ev.Service)+len(letters) == 0 {
 		s.reply(Reply{Token: ev.Token, Woken: &Woken{}})
 		return
 	}
@@ -58,8 +59,8 @@ func (s *Shard) wake(ev *Wake) {
 		s.refuse(ev.Token, err)
 		return
 	}
-	w, p := wake{token: ev.Token, service: ev.Service}, s.participants.byService[ev.Service]
-	for len(w.calls) < wokenAtOnce && p.repeats < maxRetries+wokenAtOnce {
+	w, p := wake{token: ev.Token, service: ev.Service, calls: letters}, s.participant(ev.Service)
+	for len(w.calls) < len(letters)+wokenAtOnce && p.repeats < maxRetries+wokenAtOnce {
 		r, i := s.nextWaiting(p)
 		if r == nil {
 			break
@@ -76,6 +77,17 @@ func (s *Shard) wake(ev *Wake) {
 	w.woken.Asked = max(len(w.calls), 1)
 	s.requests.wakes = append(s.requests.wakes, w)
 	s.requests.waiting++
+}
+
+// wakeLetters ends the pause of a service's outbox, and returns the calls that this makes.
+func (s *Shard) wakeLetters(service string) (calls []wokenCall) {
+	before := len(s.out.Calls)
+	s.wakePosted(service)
+	for i := before; i < len(s.out.Calls); i++ {
+		c := &s.out.Calls[i]
+		calls = append(calls, wokenCall{ref{c.ID, int(c.Branch)}, c.Attempt})
+	}
+	return calls
 }
 
 func (s *Shard) owed(service string) int {
