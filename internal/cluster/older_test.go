@@ -15,14 +15,46 @@ import (
 func TestOlderLeader(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
-		w.add(name).lacks = []string{"settle", "held", "wake"}
+		w.add(name).lacks = []string{
+			"settle", "held", "wake",
+			"submit-actions", "begin-actions", "enlist-actions", "resolve-actions", "put-service-actions", "transactions-actions",
+		}
 	}
 	w.startAll()
 	w.serve(w.members[0], "bank-a")
 	at := w.other(w.leader(0))
+	action := wire.Operation{Service: "bank-a", Action: "book", Payload: []byte("1")}
 	for name, ask := range map[string]func(context.Context) error{
 		"settle": func(ctx context.Context) error {
 			_, err := at.Settle(ctx, node.NewID().String(), "1", wire.Settlement{Outcome: "committed", Reason: "seen"})
+			return err
+		},
+		"action": func(ctx context.Context) error {
+			_, err := at.Submit(ctx, wire.Submission{Operations: []wire.Operation{action}})
+			return err
+		},
+		"order": func(ctx context.Context) error {
+			_, err := at.Submit(ctx, wire.Submission{Operations: []wire.Operation{{Service: "bank-a"}, {Service: "bank-b", After: []uint32{0}}}})
+			return err
+		},
+		"step": func(ctx context.Context) error {
+			_, err := at.Enlist(ctx, node.NewID().String(), wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: action}}})
+			return err
+		},
+		"check": func(ctx context.Context) error {
+			_, err := at.Begin(ctx, wire.Beginning{Check: &wire.Check{Service: "bank-a", Action: "book"}})
+			return err
+		},
+		"drop": func(ctx context.Context) error {
+			_, err := at.Resolve(ctx, node.NewID().String(), wire.Resolution{Note: "seen", AfterCommit: "drop"})
+			return err
+		},
+		"registration": func(ctx context.Context) error {
+			_, err := at.PutService(ctx, wire.ServiceSpec{Name: "hotel", Actions: []wire.Action{{Name: "book", DoURL: w.ledgers[0].URL()}}})
+			return err
+		},
+		"outbox": func(ctx context.Context) error {
+			_, err := at.Transactions(ctx, wire.ListQuery{State: "outbox"})
 			return err
 		},
 		"wake": func(ctx context.Context) error {

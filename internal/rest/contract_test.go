@@ -44,7 +44,7 @@ var bodies = map[string]struct {
 	"BeginTransactionRequest":     {BeginBody{}, nil},
 	"EnlistOperationsRequest":     {EnlistBody{}, []string{"id"}},
 	"EnlistOperationsResponse":    {EnlistAnswer{}, nil},
-	"StepOperation":               {StepOperationBody{}, nil},
+	"StepOperation":               {OperationBody{}, nil},
 	"ServiceLock":                 {ServiceLockBody{}, nil},
 	"AcquireLocksRequest":         {LocksBody{}, []string{"id"}},
 	"CommitTransactionRequest":    {CommitBody{}, []string{"id"}},

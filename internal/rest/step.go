@@ -20,14 +20,11 @@ type CheckBody struct {
 
 // EnlistBody is the body of POST /v1/transactions/{id}/operations.
 type EnlistBody struct {
-	Step       uint32              `json:"step,omitzero"`
-	Operations []StepOperationBody `json:"operations"`
-	Locks      []ServiceLockBody   `json:"locks,omitempty"`
-	StepKey    *string             `json:"step_key,omitzero"`
+	Step       uint32            `json:"step,omitzero"`
+	Operations []OperationBody   `json:"operations"`
+	Locks      []ServiceLockBody `json:"locks,omitempty"`
+	StepKey    *string           `json:"step_key,omitzero"`
 }
-
-// StepOperationBody is one operation of a step.
-type StepOperationBody = OperationBody
 
 // EnlistAnswer is the answer to a step.
 type EnlistAnswer struct {
