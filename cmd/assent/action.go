@@ -182,7 +182,7 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 		case posted(t, &b) && b.LastError != "":
 			fmt.Fprintf(out, "\n%s is not done yet. Once it is mended: %s\n", name, wake)
 			fmt.Fprintf(out, "If you have done it by hand: %s done --reason ... (undone, to drop it)\n", settle)
-		case posted(t, &b) && b.State == "waiting":
+		case posted(t, &b) && !b.RetryAt.IsZero():
 			fmt.Fprintf(out, "\n%s waits for its turn. To drop it: %s undone --force --reason ...\n", name, settle)
 		}
 	}

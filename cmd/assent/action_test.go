@@ -215,6 +215,9 @@ func TestLimitsOfActions(t *testing.T) {
 	o.submits("--op hotel/mail=1", exitOK)
 
 	o.awaits(failing, "assent txn settle "+failing+" 1 done")
+	if text := o.says("service wake broken", exitOK); strings.Contains(text, "owes nothing") {
+		t.Errorf("with a full outbox: %s", text)
+	}
 	o.says("service list", exitOK, "book,mail,slow; 2 in the outbox")
 	o.says("service get broken", exitOK, "OUTBOX 2 to do")
 	o.says("txn list --service broken --state outbox --oldest-first", exitOK, failing, delayed, "OUTBOX broken/mail")

@@ -29,6 +29,8 @@ func (c *serviceWakeCmd) Run(ctx context.Context, std *streams) error {
 	}
 	return show(&c.clientFlags, std.out, answer, func(out io.Writer, w *rest.Waking) {
 		switch {
+		case w.Asked == 0 && w.Service.Health.Outbox > 0:
+			fmt.Fprintf(out, "%s is asked for what is due in its outbox; see what is left: assent txn list --service %[1]s --state outbox\n", w.Service.Name)
 		case w.Asked == 0:
 			fmt.Fprintf(out, "%s owes nothing, and has no status URL by which to ask it\n", w.Service.Name)
 		case w.Error != "":
