@@ -20,6 +20,9 @@ import (
 var buildDir string
 
 func TestMain(m *testing.M) {
+	if len(os.Args) == 5 && os.Args[1] == dyingClientArg {
+		panic(dyingClient(os.Args[2], os.Args[3], os.Args[4]))
+	}
 	var err error
 	if buildDir, err = os.MkdirTemp("", "assent-e2e-"); err != nil {
 		panic(err)
@@ -30,7 +33,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-var rounds = flag.Int("kill.rounds", 1, "how often TestKillAtEveryPoint goes through all points; each round arms later hits")
+var rounds = flag.Int("kill.rounds", 1, "how often the tests that kill go through all points; under load, each round arms later hits")
 
 const (
 	accounts = 20
