@@ -308,8 +308,13 @@ func TestActionsRepeated(t *testing.T) {
 			}
 		}
 		for _, ops := range [][]string{
-			{`"service":"hotel","action":"car","payload":1`, pay, mail}, {named, pay + `,"action":"fee"`, mail}, {pay, named, mail},
-			{named + `,"after":[]`, pay, mail}, {named, pay + `,"after":["b"]`, mail}, {named + `,"when":"after_commit"`, pay, mail}, {named, pay, mail + `,"delay":"1s"`},
+			{`"service":"hotel","action":"car","payload":1`, pay, mail},
+			{named, pay + `,"action":"fee"`, mail},
+			{pay, named, mail},
+			{named + `,"after":[]`, pay, mail},
+			{named, pay + `,"after":["b"]`, mail},
+			{named + `,"when":"after_commit"`, pay, mail},
+			{named, pay, mail + `,"delay":"1s"`},
 		} {
 			a.refused("ID_CONFLICT", transactions, body(ops...))
 		}
@@ -325,16 +330,27 @@ func TestBadActions(t *testing.T) {
 		"CANNOT_PREPARE":   {{`"service":"hotel","payload":1`}},
 		"INVALID_DURATION": {{mail + `,"delay":"-1s"`}, {mail + `,"delay":"721h"`}},
 		"INVALID_FIELD": {
-			{pay + `,"action":"Fee"`}, {book + `,"attempts":0`}, {book + `,"when":"now"`}, {book + `,"after":"b"`},
-			{book + `,"name":"b"`, car + `,"name":"b"`}, {book + `,"name":"` + strings.Repeat("n", 129) + `"`},
+			{pay + `,"action":"Fee"`},
+			{book + `,"attempts":0`},
+			{book + `,"when":"now"`},
+			{book + `,"after":"b"`},
+			{book + `,"name":"b"`, car + `,"name":"b"`},
+			{book + `,"name":"` + strings.Repeat("n", 129) + `"`},
 		},
 		"INVALID_ACTION": {
-			{pay + `,"delay":"1s"`}, {pay + `,"attempts":1`}, {pay + `,"when":"after_commit"`},
-			{book + `,"delay":"1s"`}, {mail + `,"attempts":1`}, {mail + `,"locks":[{"key":"k"}]`},
+			{pay + `,"delay":"1s"`},
+			{pay + `,"attempts":1`},
+			{pay + `,"when":"after_commit"`},
+			{book + `,"delay":"1s"`},
+			{mail + `,"attempts":1`},
+			{mail + `,"locks":[{"key":"k"}]`},
 		},
 		"INVALID_ORDER": {
-			{pay, book + `,"after":[""]`}, {book + `,"name":"b","after":["b"]`}, {book + `,"after":["c"]`, car + `,"name":"c"`},
-			{mail + `,"name":"m"`, book + `,"after":["m"]`}, {mail + `,"name":"m"`, pay + `,"after":["m"]`},
+			{pay, book + `,"after":[""]`},
+			{book + `,"name":"b","after":["b"]`},
+			{book + `,"after":["c"]`, car + `,"name":"c"`},
+			{mail + `,"name":"m"`, book + `,"after":["m"]`},
+			{mail + `,"name":"m"`, pay + `,"after":["m"]`},
 			{pay + `,"name":"p"`, book + `,"name":"b","after":["p"]`, pay + `,"after":["b"]`},
 			{pay + `,"name":"p"`, book + `,"after":["p"]`, car + `,"name":"c"`, pay + `,"after":["c"]`},
 		},

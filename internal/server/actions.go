@@ -58,7 +58,7 @@ func (names *operationNames) order(b *rest.OperationBody, i int, op *wire.Operat
 func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
 	op.Action, op.AfterCommit = b.Action, b.When == "after_commit"
 	if b.Action == "" {
-		field := ""
+		var field string
 		switch {
 		case op.AfterCommit:
 			field = "when"
