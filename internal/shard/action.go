@@ -26,14 +26,11 @@ func (s *Shard) proceed(r *run) {
 	complete := true
 	for i := range t.Branches {
 		b, rec := &r.branches[i], &t.Branches[i]
-		ready := func() bool {
-			return !slices.ContainsFunc(t.Needs(i), func(j uint32) bool { return !r.isReady(int(j)) })
-		}
 		switch {
 		case rec.Act == nil && !b.saidYes():
 			complete = false
 			c.Voted = c.Voted && len(rec.After) > 0
-			if b.idle() && ready() {
+			if b.idle() && r.hasTurn(i) {
 				s.call(r, i, PhasePrepare)
 				s.limitPrepared(r)
 			}
@@ -48,7 +45,7 @@ func (s *Shard) proceed(r *run) {
 			}
 		default:
 			complete = false
-			if !b.starting && rec.Act.Progress == txn.Idle && ready() {
+			if !b.starting && rec.Act.Progress == txn.Idle && r.hasTurn(i) {
 				b.starting = true
 				c.Branches = append(c.Branches, uint32(i))
 			}
@@ -69,6 +66,11 @@ func (s *Shard) proceed(r *run) {
 
 // idle reports whether nothing is asked of a branch, now or after a pause.
 func (b *branchRun) idle() bool { return !b.calling && b.retryAtUs == 0 }
+
+// hasTurn reports whether all is ready that a branch comes after.
+func (r *run) hasTurn(i int) bool {
+	return !slices.ContainsFunc(r.t.Needs(i), func(j uint32) bool { return !r.isReady(int(j)) })
+}
 
 // isReady reports whether a branch is prepared, or done as the log knows.
 func (r *run) isReady(i int) bool {
@@ -279,15 +281,8 @@ func (s *Shard) limitPrepared(r *run) {
 
 func (s *Shard) preparedTooLong(r *run) {
 	c := txn.AbortCmd{Reason: reason.PreparedTooLong}
-	for i := range r.branches {
-		if !r.isReady(i) && !r.branches[i].answered && r.t.Branches[i].Act != nil {
-			r.blame(&c, i, "databases were prepared for "+strconv.FormatInt(s.cfg.MaxPreparedUs/1000, 10)+" ms, the limit while actions run; no answer from ")
-			break
-		}
-	}
-	if c.Message == "" {
-		c.Message = "databases were prepared for longer than the limit while actions run"
-	}
+	c.Message = "databases were prepared for " + strconv.FormatInt(s.cfg.MaxPreparedUs/1000, 10) + " ms, the limit while actions run"
+	r.blameSilent(&c, c.Message+"; ")
 	s.proposeAbort(r, c)
 }
 

@@ -180,3 +180,17 @@ func TestActionsLetDatabasesForget(t *testing.T) {
 		p.do("crash snapshot")
 	}
 }
+
+// An abort for lack of time names who was asked and is silent, not one whose turn has not come.
+func TestActionsBlameWhoIsSilent(t *testing.T) {
+	for _, c := range []struct{ story, want string }{
+		{"submit t1 follows=m a undoable=b timeout=60000; answer t1 1 yes", "run; no answer from b"},
+		{"submit t1 undoable=b a timeout=60000", "run; no vote from a"},
+		{"submit t1 undoable=b a timeout=1000", "TIMEOUT: no vote from a"},
+		{"submit t1 undoable=a undoable=b timeout=1000; answer t1 0 done", "TIMEOUT: no answer from b"},
+	} {
+		t.Run(c.story, func(t *testing.T) {
+			newPlay(t, scenarioDefaults()).do("%s; after 6000", c.story).shows(c.want)
+		})
+	}
+}

@@ -176,16 +176,22 @@ func (s *Shard) timedOut(r *run) {
 		return
 	}
 	c := txn.AbortCmd{Reason: reason.Timeout, Message: "not every participant voted within the transaction's timeout"}
+	r.blameSilent(&c, "")
+	s.endEarly(r, c)
+}
+
+// blameSilent names the first branch whose turn has come, and that has neither voted nor answered.
+func (r *run) blameSilent(c *txn.AbortCmd, prefix string) {
 	for i := range r.branches {
-		if a := t.Branches[i].Act; a != nil && (r.isReady(i) || a.Kind != txn.Undoable) {
-			continue
-		}
-		if r.branches[i].vote == Indefinite {
-			r.blame(&c, i, "no vote from ")
-			break
+		switch b, a := &r.branches[i], r.t.Branches[i].Act; {
+		case a == nil && b.vote == Indefinite && r.hasTurn(i):
+			r.blame(c, i, prefix+"no vote from ")
+			return
+		case a != nil && a.Progress == txn.Started && !b.answered:
+			r.blame(c, i, prefix+"no answer from ")
+			return
 		}
 	}
-	s.endEarly(r, c)
 }
 
 // blame says in an abort what a branch did not answer.
