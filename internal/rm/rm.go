@@ -76,6 +76,8 @@ type Call struct {
 
 	Action string // do and undo only: its name in Endpoint.Actions; its payload is the one of Operations
 	Result []byte // undo only: the JSON value that do has returned; nil: none, or it is not known
+
+	AfterCommit bool // do only: it comes from the outbox, and no transaction waits for it
 }
 
 // Kind is the class of a participant's answer.

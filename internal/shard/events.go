@@ -314,6 +314,8 @@ type Call struct {
 
 	Action string // do and undo only: its name; its payload is the one of Operations
 	Result []byte // undo only: what do has returned; nil: nothing, or it is not known
+
+	AfterCommit bool // do only: it comes from the outbox
 }
 
 // Reply answers a request: Err, or View, or Service, or Woken; none of them: done, as asked.

@@ -194,6 +194,7 @@ func (s *Shard) callPosted(t *txn.Txn, l *letter) {
 	s.out.Calls = append(s.out.Calls, Call{
 		Phase: PhaseDo, Service: b.Service, Generation: b.Generation, ID: t.ID, Branch: uint32(l.branch), Attempt: l.attempt, Term: s.term,
 		Token: s.st.FencingToken(t, b), Forgotten: s.st.ForgottenActions(b.Service), TraceParent: t.TraceParent, Operations: b.Ops, Action: b.Act.Name,
+		AfterCommit: true,
 	})
 }
 
@@ -328,13 +329,14 @@ func (s *Shard) fireOutbox() {
 }
 
 // fullOutbox refuses new work that a service's outbox has no room for. Whoever needs none of it goes on.
+// An empty one takes any request, since waiting would make no more room.
 func (s *Shard) fullOutbox(command []byte) *reason.Error {
 	for _, m := range txn.CommandMail(command) {
 		actions, bytes := s.st.MailAt(m.Service)
 		if mutant.On("one-outbox-for-all") {
 			actions = s.st.Mail()
 		}
-		if actions+m.Actions <= s.cfg.MaxOutboxActions && bytes+m.Bytes <= s.cfg.MaxOutboxBytes {
+		if actions == 0 || actions+m.Actions <= s.cfg.MaxOutboxActions && bytes+m.Bytes <= s.cfg.MaxOutboxBytes {
 			continue
 		}
 		err := reason.New(reason.OutboxFull, "see that the service answers, or settle what is not to be done; transactions that need nothing of it go on",

@@ -49,3 +49,11 @@ func TestOutboxInASnapshot(t *testing.T) {
 	p.do("submit t1 a follows=m follows=m; answer t1 0 yes; settle t1 1 rolled_back force")
 	p.do("crash snapshot; lead; answer t1 0 ok").shows("call do t1/2").lacks("call do t1/1")
 }
+
+// To try again would never help.
+func TestOutboxTakesAnyRequestWhenEmpty(t *testing.T) {
+	cfg := scenarioDefaults()
+	cfg.MaxOutboxActions = 1
+	p := newPlay(t, cfg).do("submit t1 follows=m follows=m").shows("call do t1/1")
+	p.do("submit t2 follows=m").shows("OUTBOX_FULL")
+}

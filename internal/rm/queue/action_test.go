@@ -77,3 +77,28 @@ func TestADoIsNeverDropped(t *testing.T) {
 		}
 	})
 }
+
+// A mail server that hangs does not keep its service from booking.
+func TestAHangingOutboxLetsOtherActionsThrough(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, e := newGate(), withAction()
+		q := newQueue(t, Config{}, g)
+		results := make(chan rm.Result, 21)
+		tell := func(r rm.Result) { results <- r }
+		for range 20 {
+			c := act(rm.Do)
+			c.AfterCommit = true
+			q.Call(c, e, tell)
+		}
+		mails := q.InFlight("ledger", 0)
+		q.Call(act(rm.Do), e, tell)
+		if n := q.InFlight("ledger", 0); mails != 6 || n != 7 {
+			t.Errorf("%d calls in flight, and %d with the booking; want 6 and 7", mails, n)
+		}
+		g.release()
+		for range 21 {
+			receive(t, results)
+		}
+		checkForgotten(t, q)
+	})
+}

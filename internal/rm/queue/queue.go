@@ -92,14 +92,14 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 func (q *Queue) Update(name string, e rm.Endpoint) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, acts := range []bool{false, true} {
-		s := q.services[lane{name, acts}]
+	for _, l := range lanesOf(name) {
+		s := q.services[l]
 		if s == nil {
 			continue // the next call brings it
 		}
 		s.register(e)
 		for j := range s.flying { // order does not matter: each is hurried by itself
-			if !acts && j.end.URL(j.call) != s.end.URL(j.call) {
+			if !l.acts && j.end.URL(j.call) != s.end.URL(j.call) {
 				j.try.hurry("the service has moved")
 			}
 		}
@@ -269,8 +269,8 @@ func (q *Queue) InFlight(service string, shard uint32) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n := 0
-	for _, acts := range []bool{false, true} {
-		s := q.services[lane{service, acts}]
+	for _, l := range lanesOf(service) {
+		s := q.services[l]
 		if s == nil {
 			continue
 		}

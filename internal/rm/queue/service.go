@@ -28,14 +28,20 @@ type branch struct {
 
 func (j *job) branch() branch { return branch{j.call.Txn, j.call.Branch} }
 
-// lane is what has a queue and slots of its own: the actions of a service are apart from its
-// prepared branches, since each may be at another address, and hang or be many by itself.
+// lane is what has a queue and slots of its own. A service has one for its prepared branches, one for
+// the actions of open transactions and one for its outbox, since each may be at another address, and
+// hang or be many by itself.
 type lane struct {
-	service string
-	acts    bool
+	service     string
+	acts        bool
+	afterCommit bool
 }
 
-func laneOf(c *rm.Call) lane { return lane{c.Service, c.Phase.Acts()} }
+func laneOf(c *rm.Call) lane { return lane{c.Service, c.Phase.Acts(), c.AfterCommit} }
+
+func lanesOf(service string) [3]lane {
+	return [3]lane{{service, false, false}, {service, true, false}, {service, true, true}}
+}
 
 // begins reports whether a call does new work. Those that end transactions go before it. A do
 // is never dropped, as other work is that waits for too long: it is owed an answer even if its
