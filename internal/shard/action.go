@@ -334,12 +334,12 @@ func (s *Shard) resumeActions(r *run) {
 	s.checked(r)
 }
 
-// acting reports whether an action that runs with its step has no answer.
-func (r *run) acting() bool {
+// acting is the first action that runs with its step and has no answer, or -1.
+func (r *run) acting() int {
 	for i := range r.t.Branches {
 		if a := r.t.Branches[i].Act; a != nil && a.Now && a.Progress == txn.Started {
-			return true
+			return i
 		}
 	}
-	return false
+	return -1
 }

@@ -188,6 +188,7 @@ func TestActionsBlameWhoIsSilent(t *testing.T) {
 		{"submit t1 undoable=b a timeout=60000", "run; no vote from a"},
 		{"submit t1 undoable=b a timeout=1000", "TIMEOUT: no vote from a"},
 		{"submit t1 undoable=a undoable=b timeout=1000; answer t1 0 done", "TIMEOUT: no answer from b"},
+		{"open t1; enlist t1 1 undoable=a now; after 3600000", "TIMEOUT: no answer from a"},
 	} {
 		t.Run(c.story, func(t *testing.T) {
 			newPlay(t, scenarioDefaults()).do("%s; after 6000", c.story).shows(c.want)

@@ -218,7 +218,7 @@ func (s *Shard) sealTxn(ev *Seal) {
 	case t != nil:
 		r := s.runs[ev.ID]
 		r.clientHeardUs = s.now.MonoUs
-		if t.StepPending || len(r.heldSteps) > 0 || len(s.requests.steps[ev.ID]) > 0 || r.waitsForStep() || r.executing() >= 0 || r.acting() {
+		if t.StepPending || len(r.heldSteps) > 0 || len(s.requests.steps[ev.ID]) > 0 || r.waitsForStep() || r.executing() >= 0 || r.acting() >= 0 {
 			s.refuse(ev.Token, stepRefusal(reason.StepPending, ev.ID, 0, ""))
 			return
 		}

@@ -167,6 +167,8 @@ func (s *Shard) timedOut(r *run) {
 		c := txn.AbortCmd{Reason: reason.Timeout, Message: "commit was not asked for within the transaction's timeout"}
 		if i := r.executing(); i >= 0 {
 			r.blame(&c, i, "no result from ")
+		} else if i := r.acting(); i >= 0 {
+			r.blame(&c, i, "no answer from ")
 		}
 		s.proposeAbort(r, c)
 		return
