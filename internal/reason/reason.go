@@ -53,6 +53,10 @@ const (
 	CrossOrigin          Code = "CROSS_ORIGIN"           // sent by a web page of another origin
 	UnknownHost          Code = "UNKNOWN_HOST"           // came over loopback and names a host that is not this one
 	WrongCluster         Code = "WRONG_CLUSTER"          // the request names another cluster than the one that it has reached
+	Unauthenticated      Code = "UNAUTHENTICATED"        // no credential, or one that is not accepted
+	PermissionDenied     Code = "PERMISSION_DENIED"      // the identity has no role that allows this
+	NotOwner             Code = "NOT_OWNER"              // another identity began the transaction
+	RateLimited          Code = "RATE_LIMITED"           // the identity begins too many transactions; try again later
 	NotAHazard           Code = "NOT_A_HAZARD"           // resolve asked for a transaction without an open hazard
 	NotDecided           Code = "NOT_DECIDED"            // settle asked for a branch of a transaction without a decision
 	BranchEnded          Code = "BRANCH_ENDED"           // settle asked for a branch that owes no answer

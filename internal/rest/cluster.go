@@ -23,6 +23,7 @@ type ClusterNode struct {
 	Level    uint32 `json:"level"`
 	// UnreachableAt are the addresses where the node that answers dials it in vain.
 	UnreachableAt []string `json:"unreachable_at,omitzero"`
+	Protection    string   `json:"protection,omitzero"` // full, loopback, upgrading or none
 }
 
 // ShardPlacement says where a shard is.

@@ -10,4 +10,7 @@ const (
 
 	// ForwardedHeader names the node that executed a request, if it was another one.
 	ForwardedHeader = "Assent-Forwarded"
+
+	// ReasonHeader says why an operator does something, in percent-encoded UTF-8. In gRPC it is metadata.
+	ReasonHeader = "Assent-Reason"
 )

@@ -61,6 +61,7 @@ type Transaction struct {
 	IdleTimeout Duration `json:"idle_timeout,omitzero"`
 	Age         Time     `json:"age,omitzero"`
 	Releases    []string `json:"releases,omitempty"` // of an answer to :settle
+	Owner       string   `json:"owner,omitzero"`
 }
 
 // Abort says why a transaction aborted.

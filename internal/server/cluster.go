@@ -161,7 +161,7 @@ func clusterJSON(c *wire.Cluster) *rest.Cluster {
 	}
 	for i := range c.Members {
 		m := &c.Members[i]
-		out.Nodes[i] = rest.ClusterNode{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: m.State, Draining: m.Draining, Level: m.Level, UnreachableAt: m.UnreachableAt}
+		out.Nodes[i] = rest.ClusterNode{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: m.State, Draining: m.Draining, Level: m.Level, UnreachableAt: m.UnreachableAt, Protection: m.Protection}
 	}
 	for i := range c.Shards {
 		p := &c.Shards[i]
@@ -183,7 +183,7 @@ func clusterProto(c *wire.Cluster) *assentv1.Cluster {
 	for i := range c.Members {
 		m := &c.Members[i]
 		out.Nodes = append(out.Nodes, &assentv1.ClusterNode{
-			Id: m.ID, Name: m.Name, Peer: m.Peer, Http: m.HTTP, Grpc: m.GRPC, State: nodeStates.values[m.State], Draining: m.Draining, Level: m.Level, UnreachableAt: m.UnreachableAt,
+			Id: m.ID, Name: m.Name, Peer: m.Peer, Http: m.HTTP, Grpc: m.GRPC, State: nodeStates.values[m.State], Draining: m.Draining, Level: m.Level, UnreachableAt: m.UnreachableAt, Protection: m.Protection,
 		})
 	}
 	for i := range c.Shards {

@@ -345,7 +345,7 @@ func transactionJSON(t *wire.Transaction) rest.Transaction {
 		Timeout: rest.NonZero(t.Timeout),
 		BeganAt: rest.TimeOf(t.Began), GrantedAt: rest.TimeOf(t.Granted), DecidedAt: rest.TimeOf(t.Decided), EndedAt: rest.TimeOf(t.Ended),
 		Branches:    make([]rest.Branch, len(t.Branches)),
-		Interactive: t.Interactive, IdleTimeout: rest.NonZero(t.IdleTimeout), Age: rest.TimeOf(retriedAge(t)), Releases: t.Releases,
+		Interactive: t.Interactive, Owner: t.Owner, IdleTimeout: rest.NonZero(t.IdleTimeout), Age: rest.TimeOf(retriedAge(t)), Releases: t.Releases,
 	}
 	if t.Abort != nil {
 		out.Abort = &rest.Abort{Reason: string(t.Abort.Reason), Message: t.Abort.Message, Service: t.Abort.Service}
@@ -395,7 +395,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 	out := &assentv1.Transaction{
 		Id: t.ID, State: transactionStates.values[t.State], OnePhase: t.OnePhase, Hazard: t.Hazard, Replayed: t.Replayed,
 		BeganAt: timestamp(t.Began), GrantedAt: timestamp(t.Granted), DecidedAt: timestamp(t.Decided), EndedAt: timestamp(t.Ended),
-		Branches: make([]*assentv1.Branch, len(t.Branches)), Interactive: t.Interactive, Age: timestamp(retriedAge(t)),
+		Branches: make([]*assentv1.Branch, len(t.Branches)), Interactive: t.Interactive, Owner: t.Owner, Age: timestamp(retriedAge(t)),
 		Releases: t.Releases,
 	}
 	if t.IdleTimeout != 0 {

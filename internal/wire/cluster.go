@@ -42,6 +42,8 @@ type Member struct {
 	Level    uint32 // of records that its version knows
 	// UnreachableAt are the addresses where the node that answers dials it in vain.
 	UnreachableAt []string
+	// Protection is full, loopback, upgrading or none; empty: the node has not told.
+	Protection string
 }
 
 // ShardReplicas says where a shard is.

@@ -92,6 +92,9 @@ type Transaction struct {
 	IdleTimeout time.Duration `json:"IdleTimeout"` // of an interactive transaction
 	Age         time.Time     `json:"Age"`         // when the first try of it began: elders go first
 
+	// Owner is the identity that began it; empty: it was begun without a login, or never.
+	Owner string `json:"Owner,omitzero"`
+
 	// Releases answer Settle: keys that the branch held, with their service. A node adds those of
 	// other shards: of the service that ReleasesOf names, or of all.
 	Releases   []string `json:"Releases"`

@@ -2691,7 +2691,9 @@ type Transaction struct {
 	Age *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=age,proto3" json:"age,omitempty"`
 	// Of an answer to SettleBranch: keys that the branch held and that are free now, or would
 	// be; with their service. At most 1000.
-	Releases      []string `protobuf:"bytes,17,rep,name=releases,proto3" json:"releases,omitempty"`
+	Releases []string `protobuf:"bytes,17,rep,name=releases,proto3" json:"releases,omitempty"`
+	// The identity that began it. Absent: it was begun without a login, or never.
+	Owner         string `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2843,6 +2845,13 @@ func (x *Transaction) GetReleases() []string {
 		return x.Releases
 	}
 	return nil
+}
+
+func (x *Transaction) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // Why a transaction aborted.
@@ -4611,6 +4620,8 @@ type ClusterNode struct {
 	Level uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
 	// host:port where the node that answers dials it in vain; empty: it is reached.
 	UnreachableAt []string `protobuf:"bytes,9,rep,name=unreachable_at,proto3" json:"unreachable_at,omitempty"`
+	// How its ports are protected: full, loopback, upgrading or none. Absent: it has not told.
+	Protection    string `protobuf:"bytes,10,opt,name=protection,proto3" json:"protection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4706,6 +4717,13 @@ func (x *ClusterNode) GetUnreachableAt() []string {
 		return x.UnreachableAt
 	}
 	return nil
+}
+
+func (x *ClusterNode) GetProtection() string {
+	if x != nil {
+		return x.Protection
+	}
+	return ""
 }
 
 // Where a shard is.
@@ -4923,7 +4941,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\x0e2\x12.assent.v1.OutcomeR\aoutcome\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x18\n" +
 	"\adry_run\x18\x05 \x01(\bR\adry_run\x12\x14\n" +
-	"\x05force\x18\x06 \x01(\bR\x05force\"\xf4\x05\n" +
+	"\x05force\x18\x06 \x01(\bR\x05force\"\x8a\x06\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -4946,7 +4964,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vinteractive\x18\x0e \x01(\bR\vinteractive\x12=\n" +
 	"\fidle_timeout\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\fidle_timeout\x12,\n" +
 	"\x03age\x18\x10 \x01(\v2\x1a.google.protobuf.TimestampR\x03age\x12\x1a\n" +
-	"\breleases\x18\x11 \x03(\tR\breleases\"S\n" +
+	"\breleases\x18\x11 \x03(\tR\breleases\x12\x14\n" +
+	"\x05owner\x18\x12 \x01(\tR\x05owner\"S\n" +
 	"\x05Abort\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
@@ -5095,7 +5114,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06shards\x18\x04 \x01(\rR\x06shards\x12,\n" +
 	"\x05nodes\x18\x05 \x03(\v2\x16.assent.v1.ClusterNodeR\x05nodes\x127\n" +
 	"\tplacement\x18\x06 \x03(\v2\x19.assent.v1.ShardPlacementR\tplacement\x12\x1a\n" +
-	"\breplicas\x18\a \x01(\rR\breplicas\"\xf3\x01\n" +
+	"\breplicas\x18\a \x01(\rR\breplicas\"\x93\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -5105,7 +5124,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05state\x18\x06 \x01(\x0e2\x14.assent.v1.NodeStateR\x05state\x12\x1a\n" +
 	"\bdraining\x18\a \x01(\bR\bdraining\x12\x14\n" +
 	"\x05level\x18\b \x01(\rR\x05level\x12&\n" +
-	"\x0eunreachable_at\x18\t \x03(\tR\x0eunreachable_at\"\x86\x01\n" +
+	"\x0eunreachable_at\x18\t \x03(\tR\x0eunreachable_at\x12\x1e\n" +
+	"\n" +
+	"protection\x18\n" +
+	" \x01(\tR\n" +
+	"protection\"\x86\x01\n" +
 	"\x0eShardPlacement\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +

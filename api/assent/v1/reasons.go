@@ -70,6 +70,10 @@ const (
 	ReasonCrossOrigin          Reason = "CROSS_ORIGIN"           // sent by a web page of another origin
 	ReasonUnknownHost          Reason = "UNKNOWN_HOST"           // came over loopback and names a host that is not this one
 	ReasonWrongCluster         Reason = "WRONG_CLUSTER"          // the request names another cluster than the one that it has reached
+	ReasonUnauthenticated      Reason = "UNAUTHENTICATED"        // no credential, or one that is not accepted
+	ReasonPermissionDenied     Reason = "PERMISSION_DENIED"      // the identity has no role that allows this
+	ReasonNotOwner             Reason = "NOT_OWNER"              // another identity began the transaction
+	ReasonRateLimited          Reason = "RATE_LIMITED"           // the identity begins too many transactions; try again later
 )
 
 // Why a transaction aborted.
