@@ -31,6 +31,8 @@ var Table = map[string]Package{
 
 	"internal/typed": {Ring: Public}, // what discovery needs, and nothing that users call
 
+	"internal/signature": {Ring: Public, Imports: []string{"internal/typed"}}, // for participant
+
 	"internal/txnid":  {Ring: Pure},
 	"internal/trace":  {Ring: Pure},
 	"internal/reason": {Ring: Pure},

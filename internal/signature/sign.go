@@ -1,0 +1,130 @@
+package signature
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	idHeader        = "Webhook-Id"
+	timeHeader      = "Webhook-Timestamp"
+	signatureHeader = "Webhook-Signature"
+	actionHeader    = "Assent-Signature" // over actionHeaders
+)
+
+// actionHeaders are what an action is told besides its body, in the order in which they are signed.
+// Receivers have the same list: a further header needs a further signature.
+var actionHeaders = []string{
+	"Assent-Action", "Assent-Attempt", "Assent-Branch", "Assent-Cluster", "Assent-Forgotten-Below", "Assent-Identity",
+	"Assent-Service", "Assent-Shard", "Assent-Shards", "Assent-Term", "Assent-Token", "Assent-Transaction", "Assent-When",
+}
+
+// Why a call is not taken for the coordinator's.
+var (
+	ErrMissing   = errors.New("the call is not signed: start every node with --signing-keys")
+	ErrWrong     = errors.New("the signature fits no key of this service: give it what assent service key prints")
+	ErrOtherCall = errors.New("the signature is that of another call")
+)
+
+// Subject is what a call is about.
+type Subject struct {
+	Key    string // its Idempotency-Key: transaction, branch and phase
+	Action string // empty: it is about a branch that is prepared
+}
+
+// InDoubt is the subject of a request for the list of prepared branches, which has no body.
+var InDoubt = Subject{Key: "in-doubt"}
+
+// id has no dot, which divides what is signed.
+func (s Subject) id() string {
+	if s.Action == "" {
+		return s.Key
+	}
+	return s.Key + "/" + strings.ReplaceAll(s.Action, ".", "%2E")
+}
+
+// Sign adds a signature by each key to the header of a call, which must be complete otherwise.
+func Sign(h http.Header, keys []Key, s Subject, at time.Time, body []byte) {
+	id, seconds := s.id(), strconv.FormatInt(at.Unix(), 10)
+	h[idHeader], h[timeHeader] = []string{id}, []string{seconds}
+	h[signatureHeader] = []string{signatures(keys, id, seconds, body)}
+	if s.Action != "" {
+		h[actionHeader] = []string{signatures(keys, ofHeaders+id, seconds, told(h))}
+	}
+}
+
+// Present reports whether a call claims to be signed. If not, its body need not be read.
+func Present(h http.Header) bool { return len(h[signatureHeader]) > 0 }
+
+// Verify checks that one of the keys has signed the body, and returns when. Whether that is too long ago
+// is up to the caller, who must also call VerifySubject once it knows what the call asks for.
+func Verify(h http.Header, keys []Key, body []byte) (time.Time, error) {
+	if !Present(h) {
+		return time.Time{}, ErrMissing
+	}
+	id, seconds := h.Get(idHeader), h.Get(timeHeader)
+	at, err := strconv.ParseInt(seconds, 10, 64)
+	if err != nil || strings.Contains(id, ".") || !fits(h.Get(signatureHeader), keys, id, seconds, body) {
+		return time.Time{}, ErrWrong
+	}
+	return time.Unix(at, 0), nil
+}
+
+// VerifySubject checks that a call which Verify took was signed as one about s, and that the headers of an
+// action are as they were sent.
+func VerifySubject(h http.Header, keys []Key, s Subject) error {
+	id := s.id()
+	if h.Get(idHeader) != id || s.Action != "" && !fits(h.Get(actionHeader), keys, ofHeaders+id, h.Get(timeHeader), told(h)) {
+		return ErrOtherCall
+	}
+	return nil
+}
+
+// ofHeaders keeps the signature of headers from passing for that of a body.
+const ofHeaders = "headers:"
+
+// told is a line for each of actionHeaders.
+func told(h http.Header) []byte {
+	text := make([]byte, 0, 320)
+	for _, name := range actionHeaders {
+		text = append(append(text, strings.TrimSpace(strings.Join(h[name], ","))...), '\n')
+	}
+	return text
+}
+
+func signatures(keys []Key, id, seconds string, body []byte) string {
+	list := make([]byte, 0, 96)
+	for i, k := range keys {
+		if i > 0 {
+			list = append(list, ' ')
+		}
+		list = k.appendSignature(list, id, seconds, body)
+	}
+	return string(list)
+}
+
+func fits(list string, keys []Key, id, seconds string, body []byte) bool {
+	for _, k := range keys {
+		want := k.appendSignature(make([]byte, 0, 48), id, seconds, body)
+		for got := range strings.FieldsSeq(list) {
+			if hmac.Equal([]byte(got), want) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (k Key) appendSignature(dst []byte, id, seconds string, body []byte) []byte {
+	mac := hmac.New(sha256.New, k)
+	head := []byte(id + "." + seconds + ".")
+	mac.Write(head)
+	mac.Write(body)
+	return base64.StdEncoding.AppendEncode(append(dst, "v1,"...), mac.Sum(head[:0]))
+}
