@@ -71,6 +71,7 @@ var Table = map[string]Package{
 	}},
 	"internal/placement": {Ring: Pure},
 	"internal/listen":    {Ring: Edge},
+	"internal/pki":       {Ring: Quiet, Imports: []string{"internal/typed"}},
 	"internal/backup":    {Ring: Quiet},
 	"internal/peer":      {Ring: Edge, Imports: []string{"discovery"}}, // Names alone
 	"internal/cluster": {Ring: Edge, Imports: []string{

@@ -73,6 +73,8 @@ type Serve struct {
 	PeerKey         string        `group:"cluster" placeholder:"FILE" help:"Its key (PEM)."`
 	PeerCA          string        `group:"cluster" name:"peer-ca" placeholder:"FILE" help:"Authority that signs the nodes' certificates (PEM): nobody else is spoken to."`
 
+	Security
+
 	TransactionsRetained int           `group:"transactions" default:"100000" help:"Ended transactions kept, so that a repeated request gets its outcome."`
 	Retention            time.Duration `group:"transactions" default:"10m" help:"How long they are kept; whichever of the two comes first."`
 	TransactionTimeout   time.Duration `group:"transactions" default:"10s" help:"Time until its decision, of a transaction that names no timeout."`
@@ -117,6 +119,7 @@ type Serve struct {
 // Groups are the headings of --help.
 var Groups = kong.Groups{
 	"cluster":      "Cluster",
+	"security":     "Security",
 	"transactions": "Transactions",
 	"actions":      "Actions",
 	"requests":     "Requests",
@@ -290,6 +293,9 @@ func (s *Serve) Validate() error {
 		return fmt.Errorf("--node is %q: use letters, digits, '-', '_' and '.'", s.Node)
 	}
 	if err := s.validateCluster(); err != nil {
+		return err
+	}
+	if err := s.validateSecurity(); err != nil {
 		return err
 	}
 	if _, err := s.Credentials(); err != nil {

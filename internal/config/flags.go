@@ -36,7 +36,10 @@ func Flags(databases ...agent.Kind) kong.Option {
 var blankMeansNone = []string{"grpc"}
 
 // guards are the settings that protect, and the file that may hold them. Where one is blank, the log says that it counts as not set.
-var guards = []string{"config", "allow-network", "peer-cert", "peer-key", "peer-ca"}
+var guards = []string{
+	"config", "allow-network", "peer-cert", "peer-key", "peer-ca",
+	"secure", "tls-cert", "tls-key", "client-ca", "identities", "signing-keys", "participant-cert", "participant-key", "audit-log",
+}
 
 // settle prepares the flags of a command and of those below it.
 func settle(command *kong.Node, databases Databases) {

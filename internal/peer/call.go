@@ -98,6 +98,17 @@ func (p *Port) Handle(handlers map[string]Handler) {
 	p.server.RegisterService(desc, nil)
 }
 
+// Authenticated reports whether the call that a Handler got ctx for came from a node that has
+// shown its certificate.
+func Authenticated(ctx context.Context) bool {
+	info, ok := peer.FromContext(ctx)
+	if !ok {
+		return false
+	}
+	a, ok := info.Addr.(callerAddr)
+	return ok && a.conn.authenticated
+}
+
 // Call asks a member. An error wraps ErrUnreachable.
 func (p *Port) Call(ctx context.Context, member, name string, body []byte) ([]byte, error) {
 	c, err := p.client(member)

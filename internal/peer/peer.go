@@ -210,6 +210,9 @@ func (p *Port) welcome(raw net.Conn, left func()) (err error) {
 		return err
 	}
 	t.member, t.cluster = h.From, h.Cluster
+	if secured, ok := c.(*tls.Conn); ok {
+		t.authenticated = len(secured.ConnectionState().VerifiedChains) > 0
+	}
 	to, refusal := p.route(&h)
 	if err := writeFrame(c, answer{Error: refusal, Cluster: p.cfg.Cluster(), Member: p.cfg.Self}); err != nil {
 		return err
@@ -365,6 +368,8 @@ type conn struct {
 	port *Port
 	left func()
 	once sync.Once
+
+	authenticated bool // of an accepted one: by a certificate
 
 	member  string       // at the other end, as he says
 	cluster string       // likewise, of an accepted one

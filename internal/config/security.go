@@ -1,0 +1,82 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+)
+
+// Security is who may call a node, and how the node proves who it is. TLS between nodes is among
+// the settings of the cluster.
+type Security struct {
+	Secure          bool    `group:"security" help:"Refuse to start unless every listener is protected. 'assent secure init' writes all that this takes."`
+	AcceptPlain     bool    `group:"security" help:"While a running cluster is being protected: accept connections without TLS and requests without a credential, too."`
+	TLSCert         string  `group:"security" name:"tls-cert" placeholder:"FILE" help:"Certificate of both APIs (PEM); with --tls-key. Certificates, keys and authorities are read again at each handshake."`
+	TLSKey          string  `group:"security" name:"tls-key" placeholder:"FILE" help:"Its key (PEM)."`
+	ClientCA        string  `group:"security" name:"client-ca" placeholder:"FILE" help:"Authority that signs the certificates that clients log in with (PEM); not that of --peer-ca."`
+	Identities      string  `group:"security" placeholder:"FILE" help:"Who may call, and in which roles (YAML); read again when it changes. Without it, no login is required."`
+	SigningKeys     string  `group:"security" placeholder:"FILE" help:"Keys of the cluster that calls to services are signed with: one a line, two during a rotation."`
+	ParticipantCert string  `group:"security" placeholder:"FILE" help:"Certificate for services that ask their caller for one (PEM); with --participant-key."`
+	ParticipantKey  string  `group:"security" placeholder:"FILE" help:"Its key (PEM)."`
+	AuditLog        string  `group:"security" placeholder:"FILE" help:"File for logins and refusals, one JSON line each (default: the log)."`
+	SubmitRate      float64 `group:"security" placeholder:"N" help:"New transactions a second that each identity may submit to this node (default: no limit)."`
+	SubmitBurst     int     `group:"security" placeholder:"N" help:"How many of them may come at once (default: those of one second)."`
+}
+
+// validateSecurity refuses protection that would be only half on.
+func (s *Serve) validateSecurity() error {
+	switch {
+	case (s.TLSCert == "") != (s.TLSKey == ""):
+		return errors.New("--tls-cert and --tls-key go together")
+	case (s.ParticipantCert == "") != (s.ParticipantKey == ""):
+		return errors.New("--participant-cert and --participant-key go together")
+	case s.ClientCA != "" && (s.TLSCert == "" || s.Identities == ""):
+		return errors.New("--client-ca needs --tls-cert, and --identities, which says what the holder of each certificate may do")
+	case s.Identities != "" && s.Peer != "" && s.PeerCert == "":
+		return errors.New("--identities in a cluster needs --peer-cert, --peer-key and --peer-ca, or the port between nodes is a way around the login: 'assent secure init' makes them")
+	case s.AcceptPlain && s.TLSCert == "" && s.PeerCert == "" && s.Identities == "":
+		return errors.New("--accept-plain is for a node with certificates or --identities: add those ('assent secure init --existing' makes them), or leave it out")
+	case s.SubmitRate < 0 || math.IsNaN(s.SubmitRate) || s.SubmitRate > 1e9:
+		return fmt.Errorf("--submit-rate is %v: use a number of transactions a second, or 0 for no limit", s.SubmitRate)
+	case s.SubmitBurst < 0 || s.SubmitBurst > 0 && s.SubmitRate == 0:
+		return fmt.Errorf("--submit-burst is %d: use 1 or more, together with --submit-rate", s.SubmitBurst)
+	case s.SubmitRate > 0 && s.Identities == "":
+		return errors.New("--submit-rate is a limit for each identity: it needs --identities")
+	}
+	if open := s.Unprotected(); s.Secure && len(open) > 0 {
+		var texts []string
+		for _, l := range open {
+			texts = append(texts, fmt.Sprintf("%s %s %s", l.Name, l.Address, l.Remedy))
+		}
+		return fmt.Errorf("--secure: %s ('assent secure init' writes a configuration that is complete)", strings.Join(texts, "; "))
+	}
+	return nil
+}
+
+// Listener is one that is not protected.
+type Listener struct {
+	Name, Address string
+	Remedy        string // the end of a sentence that begins with the two
+}
+
+// Unprotected are the listeners that anybody who reaches them may use, or listen in on.
+func (s *Serve) Unprotected() (open []Listener) {
+	add := func(lacking bool, name, address, remedy string) {
+		if lacking && address != "" {
+			open = append(open, Listener{name, address, remedy})
+		}
+	}
+	var lacks []string
+	if s.TLSCert == "" {
+		lacks = append(lacks, "--tls-cert", "--tls-key")
+	}
+	if s.Identities == "" {
+		lacks = append(lacks, "--identities")
+	}
+	add(len(lacks) > 0, "--http", s.HTTP, "needs "+strings.Join(lacks, ", "))
+	add(len(lacks) > 0, "--grpc", s.GRPC, "needs "+strings.Join(lacks, ", "))
+	add(s.PeerCert == "", "--peer", s.Peer, "needs --peer-cert, --peer-key, --peer-ca")
+	add(true, "--pprof", s.Pprof, "has no login: leave it out")
+	return open
+}
