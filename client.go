@@ -32,11 +32,17 @@ type Config struct {
 	// Resolve returns the addresses of a host. Default: the system's resolver.
 	Resolve func(ctx context.Context, host string) ([]string, error)
 	TLS     *tls.Config // for https; default: the system's authorities
+	// Credentials say who calls. Default: ASSENT_TOKEN or ASSENT_TOKEN_FILE, ASSENT_CERT with
+	// ASSENT_KEY, and the authorities in ASSENT_ENDPOINTS_CA.
+	Credentials Credentials
 	// HTTPClient makes the requests as they are, if it is set: then names, time-outs of
 	// dialling and TLS are its business. Its Timeout must be zero: contexts bound them.
 	HTTPClient *http.Client
 	Logger     *slog.Logger // of repeated requests and failing nodes, at debug level, and warnings of endpoints of another cluster; default: none
 }
+
+// Credentials are a token or a certificate, and the authorities of the coordinator.
+type Credentials = discovery.Credentials
 
 // Client speaks to a coordinator. It is safe for concurrent use.
 type Client struct {
@@ -49,6 +55,7 @@ type Client struct {
 func New(cfg Config) (*Client, error) {
 	nodes, err := discovery.New(discovery.Config{
 		Endpoints: cfg.Endpoints, File: cfg.File, Resolve: cfg.Resolve, TLS: cfg.TLS, HTTPClient: cfg.HTTPClient, Logger: cfg.Logger,
+		Credentials: cfg.Credentials,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("assent: %w", err)
@@ -230,6 +237,9 @@ func (c *Client) try(ctx context.Context, r *discovery.Request, answer any) (aft
 		return -1, errorOf(refused)
 	}
 	after = min(refused.RetryAfter, 5*time.Second)
+	if refused.Reason == discovery.ReasonRateLimited {
+		after = refused.RetryAfter // no estimate: an earlier try is refused
+	}
 	if got.Status == http.StatusServiceUnavailable || got.Status == http.StatusGatewayTimeout {
 		after = min(after, unreadyPause) // who was asked has waited for a leader already
 	}

@@ -38,6 +38,9 @@ const (
 	ReasonNotFound         = discovery.ReasonNotFound
 	ReasonAlreadyCommitted = discovery.ReasonAlreadyCommitted
 	ReasonCommitAsked      = discovery.ReasonCommitAsked
+	ReasonUnauthenticated  = discovery.ReasonUnauthenticated
+	ReasonPermissionDenied = discovery.ReasonPermissionDenied
+	ReasonNotOwner         = discovery.ReasonNotOwner
 )
 
 // AbortedError: the transaction did not happen, anywhere, and never will. Actions that it has

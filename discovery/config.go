@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/assent-tx/assent/internal/typed"
 )
@@ -47,6 +45,9 @@ type Config struct {
 	// Resolve returns the addresses of a host. Default: the system's resolver.
 	Resolve func(ctx context.Context, host string) ([]string, error)
 	TLS     *tls.Config // for https; default: the system's authorities, and those that the environment names
+	// Credentials go to members of the cluster alone, and a token over plain HTTP only within this
+	// machine. Default: those that the environment names.
+	Credentials Credentials
 	// HTTPClient makes the requests as they are, if it is set: then host names, time-outs of
 	// dialling and TLS are its business. Its Timeout must be zero: contexts bound them.
 	HTTPClient *http.Client
@@ -115,13 +116,6 @@ func (c *Config) complete() error {
 	if _, err := c.configured(); err != nil {
 		return err
 	}
-	if file := typed.Value(os.Getenv(EnvAuthorities)); file != "" && c.TLS == nil && c.HTTPClient == nil {
-		pool, err := Authorities(file)
-		if err != nil {
-			return fmt.Errorf("%s: %w", EnvAuthorities, err)
-		}
-		c.TLS = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool}
-	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -143,6 +137,9 @@ func (c *Config) configured() ([]*url.URL, error) {
 		u, err := parse(e)
 		if err != nil {
 			return nil, err
+		}
+		if c.Credentials.hasToken() && exposed(u) {
+			return nil, fmt.Errorf("a token is not sent to %s, since the network could read it: write https://, or give no token", u.Redacted())
 		}
 		urls = append(urls, u)
 	}
@@ -167,26 +164,3 @@ func readFile(path string) ([]string, error) {
 	}
 	return urls, nil
 }
-
-// dialTimeout is what an address where nobody is costs, once.
-const dialTimeout = time.Second
-
-// transport is for all nodes, or (with a host) for the one at an address: the host of its URL is what
-// TLS and the Host header name, wherever it is dialled.
-func (c *Config) transport(host, address string, names *Names) *http.Transport {
-	dialer := &net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}
-	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: c.TLS.Clone(),
-		ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 256, IdleConnTimeout: 90 * time.Second, TLSHandshakeTimeout: 5 * time.Second,
-	}
-	t.DialContext = func(ctx context.Context, network, to string) (net.Conn, error) {
-		if to == host { // else it is a proxy
-			return dialer.DialContext(ctx, network, address)
-		}
-		return names.Dial(ctx, dialer, network, to)
-	}
-	return t
-}
-
-// noRedirects: whoever redirects is not a coordinator.
-func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

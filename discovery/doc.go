@@ -15,7 +15,8 @@
 // twice. Nodes that were learned come before the configured ones, which may all be gone.
 //
 // Requests go to one cluster alone: that to which the configured nodes lead. A learned address may
-// lead to another one, so a node has to say of which it is before it gets a request.
+// lead to another one, so a node has to say of which it is before it gets a request,
+// or a token: see Credentials.
 //
 // An answer that is no success is read in one way, whoever gave it: Answer.Refusal.
 //

@@ -28,10 +28,11 @@ type view struct {
 	Incarnation uint64 `json:"incarnation"`
 	Shards      int    `json:"shards"`
 	Nodes       []struct {
-		ID       string `json:"id"`
-		HTTP     string `json:"http"`
-		State    string `json:"state"`
-		Draining bool   `json:"draining"`
+		ID         string `json:"id"`
+		HTTP       string `json:"http"`
+		State      string `json:"state"`
+		Draining   bool   `json:"draining"`
+		Protection string `json:"protection"`
 	} `json:"nodes"`
 	Placement []struct {
 		Shard  int    `json:"shard"`
@@ -128,6 +129,9 @@ func (n *Nodes) takeLocked(from *endpoint, v *view) error {
 			half = true
 			continue // it has not told yet where clients reach it
 		}
+		if u = n.reachLocked(u, m.Protection == "upgrading"); u == nil {
+			continue
+		}
 		e := n.endpointLocked(u, "")
 		byID[m.ID] = e
 		switch {
@@ -182,6 +186,9 @@ func (n *Nodes) hinted(ctx context.Context, from *endpoint, base string) string 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stale = true
+	if n.reachLocked(u, false) == nil {
+		return ""
+	}
 	if n.cluster == "" && n.identifyLocked(ctx, from, time.Now()) != nil {
 		return ""
 	}
@@ -215,7 +222,7 @@ func (n *Nodes) look(e *endpoint, c *check) {
 	n.mu.Lock()
 	failures := e.failures
 	n.mu.Unlock()
-	answer, err := n.send(ctx, e, &Request{Method: http.MethodGet, Path: "/readyz", MaxBytes: maxClusterBytes}, "", func() {})
+	answer, err := n.send(ctx, e, &Request{Method: http.MethodGet, Path: "/readyz", MaxBytes: maxClusterBytes, anonymous: true}, "", func() {})
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {

@@ -21,7 +21,7 @@ type Nodes struct {
 	cfg    Config
 	log    *slog.Logger
 	client *http.Client
-	own    *http.Transport // of client, if it is not the caller's
+	login  login
 	names  *Names          // of what is configured
 	hosts  *Names          // of whatever is dialled by name
 	ctx    context.Context //nolint:containedctx // of what runs in the background, until Close
@@ -63,7 +63,7 @@ type endpoint struct {
 	shown     string // base without a password
 	name      string // key without a password, for logs
 	client    *http.Client
-	transport *http.Transport // its own, or nil
+	transport *transport // its own, or nil
 
 	seed     bool
 	failures int       // in a row
@@ -82,15 +82,25 @@ type endpoint struct {
 
 // New returns the nodes of a coordinator, and asks nobody yet. Close them.
 func New(cfg Config) (*Nodes, error) {
+	if err := cfg.completeCredentials(); err != nil {
+		return nil, fmt.Errorf("credentials: %w", err)
+	}
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("endpoints: %w", err)
 	}
-	n := &Nodes{cfg: cfg, log: cfg.Logger, client: cfg.HTTPClient, gate: make(chan struct{}, 1), known: map[string]*endpoint{}, reseed: true, stale: !cfg.Static}
+	login, err := cfg.login()
+	if err != nil {
+		return nil, fmt.Errorf("credentials: %w", err)
+	}
+	n := &Nodes{cfg: cfg, login: login, log: cfg.Logger, client: cfg.HTTPClient, gate: make(chan struct{}, 1), known: map[string]*endpoint{}, reseed: true, stale: !cfg.Static}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.names, n.hosts = NewNames(n.ctx, cfg.Resolve), NewNames(n.ctx, nil)
 	if n.client == nil {
-		n.own = cfg.transport("", "", n.hosts)
-		n.client = &http.Client{Transport: n.own, CheckRedirect: noRedirects}
+		n.client = &http.Client{Transport: n.transport("", ""), CheckRedirect: noRedirects}
+	} else if cfg.Credentials.hasToken() { // which would follow a redirect to any port of the host
+		direct := *n.client
+		direct.CheckRedirect = noRedirects
+		n.client = &direct
 	}
 	return n, nil
 }
@@ -171,7 +181,7 @@ func (n *Nodes) endpointLocked(u *url.URL, address string) *endpoint {
 	if e == nil {
 		e = &endpoint{key: key, base: u.String(), shown: u.Redacted(), name: name, client: n.client}
 		if address != "" {
-			e.transport = n.cfg.transport(hostPort(u), address, n.hosts)
+			e.transport = n.transport(hostPort(u), address)
 			e.client = &http.Client{Transport: e.transport, CheckRedirect: noRedirects}
 		}
 		n.known[key] = e

@@ -19,6 +19,11 @@ const (
 	ReasonInternal       = "INTERNAL"        // a bug of the coordinator
 	ReasonOutcomeUnknown = "OUTCOME_UNKNOWN" // the request may have been taken: ask with the id
 
+	ReasonUnauthenticated  = "UNAUTHENTICATED"   // no credential, or none that counts; status 401 has finer reasons, too
+	ReasonPermissionDenied = "PERMISSION_DENIED" // the identity lacks a role
+	ReasonNotOwner         = "NOT_OWNER"         // another identity has begun the transaction
+	ReasonRateLimited      = "RATE_LIMITED"      // the identity begins too many transactions
+
 	ReasonNotFound     = "NOT_FOUND"      // no such transaction, service or path
 	ReasonInvalidID    = "INVALID_ID"     // not a canonical UUIDv7
 	ReasonIDFromFuture = "ID_FROM_FUTURE" // the id is of a later time than the coordinator's

@@ -3,11 +3,13 @@ package discovery
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"time"
 )
 
@@ -28,7 +30,10 @@ type Request struct {
 	// Cluster is the only one that may answer, by its id. Default: the one that the configured
 	// nodes lead to.
 	Cluster string
+	// Reason is why an operator asks for it, for the audit trail; may be empty.
+	Reason string
 
+	anonymous  bool // it goes without the token
 	maybeTaken bool
 }
 
@@ -39,7 +44,8 @@ func (r *Request) MaybeTaken() bool { return r.maybeTaken }
 // neverSent reports whether no connection could be made.
 func neverSent(err error) bool {
 	var op *net.OpError
-	return errors.As(err, &op) && (op.Op == "dial" || op.Op == "proxyconnect")
+	return errors.As(err, &op) && (op.Op == "dial" || op.Op == "proxyconnect") ||
+		errors.As(err, new(*tls.CertificateVerificationError)) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // Answer of a node, whatever it is.
@@ -211,7 +217,11 @@ func (n *Nodes) once(ctx context.Context, e *endpoint, r *Request, meant string)
 	if r.To != nil {
 		begun = heard // what comes then may fill the line, so that a look would find nobody there
 	}
+	token, certified := n.login.token.Get(), n.login.tls.Get()
 	answer, err := n.send(ctx, e, r, meant, begun)
+	if err == nil && answer.Status == http.StatusUnauthorized && answer.from(meant) && (n.login.token.Fresh() != token || n.login.tls.Fresh() != certified) {
+		answer, err = n.send(ctx, e, r, meant, begun) // it was renewed a moment ago
+	}
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 		err = fmt.Errorf("%s %s at %s: %w", r.Method, r.Path, e.name, errSilent)
 	}
@@ -254,6 +264,12 @@ func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, meant string,
 	}
 	if r.Body != nil {
 		req.Header.Set("Content-Type", "application/json")
+	}
+	if r.Reason != "" {
+		req.Header.Set("Assent-Reason", url.PathEscape(r.Reason))
+	}
+	if token := n.login.token.Get(); token != "" && !r.anonymous {
+		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	if meant != "" {
 		req.Header.Set(clusterHeader, meant)

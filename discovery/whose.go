@@ -48,6 +48,7 @@ type inquiry struct {
 	done  chan struct{} // closed at the end
 	ended time.Time     // under the lock of Nodes; zero: it is under way
 	err   error         // read after done: there was no answer, or one of no use
+	named bool          // likewise: it has said of which cluster it is
 	taken bool          // likewise: nobody needs to be asked any more
 }
 
@@ -71,7 +72,7 @@ func (n *Nodes) inquireLocked(e *endpoint) *inquiry {
 func (n *Nodes) inquire(e *endpoint, q *inquiry) {
 	ctx, cancel := context.WithTimeout(n.ctx, learnTimeout)
 	defer cancel()
-	answer, err := n.send(ctx, e, &Request{Method: http.MethodGet, Path: "/v1/cluster", MaxBytes: maxClusterBytes}, "", func() {})
+	answer, err := n.askWho(ctx, e)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	defer close(q.done)
@@ -112,11 +113,35 @@ func (n *Nodes) inquire(e *endpoint, q *inquiry) {
 	if named != "" {
 		n.namedLocked(e, named)
 	}
-	q.taken = err == nil
+	q.named, q.taken = named != "", err == nil && (named == "" || answer.Status != http.StatusUnauthorized)
 	if n.cluster != "" { // else whoever waits decides, when others have been heard, too
 		told := e.view != nil
 		q.taken = n.believeLocked(e) == nil && told
 	}
+}
+
+// askWho asks without the token, since anybody may be there. A node with logins tells no more than
+// its cluster then, and is asked again with the token if that is ours.
+func (n *Nodes) askWho(ctx context.Context, e *endpoint) (*Answer, error) {
+	r := &Request{Method: http.MethodGet, Path: "/v1/cluster", MaxBytes: maxClusterBytes, anonymous: true}
+	answer, err := n.send(ctx, e, r, "", func() {})
+	if err != nil || !n.cfg.Credentials.hasToken() {
+		return answer, err
+	}
+	var v view
+	_ = json.Unmarshal(answer.Body, &v) // else it tells nothing
+	named := cmp.Or(answer.Header.Get(clusterHeader), v.Cluster)
+	n.mu.Lock()
+	ours := named != "" && (named == n.cluster || n.cluster == "" && n.onlyLocked() == e)
+	gateway := named == "" && e.seed && answer.Status == http.StatusUnauthorized
+	n.mu.Unlock()
+	if gateway || ours && len(v.Nodes) == 0 && !n.cfg.Static {
+		r.anonymous = false
+		if full, err := n.send(ctx, e, r, named, func() {}); err == nil && full.Status == http.StatusOK {
+			return full, nil
+		}
+	}
+	return answer, nil
 }
 
 // namedLocked notes of which cluster a node says that it is.
@@ -154,7 +179,7 @@ func (n *Nodes) survey(ctx context.Context) error {
 			if q.err != nil {
 				last = q.err
 			}
-			if q.taken && enough == nil {
+			if (q.taken || q.named) && enough == nil {
 				timer := time.NewTimer(surveyGrace)
 				defer timer.Stop()
 				enough = timer.C

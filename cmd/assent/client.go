@@ -23,6 +23,8 @@ type clientFlags struct {
 	Output   string        `short:"o" default:"text" enum:"text,json" env:"ASSENT_OUTPUT" help:"How to answer: text (for people) or json (as the API answers)."`
 	Wait     time.Duration `name:"request-wait" default:"30s" help:"How long to wait for an answer."`
 	RetryFor time.Duration `default:"2s" help:"How long to try again when the coordinator is not there or not ready. Requests are safe to repeat."`
+
+	Credentials discovery.Credentials `embed:""`
 }
 
 // Validate is called by kong.
@@ -102,7 +104,7 @@ func (c *client) do(ctx context.Context, method, path string, body any) ([]byte,
 // request of this API may be repeated: a submission carries its id. The answer comes with the cluster
 // that the endpoints lead to, if that is known.
 func (c *client) send(ctx context.Context, r *discovery.Request) (answer *discovery.Answer, cluster string, err error) {
-	nodes, err := discovery.New(discovery.Config{Endpoints: []string{c.flags.URL}, Static: true})
+	nodes, err := discovery.New(discovery.Config{Endpoints: []string{c.flags.URL}, Credentials: c.flags.Credentials, Static: true})
 	if err != nil {
 		return nil, "", &exitError{exitUsage, err}
 	}

@@ -19,6 +19,7 @@ const prefix = "ASSENT_"
 // elsewhere are the variables that no flag has: of package discovery, and of test builds.
 var elsewhere = []string{
 	"ASSENT_ENDPOINTS", "ASSENT_ENDPOINTS_FILE", "ASSENT_URL", "ASSENT_ENDPOINTS_CA",
+	"ASSENT_TOKEN", "ASSENT_TOKEN_FILE", "ASSENT_CERT", "ASSENT_KEY",
 	"ASSENT_FAILPOINT", "ASSENT_HASH_CHECK_US", "ASSENT_CLOCK_AHEAD", "ASSENT_MUTANT",
 }
 
@@ -28,7 +29,7 @@ var kubernetes = regexp.MustCompile(`^ASSENT_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_
 // Unread tells of variables that look like settings and are none, by name alone. A command other than
 // serve, which may run in anybody's shell, tells of those only that nearly are one of its own.
 func Unread(command *kong.Context) (notes []string) {
-	known, own := elsewhere, elsewhere[:4]
+	known, own := elsewhere, elsewhere[:8]
 	for _, flag := range command.Selected().Flags {
 		own = append(own[:len(own):len(own)], flag.Envs...)
 	}

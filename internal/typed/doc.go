@@ -9,6 +9,8 @@
 //	Duration  1,5 s / 7 days     -> a duration
 //	Path      ~/x, $HOME/x       -> the folder that was meant
 //
+// ReadSecret refuses a file that is open to everybody, and Renew reads files again when they change.
+//
 // What can be meant in two ways is an error that names both. It is for settings alone: payloads, keys
 // and notes of clients stay as they are. Public packages may import it, so it needs the standard
 // library only.

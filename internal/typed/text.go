@@ -17,6 +17,15 @@ const mark = "\ufeff" // the byte-order mark in UTF-8
 // ReadFile is the text of a file of at most limit bytes. The name may be one that Path understands; a
 // file that has the name as it stands goes first.
 func ReadFile(name string, limit int64) ([]byte, error) {
+	f, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // only read
+	return textOf(f, name, limit)
+}
+
+func open(name string) (*os.File, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		meant, unclear := Path(name)
@@ -34,7 +43,10 @@ func ReadFile(name string, limit int64) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // only read
+	return f, nil
+}
+
+func textOf(f io.Reader, name string, limit int64) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(f, limit+1))
 	switch {
 	case err != nil:

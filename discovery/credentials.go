@@ -1,0 +1,139 @@
+package discovery
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/typed"
+)
+
+// Environment variables that say who calls. They count where neither a token nor a certificate is
+// configured.
+const (
+	EnvToken     = "ASSENT_TOKEN"
+	EnvTokenFile = "ASSENT_TOKEN_FILE"
+	EnvCert      = "ASSENT_CERT"
+	EnvKey       = "ASSENT_KEY"
+)
+
+// Credentials say who calls a coordinator, and how that is recognised. Files are read again when they
+// change; those of the token and the key are refused if every user may read them.
+//
+// The tags make them the flags of every command and agent: a field of this type with `embed:""`.
+type Credentials struct {
+	// Token is one of `assent token new`, or a JWT. It has no flag: everybody sees a command line.
+	Token     string `kong:"-" json:"-"`
+	TokenFile string `name:"token-file" placeholder:"FILE" help:"File with the token to log in with (default: ASSENT_TOKEN_FILE, or the token in ASSENT_TOKEN)."`
+	CertFile  string `name:"cert" placeholder:"FILE" help:"Client certificate to log in with, in PEM (default: ASSENT_CERT)."`
+	KeyFile   string `name:"cert-key" placeholder:"FILE" help:"Key of that certificate (default: ASSENT_KEY)."`
+	CAFile    string `name:"ca" placeholder:"FILE" help:"Authorities of the coordinator's certificates, besides the system's (default: ASSENT_ENDPOINTS_CA)."`
+}
+
+const (
+	maxTokenBytes = 16 << 10
+	minTokenBytes = 32 // of those that anybody issues
+)
+
+// login is the credentials as they are now.
+type login struct {
+	token *typed.Renewed[string]      // empty: there is none
+	tls   *typed.Renewed[*tls.Config] // nil: the system's authorities, and no certificate
+}
+
+// completeCredentials fills in what the environment says, unless that is the caller's business.
+func (c *Config) completeCredentials() error {
+	env := func(name string) string { return typed.Value(os.Getenv(name)) }
+	own, cr := c.TLS == nil && c.HTTPClient == nil, &c.Credentials
+	certified := c.TLS != nil && (len(c.TLS.Certificates) > 0 || c.TLS.GetClientCertificate != nil)
+	if cr.Token == "" && cr.TokenFile == "" && cr.CertFile == "" && !certified {
+		cr.Token, cr.TokenFile = env(EnvToken), env(EnvTokenFile)
+		if c.HTTPClient == nil {
+			cr.CertFile = env(EnvCert)
+		}
+	}
+	if cr.CertFile != "" {
+		cr.KeyFile = cmp.Or(cr.KeyFile, env(EnvKey))
+	}
+	if own {
+		cr.CAFile = cmp.Or(cr.CAFile, env(EnvAuthorities))
+	}
+	switch {
+	case cr.Token != "" && cr.TokenFile != "":
+		return fmt.Errorf("there is both a token (%s) and a token file (%s): give one", EnvToken, EnvTokenFile)
+	case (cr.CertFile == "") != (cr.KeyFile == ""):
+		return fmt.Errorf("a certificate (--cert, %s) and its key (--cert-key, %s) go together: give both", EnvCert, EnvKey)
+	case c.HTTPClient != nil && (cr.CertFile != "" || cr.CAFile != ""):
+		return errors.New("with an HTTPClient, certificates and authorities are those of its transport: set them there, or leave it out")
+	}
+	return nil
+}
+
+func (c *Credentials) hasToken() bool { return c.Token != "" || c.TokenFile != "" }
+
+func (c *Config) login() (l login, err error) {
+	cr := &c.Credentials
+	failed := func(err error) {
+		c.Logger.Warn("assent: a credential cannot be read again; the last one counts", "error", err)
+	}
+	if l.token, err = typed.Renew(cr.readToken, failed, cr.TokenFile); err != nil {
+		return l, err
+	}
+	l.tls, err = typed.Renew(c.readTLS, failed, cr.CertFile, cr.KeyFile, cr.CAFile)
+	return l, err
+}
+
+// readToken never tells the token in an error.
+func (c *Credentials) readToken() (string, error) {
+	if !c.hasToken() {
+		return "", nil
+	}
+	token, where := c.Token, "the token ("+EnvToken+")"
+	if c.TokenFile != "" {
+		text, err := typed.ReadSecret(c.TokenFile, maxTokenBytes)
+		if _, missing := os.Stat(c.TokenFile); err != nil && missing != nil && len(c.TokenFile) >= minTokenBytes && !strings.ContainsAny(c.TokenFile, `/\`) {
+			err = fmt.Errorf("%w, and its name looks like a token: that belongs in %s", fs.ErrNotExist, EnvToken)
+		}
+		if err != nil {
+			return "", fmt.Errorf("the token file (--token-file, %s): %w", EnvTokenFile, err)
+		}
+		token, where = string(text), "the token in "+c.TokenFile
+	}
+	token = strings.TrimPrefix(typed.Value(token), "Bearer ")
+	switch {
+	case token == "":
+		return "", fmt.Errorf("%s is empty: get one with assent token new", where)
+	case strings.HasPrefix(token, "sha256:"):
+		return "", fmt.Errorf("%s is the hash from the identities file: give the token that assent token new has shown", where)
+	case strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }):
+		return "", fmt.Errorf("%s has blanks, several lines or characters beyond ASCII: give the token alone", where)
+	}
+	return token, nil
+}
+
+func (c *Config) readTLS() (*tls.Config, error) {
+	cr := &c.Credentials
+	if cr.CAFile == "" && cr.CertFile == "" {
+		return c.TLS, nil
+	}
+	t := cmp.Or(c.TLS.Clone(), &tls.Config{MinVersion: tls.VersionTLS12})
+	if cr.CAFile != "" {
+		var err error
+		if t.RootCAs, err = Authorities(cr.CAFile); err != nil {
+			return nil, fmt.Errorf("--ca, %s: %w", EnvAuthorities, err)
+		}
+	}
+	if cr.CertFile != "" {
+		pair, err := typed.KeyPair(cr.CertFile, cr.KeyFile)
+		if err != nil {
+			return nil, fmt.Errorf("the client certificate: %w", err)
+		}
+		// Whatever authorities the node asks for: a wrong certificate is to be refused, not left out.
+		t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair, nil }
+	}
+	return t, nil
+}

@@ -1,0 +1,51 @@
+package typed
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"runtime"
+)
+
+// ErrExposed is a file with a secret that is open to every user of the machine.
+var ErrExposed = errors.New("every user of this machine may read or change it")
+
+// ReadSecret is ReadFile for a file that only its owner and its group may have access to.
+func ReadSecret(name string, limit int64) ([]byte, error) {
+	f, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // only read
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if info.Mode().IsRegular() && info.Mode().Perm()&0o006 != 0 && runtime.GOOS != "windows" { // which has no such modes
+		return nil, fmt.Errorf("%s: %w: run chmod o-rw %[1]s", f.Name(), ErrExposed)
+	}
+	return textOf(f, name, limit)
+}
+
+const maxPEMBytes = 1 << 20
+
+// KeyPair reads a certificate with its chain, and its key, which is a secret.
+func KeyPair(certFile, keyFile string) (*tls.Certificate, error) {
+	chain, err := ReadFile(certFile, maxPEMBytes)
+	if err != nil {
+		return nil, err
+	}
+	key, err := ReadSecret(keyFile, maxPEMBytes)
+	if err != nil {
+		return nil, err
+	}
+	if bytes.Contains(key, []byte("ENCRYPTED")) {
+		return nil, fmt.Errorf("the key in %s has a password: keep it without one, readable by this user alone (openssl pkey -in FILE)", keyFile)
+	}
+	pair, err := tls.X509KeyPair(PEM(chain), PEM(key))
+	if err != nil {
+		return nil, fmt.Errorf("%s and %s are not a certificate and its key: %w", certFile, keyFile, err)
+	}
+	return &pair, nil
+}
