@@ -91,6 +91,7 @@ linters:
             - "!$test"
           allow:
             - github.com/assent-tx/assent/internal/typed # needs the standard library only
+            - github.com/assent-tx/assent/internal/signature # likewise
           deny:
             - pkg: github.com/assent-tx/assent/internal
               desc: users compile this package; it must not need what they cannot import

@@ -9,6 +9,8 @@ import (
 	"path"
 	"strconv"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/signature"
 )
 
 // An action is asked for as any HTTP API is: the payload is the body, and the rest is in headers.
@@ -47,7 +49,10 @@ func (h *binding) actionAt(at string, phase Phase) *Action {
 
 func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Request, a *Action, phase Phase) {
 	body := h.readBody(w, r)
-	if body == nil {
+	// Only what the transaction can still do without may fail for a clock.
+	recent := phase == phaseDo && a.Undo != nil && r.Header.Get("Assent-When") != "after_commit"
+	subject := signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: path.Base(path.Dir(r.URL.Path))}
+	if body == nil || !h.door.signed(w, r, body, recent) || !h.door.about(w, r, subject) {
 		return
 	}
 	c, err := parseAction(r.Header, phase, body)

@@ -97,7 +97,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 		defer func() {
 			if a.panic = recover(); a.panic != nil {
 				p.log.Error("the service panicked", "service", p.cfg.Service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch,
-					"panic", a.panic, "stack", string(debug.Stack()))
+					"panic", c.Redact(fmt.Errorf("%v", a.panic)), "stack", string(debug.Stack()))
 			}
 			p.works.end(t, j, a.err)
 			answered <- a

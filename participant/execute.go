@@ -215,7 +215,7 @@ func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (
 	work, cancel := b.during(ctx)
 	defer cancel()
 	if _, err := b.transaction.ExecContext(work, `SAVEPOINT `+savepoint); err != nil {
-		return p.lost(b, err)
+		return p.lost(c, b, err)
 	}
 	x, err := p.run(work, c, b)
 	if err == nil {
@@ -225,11 +225,11 @@ func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (
 		return *refusal, nil
 	}
 	if p.cfg.Dialect.retryable(err) { // the snapshot, or the place in a cycle, stays the same
-		p.log.Debug("executing conflicts", "service", p.cfg.Service, "transaction", c.Transaction, "error", err)
+		p.log.Debug("executing conflicts", "service", p.cfg.Service, "transaction", c.Transaction, "error", c.Redact(err))
 		return *refusedExecution(ReasonExecutionConflict, "the database asks for the transaction to be run again"), nil
 	}
 	if _, undo := b.transaction.ExecContext(work, `ROLLBACK TO SAVEPOINT `+savepoint); undo != nil {
-		return p.lost(b, errors.Join(err, undo))
+		return p.lost(c, b, errors.Join(err, undo))
 	}
 	if p.cfg.Dialect.lockTimeout(err) {
 		err = fmt.Errorf("%w: a lock was not granted in time: %w", ErrOverloaded, err)
@@ -242,11 +242,11 @@ func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (
 var errEndedMeanwhile = fmt.Errorf("%w: the branch was ended meanwhile", ErrOverloaded)
 
 // lost refuses for a local transaction that cannot go on.
-func (p *Participant) lost(b *openBranch, err error) (Execution, error) {
+func (p *Participant) lost(c *Call, b *openBranch, err error) (Execution, error) {
 	if b.ended.Err() != nil {
 		return Execution{}, fmt.Errorf("%w: %w", errEndedMeanwhile, err)
 	}
-	p.log.Warn("an open branch was lost", "service", p.cfg.Service, "transaction", b.key.transaction, "branch", b.key.branch, "error", err)
+	p.log.Warn("an open branch was lost", "service", p.cfg.Service, "transaction", b.key.transaction, "branch", b.key.branch, "error", c.Redact(err))
 	return *refusedExecution(ReasonExecutionLost, "the open transaction was lost"), nil
 }
 

@@ -2,6 +2,7 @@ package participant
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,8 @@ import (
 	"path"
 	"strconv"
 	"time"
+
+	"github.com/assent-tx/assent/internal/signature"
 )
 
 // Limits bound what the HTTP binding takes on. Zero values take the defaults.
@@ -51,14 +54,40 @@ func (l Limits) withDefaults() Limits {
 // Participant with actions also POST to /actions/NAME/do and /actions/NAME/undo.
 // It can be mounted below any path. A nil logger is slog's default.
 //
-// It authenticates nobody: put it behind whatever the service's own callers pass.
+// It checks calls as the Config of a Participant says, and for another Resource as the zero Trust does.
+// If that names a file of keys which cannot be read, it accepts none.
 func NewHandler(service string, r Resource, l Limits, log *slog.Logger) http.Handler {
-	l = l.withDefaults()
-	if log == nil {
-		log = slog.Default()
+	log = cmp.Or(log, slog.Default())
+	if p, has := r.(interface{ ownDoor() *door }); has {
+		return newBinding(service, r, l, log, p.ownDoor())
 	}
+	h, err := Trust{}.Handler(service, r, l, log)
+	if err != nil {
+		log.Error("assent: the service accepts no calls", "service", service, "error", err)
+		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fail(w, http.StatusUnauthorized, "the service could not read its key, see its log")
+		})
+	}
+	return h
+}
+
+func (p *Participant) ownDoor() *door { return p.door }
+
+// Handler is NewHandler for the calls that t trusts. It fails if the keys cannot be read.
+func (t Trust) Handler(service string, r Resource, l Limits, log *slog.Logger) (http.Handler, error) {
+	log = cmp.Or(log, slog.Default())
+	d, err := newDoor(service, t, log)
+	if err != nil {
+		return nil, fmt.Errorf("participant: %w", err)
+	}
+	return newBinding(service, r, l, log, d), nil
+}
+
+func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *door) *binding {
+	l = l.withDefaults()
+	d.warnIfOpen()
 	return &binding{
-		service: service, resource: r, limits: l, log: log,
+		service: service, resource: r, limits: l, log: log, door: d,
 		// Three limits: a flood of prepares must not shut out the calls that end branches,
 		// nor executes, which may wait for the rows of an open branch, its prepare.
 		executes: make(chan struct{}, l.MaxInFlight),
@@ -72,6 +101,7 @@ type binding struct {
 	resource                   Resource
 	limits                     Limits
 	log                        *slog.Logger
+	door                       *door
 	executes, prepares, others chan struct{}
 }
 
@@ -81,6 +111,9 @@ type executing interface {
 }
 
 func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !h.door.admits(w, r) {
+		return
+	}
 	route := path.Base(r.URL.Path)
 	method, slots := http.MethodPost, h.others
 	var action *Action
@@ -120,7 +153,9 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), h.limits.CallTimeout)
 	defer cancel()
 	if route == "in-doubt" {
-		h.inDoubt(ctx, w, r)
+		if h.door.signed(w, r, nil, true) && h.door.about(w, r, signature.InDoubt) {
+			h.inDoubt(ctx, w, r)
+		}
 		return
 	}
 	if action != nil {
@@ -138,6 +173,10 @@ func (h *binding) readBody(w http.ResponseWriter, r *http.Request) []byte {
 		fail(w, http.StatusUnsupportedMediaType, "Content-Type is not application/json")
 		return nil
 	}
+	if h.door.keys != nil { // the call has a slot before it is known to be the coordinator's, and must not keep it
+		control := http.NewResponseController(w)
+		_ = control.SetReadDeadline(time.Now().Add(h.limits.CallTimeout)) // where there is none to set, the server's limits count
+	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, h.limits.MaxBodyBytes))
 	if err != nil {
 		var tooLarge *http.MaxBytesError
@@ -154,7 +193,7 @@ func (h *binding) readBody(w http.ResponseWriter, r *http.Request) []byte {
 // readCall answers what is malformed itself, and then returns nil.
 func (h *binding) readCall(w http.ResponseWriter, r *http.Request, phase Phase) *Call {
 	body := h.readBody(w, r)
-	if body == nil {
+	if body == nil || !h.door.signed(w, r, body, phase == PhasePrepare || phase == PhaseExecute) {
 		return nil
 	}
 	c, err := parseCall(body, h.limits.MaxOperations)
@@ -165,7 +204,7 @@ func (h *binding) readCall(w http.ResponseWriter, r *http.Request, phase Phase) 
 		fail(w, http.StatusBadRequest, fmt.Sprintf("phase: %q, but this is the path of %s", clip(string(c.Phase), 32), phase))
 	case c.Service != h.service:
 		fail(w, http.StatusMisdirectedRequest, fmt.Sprintf("service: %q, but this is %q", clip(c.Service, 128), h.service))
-	default:
+	case h.door.about(w, r, c.subject()):
 		return c
 	}
 	return nil
@@ -294,18 +333,19 @@ func (h *binding) answerError(w http.ResponseWriter, route string, c *Call, err 
 	case errors.Is(err, ErrStale):
 		fail(w, http.StatusPreconditionFailed, err.Error())
 	case errors.Is(err, ErrOverloaded):
-		h.log.Debug("participant call put off", "service", h.service, "call", route, "branch", id, "error", err)
+		told := c.Redact(err)
+		h.log.Debug("participant call put off", "service", h.service, "call", route, "branch", id, "error", told)
 		w.Header().Set("Retry-After", "1")
-		fail(w, http.StatusServiceUnavailable, err.Error())
+		fail(w, http.StatusServiceUnavailable, told)
 	case errors.Is(err, ErrCluster), errors.Is(err, ErrIdentity):
 		h.log.Error("participant call refused", "service", h.service, "call", route, "branch", id, "error", err)
 		fail(w, http.StatusMisdirectedRequest, err.Error())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		h.log.Warn("participant call not done in time", "service", h.service, "call", route, "branch", id, "error", err)
+		h.log.Warn("participant call not done in time", "service", h.service, "call", route, "branch", id, "error", c.Redact(err))
 		fail(w, http.StatusServiceUnavailable, "not done in time")
 	default:
 		// The cause may hold what no other process should see: it stays in the log.
-		h.log.Error("participant call failed", "service", h.service, "call", route, "branch", id, "error", err)
+		h.log.Error("participant call failed", "service", h.service, "call", route, "branch", id, "error", c.Redact(err))
 		fail(w, http.StatusInternalServerError, "internal error, see the participant's log")
 	}
 }

@@ -42,7 +42,7 @@ func (p *Participant) prepareOpen(ctx context.Context, c *Call, b *openBranch) (
 		if reason == "" {
 			reason = lostReason
 			if !interrupted {
-				p.log.Warn("an open branch could not be prepared", "service", p.cfg.Service, "transaction", c.Transaction, "branch", c.Branch, "error", err)
+				p.log.Warn("an open branch could not be prepared", "service", p.cfg.Service, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
 			}
 		}
 		ended = refused(c, clip(reason, maxReasonBytes))

@@ -27,6 +27,12 @@ type Config struct {
 	// some needs neither Handler nor Preparer.
 	Actions map[string]Action
 
+	// Keys, or KeysFile, and CallerNames say how the service knows that a call is the coordinator's:
+	// see Trust.
+	Keys        []string
+	KeysFile    string
+	CallerNames []string
+
 	// Isolation of the local transactions that run the service's work. Default:
 	// serializable. SQLite has no other; on PostgreSQL sql.LevelReadCommitted and
 	// sql.LevelRepeatableRead may be chosen. The package's own rules hold at each.
@@ -63,6 +69,7 @@ type Config struct {
 type Participant struct {
 	cfg      Config
 	log      *slog.Logger
+	door     *door
 	queries  queries
 	preparer Preparer
 	executor Executor // nil: nothing is executed before prepare
@@ -99,6 +106,10 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
+	door, err := newDoor(cfg.Service, Trust{Keys: cfg.Keys, KeysFile: cfg.KeysFile, CallerNames: cfg.CallerNames}, cfg.Logger)
+	if err != nil {
+		return nil, fmt.Errorf("participant: %w", err)
+	}
 	if err := cfg.Dialect.check(ctx, cfg.DB); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
@@ -108,7 +119,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		}
 	}
 	p := &Participant{
-		cfg: cfg, log: cfg.Logger, queries: cfg.Dialect.queries(bounds{cfg.LockTimeout, cfg.StatementTimeout}), preparer: cfg.Preparer,
+		cfg: cfg, log: cfg.Logger, door: door, queries: cfg.Dialect.queries(bounds{cfg.LockTimeout, cfg.StatementTimeout}), preparer: cfg.Preparer,
 		working:     transacting{options: cfg.Dialect.options(cfg.Isolation), maxTries: maxTries},
 		opened:      cfg.Dialect.options(sql.LevelReadCommitted),
 		bookkeeping: transacting{options: cfg.Dialect.options(sql.LevelReadCommitted), maxTries: maxTries},
@@ -130,7 +141,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if len(cfg.Actions) > 0 { // a role may not be allowed to create what nobody needs
 		schema = append(slices.Clip(schema), cfg.Dialect.actionSchema()...)
 	}
-	err := p.transact(ctx, making, func(tx *sql.Tx) (bool, error) {
+	err = p.transact(ctx, making, func(tx *sql.Tx) (bool, error) {
 		for _, statement := range schema {
 			if _, err := tx.ExecContext(ctx, statement); err != nil {
 				return false, err

@@ -119,7 +119,8 @@ func (p *Participant) Register(ctx context.Context, coordinatorURL, baseURL stri
 // http://127.0.0.1:7070), trying again until it is taken or ctx ends: a service
 // and its coordinator may start in any order. The URL may be several divided by commas, of
 // nodes of one coordinator: any of them will do. If it is empty, the environment says where
-// the coordinator is, as package discovery has it. A definite refusal (a 4xx other
+// the coordinator is, as package discovery has it. Credentials are those of the environment; RegisterAt
+// takes any. A definite refusal (a 4xx other
 // than 408, 425 and 429) is returned at once. A nil client is one without
 // redirects. Registering again is harmless.
 //

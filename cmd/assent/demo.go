@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/ledger"
 	"github.com/assent-tx/assent/internal/serveproc"
@@ -330,7 +332,13 @@ type ledgerCmd struct {
 	DSN         string `name:"dsn" env:"ASSENT_LEDGER_DSN" placeholder:"DSN" help:"A PostgreSQL database to keep the book in, instead of the file. Transactions then work in it side by side step by step, too."`
 	Accounts    int    `default:"10" help:"Accounts to open, numbered from 1."`
 	Balance     int64  `default:"100" help:"Money in each new account."`
+
+	Credentials discovery.Credentials `embed:"" group:"security"`
+	agent.Protection
 }
+
+// Validate is called by kong.
+func (l *ledgerCmd) Validate() error { return l.Check() }
 
 // Help is shown by --help.
 func (*ledgerCmd) Help() string {
@@ -359,15 +367,19 @@ func (l *ledgerCmd) Run() error {
 			return ledger.OpenPostgreSQL(dsn, l.Name, l.Accounts, l.Balance, slog.Default())
 		}
 	}
+	secure, err := l.TLS(slog.Default())
+	if err != nil {
+		return err
+	}
 	book, err := open()
 	if err != nil {
 		return err
 	}
 	defer book.Close()
-	if err := book.Serve(l.Listen); err != nil {
+	if err := book.ServeProtected(l.Listen, l.Trust(), secure, slog.Default()); err != nil {
 		return err
 	}
-	if err := book.Register(ctx, l.Coordinator); err != nil {
+	if err := book.RegisterAs(ctx, l.Coordinator, l.Credentials); err != nil {
 		return err
 	}
 	fmt.Fprintf(os.Stdout, "ledger %s serves at %s and is registered\n", l.Name, book.URL())

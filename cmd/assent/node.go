@@ -26,6 +26,10 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 	if err != nil {
 		return member.Config{}, err
 	}
+	keys, err := signingKeys(c.SigningKeys, log)
+	if err != nil {
+		return member.Config{}, err
+	}
 	credentials, err := actionCredentials(&c.Serve, log)
 	if err != nil {
 		return member.Config{}, err
@@ -41,7 +45,7 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Registry: registry, Logger: log,
 		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version()},
-		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Authorities: authorities, Credentials: credentials},
+		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Authorities: authorities, Credentials: credentials, SigningKeys: keys},
 		Cluster: cluster.Config{Replicas: c.Replicas},
 		Port:    peer.Config{TLS: security},
 		Node: node.Config{

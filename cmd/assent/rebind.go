@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/participant"
@@ -17,6 +18,8 @@ type agentRebindCmd struct {
 	DSN         string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Where the database is, as for: assent agent postgres."`
 	DSNFile     string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that holds the DSN alone."`
 	Coordinator string `placeholder:"URL" help:"Coordinator that the database is to belong to (default: as for: assent agent postgres)."`
+
+	Credentials discovery.Credentials `embed:""`
 
 	Commit   []string `placeholder:"ID" help:"Transaction whose prepared branches are committed; repeatable, or \"all\" that --rollback does not name."`
 	Rollback []string `placeholder:"ID" help:"Transaction whose prepared branches are rolled back; repeatable, or \"all\" that --commit does not name."`
@@ -59,6 +62,7 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 	if err != nil {
 		return &exitError{exitUsage, err}
 	}
+	settings.Credentials = c.Credentials
 	a, err := agent.Open(ctx, settings, "", nil, newLogger(std.err, "text", "error"))
 	if err != nil {
 		return err

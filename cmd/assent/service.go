@@ -20,6 +20,7 @@ type serviceCmd struct {
 	List   serviceListCmd   `cmd:"" help:"List the services."`
 	Delete serviceDeleteCmd `cmd:"" help:"Drain a service, then remove it."`
 	Wake   serviceWakeCmd   `cmd:"" help:"Ask a service now for what it owes, after it has been mended."`
+	Key    serviceKeyCmd    `cmd:"" help:"Print the key by which a service knows that a call is the coordinator's."`
 }
 
 type servicePutCmd struct {

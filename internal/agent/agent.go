@@ -30,7 +30,7 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	if err != nil {
 		return nil, err
 	}
-	coord, err := newCoordinator(s.Coordinator, log)
+	coord, err := newCoordinator(s, log)
 	if err != nil {
 		return nil, fmt.Errorf("agent of %s: coordinator: %w", s.Service, err)
 	}

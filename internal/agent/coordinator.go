@@ -23,8 +23,13 @@ const (
 	maxCoordinatorAnswer = 4 << 20
 )
 
-func newCoordinator(urls string, log *slog.Logger) (*coordinator, error) {
-	nodes, err := discovery.New(discovery.Config{Endpoints: []string{urls}, Logger: log})
+func newCoordinator(s *Settings, log *slog.Logger) (*coordinator, error) {
+	cfg := discovery.Config{Endpoints: []string{s.Coordinator}, Credentials: s.Credentials}
+	if s.OwnNode != nil {
+		cfg = *s.OwnNode
+	}
+	cfg.Logger = log
+	nodes, err := discovery.New(cfg)
 	return &coordinator{nodes}, err
 }
 

@@ -1,7 +1,9 @@
 package agent
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -19,6 +21,7 @@ import (
 // Process is what an agent shares with others in its process.
 type Process struct {
 	Registry *prometheus.Registry // shown at /metrics
+	Private  bool                 // but not by the agent: it is that of a node, which asks for a login
 	Logger   *slog.Logger
 	// Guard lets those calls through to the handler that name a host which the agent goes by: the
 	// registered one, or another that this process allows.
@@ -41,15 +44,20 @@ const databaseRetry = time.Second
 // Start listens, and waits for a database that does not answer. If ctx ends meanwhile, the error is
 // that of ctx.
 func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
+	secure, err := s.TLS(p.Logger)
+	if err != nil {
+		return nil, err
+	}
 	// Address first: who cannot listen must not touch the database.
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", s.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on --listen %s: %w", s.Listen, err)
 	}
-	base := s.Advertise
-	if base == "" {
-		base = "http://" + l.Addr().String()
+	scheme := "http://"
+	if secure != nil {
+		l, scheme = tls.NewListener(l, secure), "https://"
 	}
+	base := cmp.Or(s.Advertise, scheme+l.Addr().String())
 	reached, err := url.Parse(base)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("--advertise: %w", err), l.Close())
@@ -58,10 +66,16 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	served := participant.NewHandler(s.Service, agent.db, participant.Limits{MaxInFlight: agent.settings.MaxInFlight}, p.Logger)
+	served, err := s.Trust().Handler(s.Service, agent.db, participant.Limits{MaxInFlight: agent.settings.MaxInFlight}, p.Logger)
+	if err != nil {
+		agent.Close()
+		return nil, errors.Join(err, l.Close())
+	}
 	mux := http.NewServeMux()
 	mux.Handle(path+"/", p.Guard(served, reached.Host))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(p.Registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second}))
+	if !p.Private {
+		mux.Handle("GET /metrics", promhttp.HandlerFor(p.Registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second}))
+	}
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintln(w, "ok") })
 	a := &Server{
 		Agent: agent, URL: base, Host: reached.Host, failed: make(chan error, 1),

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -21,6 +23,11 @@ type Settings struct {
 	Advertise   string   `placeholder:"URL" help:"Base URL under which the coordinator reaches --listen, if that is another one."`
 	AllowHost   []string `placeholder:"NAME" help:"Name that a proxy on this machine calls --listen on loopback by, if it hands on another than that of --advertise; repeatable. *.NAME: all below it; *: any."`
 	Coordinator string   `placeholder:"URL" help:"Coordinator to register at; several nodes of it are divided by commas (default: ASSENT_ENDPOINTS, ASSENT_ENDPOINTS_FILE, ASSENT_URL, else http://127.0.0.1:7070)."`
+
+	Credentials discovery.Credentials `embed:"" group:"security"`
+	Protection
+	// OwnNode, in a node's process, replaces Coordinator and Credentials.
+	OwnNode *discovery.Config `kong:"-" json:"-"`
 
 	RequireKeys    bool          `group:"registration" help:"Refuse operations that declare no key."`
 	MaxInFlight    int           `group:"registration" default:"64" help:"Calls of the coordinator at one time."`
@@ -40,7 +47,10 @@ func (s *Settings) Validate() error {
 	if u, err := url.Parse(s.Advertise); s.Advertise != "" && (err != nil || u.Host == "") {
 		return fmt.Errorf("--advertise %q is not a URL with a host", s.Advertise)
 	}
-	return nil
+	if s.TLSCert != "" && strings.HasPrefix(strings.ToLower(s.Advertise), "http:") {
+		return fmt.Errorf("--advertise is %s, but the agent listens with TLS: write https", s.Advertise)
+	}
+	return s.Check()
 }
 
 // complete returns the settings with defaults for what is 0, which counts as not set.

@@ -25,7 +25,7 @@ type Package struct {
 // Table names every package of the module by its directory.
 var Table = map[string]Package{
 	".":             {Ring: Public, Imports: []string{"discovery"}},
-	"participant":   {Ring: Public, Imports: []string{"discovery"}},
+	"participant":   {Ring: Public, Imports: []string{"discovery", "internal/signature", "internal/typed"}},
 	"discovery":     {Ring: Public, Imports: []string{"internal/typed"}},
 	"api/assent/v1": {Ring: Public},
 
@@ -62,8 +62,8 @@ var Table = map[string]Package{
 	"internal/replog":   {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
 	"internal/rm":       {Ring: Edge, Imports: []string{"internal/txnid"}},
 	"internal/rm/queue": {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
-	"internal/rm/http":  {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace"}},
-	"rm/rmtest":         {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http"}}, // tests of participants compile it, no service
+	"internal/rm/http":  {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/signature"}},
+	"rm/rmtest":         {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/signature"}}, // tests of participants compile it, no service
 	"internal/rm/local": {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant"}},
 	"internal/node": {Ring: Edge, Imports: []string{
 		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
@@ -94,11 +94,11 @@ var Table = map[string]Package{
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // what users can import
 
-	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery"}},
+	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/typed"}},
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed"}},
 
 	// Test beds and the demo.
-	"internal/ledger":    {Ring: Edge, Imports: []string{"internal/txnid", "participant"}},
+	"internal/ledger":    {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
 	"internal/pgtest":    {Ring: Edge, Imports: []string{"internal/serveproc"}}, // FreeAddress alone
 	"internal/wiretest":  {Ring: Quiet},
 	"internal/serveproc": {Ring: Edge, Imports: []string{"internal/rest", "internal/txnid"}},

@@ -2,15 +2,18 @@ package ledger
 
 import (
 	"context"
+	"crypto/tls"
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
 	"path/filepath"
 	"time"
 
+	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -37,16 +40,30 @@ func openSQLite(dir, name string) (*sql.DB, error) {
 }
 
 // Serve serves on a loopback address ("127.0.0.1:0": a free port).
-func (s *service) Serve(listen string) error {
+func (s *service) Serve(listen string) error { return s.serve(listen, s.part.Handler(), nil) }
+
+// ServeProtected is Serve for the calls that are trusted, and with TLS unless that is nil.
+func (s *service) ServeProtected(listen string, trust participant.Trust, secure *tls.Config, log *slog.Logger) error {
+	calls, err := trust.Handler(s.name, s.part, participant.Limits{}, log)
+	if err != nil {
+		return err
+	}
+	return s.serve(listen, calls, secure)
+}
+
+func (s *service) serve(listen string, calls http.Handler, secure *tls.Config) error {
 	ln, err := net.Listen("tcp", listen)
 	if err != nil {
 		return fmt.Errorf("serve %s: %w", s.name, err)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("/assent/", http.StripPrefix("/assent", s.part.Handler()))
+	mux.Handle("/assent/", http.StripPrefix("/assent", calls))
 	mux.Handle("/", &s.mux)
 	s.srv = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	s.url = "http://" + ln.Addr().String()
+	if secure != nil {
+		ln, s.url = tls.NewListener(ln, secure), "https://"+ln.Addr().String()
+	}
 	go func() { _ = s.srv.Serve(ln) }()
 	return nil
 }
@@ -67,6 +84,16 @@ func (s *service) Close() error {
 // Register registers the service at a coordinator, trying again until ctx ends.
 func (s *service) Register(ctx context.Context, coordinator string) error {
 	return s.RegisterAt(ctx, coordinator, s.url)
+}
+
+// RegisterAs is Register with credentials.
+func (s *service) RegisterAs(ctx context.Context, coordinator string, credentials discovery.Credentials) error {
+	nodes, err := discovery.New(discovery.Config{Endpoints: []string{coordinator}, Credentials: credentials, Static: true})
+	if err != nil {
+		return fmt.Errorf("register %s: %w", s.name, err)
+	}
+	defer nodes.Close()
+	return participant.RegisterAt(ctx, nodes, s.name, s.part.Registration(s.url+"/assent"))
 }
 
 // RegisterAt is Register for a service that is reached at another URL than its own.

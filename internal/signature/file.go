@@ -3,8 +3,8 @@ package signature
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
-	"runtime"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/typed"
@@ -28,11 +28,8 @@ func read[K any](file string, parse func(string) (K, error)) ([]K, error) {
 			return nil, errKeyForFile
 		}
 	}
-	text, err := typed.ReadFile(file, maxFileBytes)
+	text, err := typed.ReadSecret(file, maxFileBytes)
 	if err != nil {
-		return nil, err
-	}
-	if err := private(file); err != nil {
 		return nil, err
 	}
 	var keys []K
@@ -54,13 +51,14 @@ func read[K any](file string, parse func(string) (K, error)) ([]K, error) {
 
 var errKeyForFile = errors.New("this is a key, not the name of a file: write the key into one")
 
-func private(file string) error {
-	info, err := os.Stat(file)
-	if meant, unclear := typed.Path(file); err != nil && unclear == nil {
-		info, err = os.Stat(meant)
+// Follow returns what tells the keys that a file holds, as it changes. It fails if read cannot read them now;
+// when that happens later, the last ones stay.
+func Follow[K any](file string, read func(file string) ([]K, error), log *slog.Logger) (func() []K, error) {
+	keys, err := typed.Renew(func() ([]K, error) { return read(file) }, func(err error) {
+		log.Warn("assent: the keys for signatures cannot be read again; the last ones count", "error", err)
+	}, file)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil && runtime.GOOS != "windows" && info.Mode().Perm()&0o006 != 0 {
-		return fmt.Errorf("every user of this machine may read or change %s: chmod o-rw %[1]s", file)
-	}
-	return err
+	return keys.Get, nil
 }

@@ -18,6 +18,9 @@ const (
 	actionHeader    = "Assent-Signature" // over actionHeaders
 )
 
+// Challenge is the WWW-Authenticate of a service that does not take a call for the coordinator's.
+const Challenge = "Assent-Signature"
+
 // actionHeaders are what an action is told besides its body, in the order in which they are signed.
 // Receivers have the same list: a further header needs a further signature.
 var actionHeaders = []string{

@@ -19,7 +19,8 @@ import (
 // env is one case at work.
 type env struct {
 	testing.TB
-	suite *suite
+	suite  *suite
+	signer signer // nil: as the coordinator does
 }
 
 // branch is one branch of one transaction and what is sent for it.
@@ -164,6 +165,7 @@ func (e *env) post(phase string, operations int, body []byte, key string) answer
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Accept-Encoding", "identity")
 	req.Header.Set("Idempotency-Key", key)
+	e.sign(req.Header, key, body)
 	resp, err := e.suite.client.Do(req)
 	if err != nil {
 		return answer{Result: rm.Result{Reason: err.Error()}}

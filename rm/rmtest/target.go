@@ -18,6 +18,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/signature"
 )
 
 // Target is the participant under test. Fields without "optional" are required.
@@ -29,6 +31,7 @@ type Target struct {
 	BaseURL string
 	Client  *http.Client // optional
 	Cluster string       // optional: the coordinator cluster that calls, 32 hexadecimal digits
+	Key     string       // optional: its key, whsec_…; calls are signed with it, and others must be refused
 
 	// Succeed builds a payload whose effect is counted under marker once it is
 	// committed. Two payloads of one marker in one branch are two effects. Payloads of
@@ -76,6 +79,9 @@ func Run(t *testing.T, target Target) {
 	t.Helper()
 	if target.Service == "" || target.BaseURL == "" || target.Succeed == nil || target.Refuse == nil || target.Effects == nil {
 		t.Fatal("rmtest: Service, BaseURL, Succeed, Refuse and Effects are required")
+	}
+	if _, err := signature.ParseKey(target.Key); signs(&target) && err != nil {
+		t.Fatalf("rmtest: Key: %v", err)
 	}
 	s := newSuite(target)
 	t.Cleanup(s.client.CloseIdleConnections)

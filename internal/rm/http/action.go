@@ -35,6 +35,9 @@ func actionHeader(h http.Header, c *rm.Call) {
 			h[name] = []string{value}
 		}
 	}
+	if c.AfterCommit {
+		h["Assent-When"] = []string{"after_commit"}
+	}
 	if !c.Forgotten.IsZero() {
 		h["Assent-Forgotten-Below"] = []string{c.Forgotten.String()}
 	}

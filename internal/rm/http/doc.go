@@ -1,12 +1,13 @@
 // Package rmhttp speaks the HTTP/JSON callback protocol to participants: it encodes a
 // call, sends it with POST over a connection that it keeps, and decodes the answer.
 //
-// What an answer means is decided in decode.go, finish.go and action.go, and nowhere else.
+// What an answer means is decided in decode.go, finish.go, action.go and sign.go, and nowhere else.
 // Whatever is not a definite answer of the contract is rm.Indefinite: it is asked
 // again. When a call is sent is up to rm/queue.
 //
 //   - transport.go: a call, from its URL to its result
 //   - encode.go: the body of a request
+//   - sign.go: its signature, and the answers that refuse it
 //   - conn.go, dial.go: connections, and where they may lead
 //   - records.go, quiet_*.go: whether an idle connection can serve the next call
 //   - reading.go: how an answer is read, for the conformance suite, too

@@ -19,6 +19,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/rm/queue"
+	"github.com/assent-tx/assent/internal/signature"
 	"github.com/assent-tx/assent/internal/trace"
 )
 
@@ -39,6 +40,8 @@ type Config struct {
 	AllowedNetworks []netip.Prefix
 
 	Credentials map[string]Credential // by the names that actions give
+
+	SigningKeys func() []signature.ClusterKey // asked at each call; nil: calls are not signed
 }
 
 func (c Config) withDefaults() Config {
@@ -62,6 +65,7 @@ type Transport struct {
 	ctx         context.Context //nolint:containedctx // ends what connects at Close
 	cancel      context.CancelFunc
 	credentials map[string]Credential
+	signingKeys func() []signature.ClusterKey
 
 	mu   sync.RWMutex
 	urls map[string]*url.URL // parsed once; at most maxParsedURLs
@@ -74,7 +78,7 @@ var _ queue.Transport = (*Transport)(nil)
 // New returns a Transport. Close it to end its connections.
 func New(cfg Config) *Transport {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Transport{pool: newPool(cfg.withDefaults()), ctx: ctx, cancel: cancel, credentials: cfg.Credentials, urls: make(map[string]*url.URL)}
+	return &Transport{pool: newPool(cfg.withDefaults()), ctx: ctx, cancel: cancel, credentials: cfg.Credentials, signingKeys: cfg.SigningKeys, urls: make(map[string]*url.URL)}
 }
 
 // Close implements queue.Transport.
@@ -111,6 +115,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	if err != nil {
 		return rm.Result{Reason: rm.Printable(err.Error(), rm.MaxReasonBytes), Undelivered: true}
 	}
+	signed := t.sign(req.Header, c, encoded)
 	buf := answerBuffers.Get().(*bytes.Buffer)
 	defer func() {
 		if buf.Cap() <= maxPooledBytes {
@@ -120,6 +125,10 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	}()
 	resp, cut, err := t.answer(a, req, open, buf)
 	switch {
+	case err != nil && deniesCertificate(err):
+		r = rm.Denied("see --participant-cert: " + err.Error())
+		r.Undelivered = neverConnected(err)
+		return r
 	case err != nil:
 		return rm.Result{Undelivered: neverConnected(err), Reason: t.describe(err, a, hidden)}
 	case cut != nil:
@@ -133,6 +142,9 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		if why := hidden.hideIn(notAsAsked(resp.Response, buf.Len())); why != "" && useless {
 			r = rm.Result{Reason: rm.Printable(fmt.Sprintf("status %d %s", resp.StatusCode, why), rm.MaxReasonBytes)}
 		}
+	}
+	if deniesCaller(resp.Response, &r, signed) {
+		return rm.Denied(unexpectedStatus(resp.StatusCode, hidden.hide(buf.Bytes())).Reason)
 	}
 	r.Undelivered = resp.StatusCode == http.StatusMisdirectedRequest && !resp.again
 	r.Unclear = Unclear(&r, resp.StatusCode)

@@ -146,13 +146,13 @@ func (p *Participant) failed(c *participant.Call, err error) rm.Result {
 	level, told := slog.LevelError, "internal error, see the log of the service's agent"
 	switch {
 	case errors.Is(err, participant.ErrStale), errors.Is(err, participant.ErrOverloaded):
-		level, told = slog.LevelDebug, err.Error()
+		level, told = slog.LevelDebug, c.Redact(err)
 	case errors.Is(err, participant.ErrCluster), errors.Is(err, participant.ErrIdentity):
 		told = err.Error()
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		level, told = slog.LevelWarn, "not done in time"
 	}
-	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", err)
+	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
 	return indefinite(told)
 }
 

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/signature"
+)
+
+// signingKeys are asked at each call to a service. Nil without the flag: calls are not signed.
+func signingKeys(file string, log *slog.Logger) (func() []signature.ClusterKey, error) {
+	if file == "" {
+		return nil, nil //nolint:nilnil // not signed
+	}
+	keys, err := signature.Follow(file, signature.ReadClusterKeys, log)
+	if err != nil {
+		return nil, fmt.Errorf("--signing-keys: %w", err)
+	}
+	return keys, nil
+}
+
+// serviceKeyCmd is `assent service key`.
+type serviceKeyCmd struct {
+	Name        string `arg:"" help:"Name that the service is registered as."`
+	SigningKeys string `required:"" env:"ASSENT_SIGNING_KEYS" placeholder:"FILE" help:"The file of that name which the nodes have."`
+	InDoubt     bool   `help:"Print headers instead, which let you list the service's prepared branches for an hour."`
+}
+
+// Help is shown by --help.
+func (*serviceKeyCmd) Help() string {
+	return `  (umask 077; assent service key bank-a --signing-keys FILE > bank-a.key)
+  assent ledger --name bank-a --service-key-file bank-a.key
+
+The key is derived from the cluster's, and no coordinator is asked. During a rotation
+there are two lines: give the service both.
+
+  assent service key bank-a --signing-keys FILE --in-doubt | curl -H @- 127.0.0.1:7081/assent/in-doubt`
+}
+
+// Run prints the keys.
+func (c *serviceKeyCmd) Run(std *streams) error {
+	cluster, err := signature.ReadClusterKeys(c.SigningKeys)
+	if err != nil {
+		return &exitError{exitUsage, fmt.Errorf("--signing-keys: %w", err)}
+	}
+	keys := signature.Derive(cluster, c.Name)
+	if c.InDoubt {
+		h := http.Header{}
+		signature.Sign(h, keys, signature.InDoubt, time.Now(), nil)
+		for _, name := range slices.Sorted(maps.Keys(h)) {
+			fmt.Fprintf(std.out, "%s: %s\n", name, h.Get(name))
+		}
+		return nil
+	}
+	for _, key := range keys {
+		fmt.Fprintln(std.out, key.Text())
+	}
+	return nil
+}

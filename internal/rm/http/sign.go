@@ -1,0 +1,47 @@
+package rmhttp
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/signature"
+)
+
+// sign signs a call whose header is complete, and reports whether this node has keys for that.
+func (t *Transport) sign(h http.Header, c *rm.Call, body []byte) bool {
+	if t.signingKeys == nil {
+		return false
+	}
+	about := signature.Subject{Key: h.Get("Idempotency-Key")}
+	if c.Phase.Acts() {
+		about.Action = c.Action
+	}
+	signature.Sign(h, signature.Derive(t.signingKeys(), c.Service), about, time.Now(), body)
+	return true
+}
+
+// deniesCaller reports whether an answer is about who calls, not about the call. An action may have
+// registered 401 or 403 as its no. That holds only where no signature can be what it objects to: else a
+// wrong key would pass for "not done", and what an earlier try did would never be undone.
+func deniesCaller(resp *http.Response, read *rm.Result, signed bool) bool {
+	if resp.StatusCode != http.StatusUnauthorized && resp.StatusCode != http.StatusForbidden {
+		return false
+	}
+	return read.Kind != rm.Refused || signed || resp.Header.Get("WWW-Authenticate") == signature.Challenge
+}
+
+// deniesCertificate reports whether a service has ended TLS because of our certificate, or the lack of one.
+// Package tls tells its alerts by their text alone.
+func deniesCertificate(err error) bool {
+	var op *net.OpError
+	for ; errors.As(err, &op); err = op.Err {
+		if op.Op == "remote error" {
+			return strings.Contains(op.Err.Error(), "certificate")
+		}
+	}
+	return false
+}

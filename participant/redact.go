@@ -1,0 +1,81 @@
+package participant
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const (
+	hidden         = "[hidden]"
+	minHiddenBytes = 4 // what is shorter would be found in any text
+	maxLoggedBytes = 4 << 10
+)
+
+// quotesData begins the SQLSTATEs whose messages quote values or statements: data exceptions, constraints,
+// syntax errors and what functions raise.
+var quotesData = []string{"22", "23", "42601", "P0"}
+
+// Redact is the text of an error as a log may have it: without the call's payloads and the values in them, and
+// without a message of the database that may quote data. The call may be nil.
+func (c *Call) Redact(err error) string {
+	text, state := err.Error(), sqlState(err)
+	if slices.ContainsFunc(quotesData, func(class string) bool { return strings.HasPrefix(state, class) }) {
+		text = strings.ReplaceAll(text, serverMessage(err), hidden+" (SQLSTATE "+state+")")
+	}
+	if c == nil {
+		return text
+	}
+	for _, payload := range c.Operations {
+		text = hide(text, string(payload))
+	}
+	if len(text) > maxLoggedBytes { // it is searched for each value, and a cut could leave half of one
+		return hidden + " (an error of " + strconv.Itoa(len(text)) + " bytes)"
+	}
+	var found []string
+	for _, payload := range c.Operations {
+		var value any
+		d := json.NewDecoder(bytes.NewReader(payload))
+		d.UseNumber()
+		_ = d.Decode(&value) // what is no JSON has no values
+		found = appendQuoted(found, text, value)
+	}
+	slices.SortFunc(found, func(a, b string) int { return len(b) - len(a) }) // one may be part of another
+	var pairs []string
+	for _, value := range found {
+		pairs = append(pairs, value, hidden)
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
+}
+
+func hide(text, payload string) string {
+	if len(payload) < minHiddenBytes {
+		return text
+	}
+	return strings.ReplaceAll(text, payload, hidden)
+}
+
+// appendQuoted appends the strings and numbers of a JSON value that stand in a text, also as %q spells them.
+func appendQuoted(found []string, text string, value any) []string {
+	switch v := value.(type) {
+	case map[string]any:
+		for _, member := range v {
+			found = appendQuoted(found, text, member)
+		}
+	case []any:
+		for _, element := range v {
+			found = appendQuoted(found, text, element)
+		}
+	case json.Number:
+		return appendQuoted(found, text, v.String())
+	case string:
+		for _, spelt := range []string{v, strconv.Quote(v)} {
+			if len(v) >= minHiddenBytes && strings.Contains(text, spelt) {
+				found = append(found, spelt)
+			}
+		}
+	}
+	return found
+}

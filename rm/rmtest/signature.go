@@ -1,0 +1,107 @@
+package rmtest
+
+import (
+	"bytes"
+	"net/http"
+	"time"
+
+	"github.com/assent-tx/assent/internal/signature"
+)
+
+func signs(t *Target) bool { return t.Key != "" }
+
+// signatureCases are the demands on a participant that has a key.
+var signatureCases = []conformance{
+	{name: "unsigned calls are refused", needs: signs, run: func(e *env) {
+		e.deniesEach(func(http.Header, string, []byte) {})
+	}},
+	{name: "calls signed with another key are refused", needs: signs, run: func(e *env) {
+		e.deniesEach(signing(0, otherKey()))
+	}},
+	{name: "calls changed after signing are refused", needs: signs, run: func(e *env) {
+		e.deniesEach(func(h http.Header, key string, body []byte) {
+			e.sign(h, key, bytes.Replace(body, []byte(`"term":5`), []byte(`"term":4`), 1))
+		})
+	}},
+	{name: "the signed payload of an action is no call", needs: signs, run: func(e *env) {
+		e.deniesEach(func(h http.Header, _ string, body []byte) {
+			signature.Sign(h, []signature.Key{e.key()}, signature.Subject{Key: newID(time.Now()) + "/1/do", Action: "mail"}, time.Now(), body)
+		})
+	}},
+	{name: "one good signature of two is enough", needs: signs, run: func(e *env) {
+		b := e.branch(e.suite.target.Succeed)
+		b.signed(signing(0, otherKey(), e.key())).expect("prepare", "yes")
+		b.signed(signing(0, e.key(), otherKey())).expect("commit", "done")
+		b.effects(1)
+	}},
+	{name: "a clock that is off leaves nothing in doubt", needs: signs, run: func(e *env) {
+		for _, direction := range []time.Duration{-1, 1} {
+			for effects, phase := range []string{"rollback", "commit"} {
+				b := e.branch(e.suite.target.Succeed)
+				b.signed(signing(direction*2*time.Hour, e.key())).denied("prepare")
+				b.signed(signing(direction*50*time.Minute, e.key())).expect("prepare", "yes")
+				late := b.signed(signing(direction*365*24*time.Hour, e.key()))
+				late.status("prepared")
+				late.expect(phase, "done")
+				b.effects(effects)
+			}
+		}
+	}},
+}
+
+// signer adds a signature to a call with an Idempotency-Key.
+type signer func(h http.Header, key string, body []byte)
+
+// signing is that of a coordinator whose clock is ahead.
+func signing(ahead time.Duration, keys ...signature.Key) signer {
+	return func(h http.Header, key string, body []byte) {
+		signature.Sign(h, keys, signature.Subject{Key: key}, time.Now().Add(ahead), body)
+	}
+}
+
+func otherKey() signature.Key { return signature.NewClusterKey().Derive("other") }
+
+func (e *env) key() signature.Key {
+	key, _ := signature.ParseKey(e.suite.target.Key) // Run has checked it
+	return key
+}
+
+func (e *env) sign(h http.Header, key string, body []byte) {
+	switch {
+	case e.signer != nil:
+		e.signer(h, key, body)
+	case signs(&e.suite.target):
+		signing(0, e.key())(h, key, body)
+	}
+}
+
+// signed is the same branch with calls that s signs.
+func (b *branch) signed(s signer) *branch {
+	return b.with(func(c *branch) { c.env = &env{TB: b.env.TB, suite: b.env.suite, signer: s} })
+}
+
+func (b *branch) denied(phase string) {
+	b.env.Helper()
+	if a := b.call(phase); a.status != http.StatusUnauthorized && a.status != http.StatusForbidden {
+		b.env.Fatalf("%s was answered %s; want 401 or 403", phase, a)
+	}
+}
+
+// deniesEach checks that no call which s signs is taken, or changes anything.
+func (e *env) deniesEach(s signer) {
+	b := e.branch(e.suite.target.Succeed)
+	bad := b.signed(s)
+	if e.suite.target.Execute {
+		bad.with(func(c *branch) { c.last = 1 }).denied("execute")
+	}
+	bad.denied("prepare")
+	bad.denied("rollback")
+	b.status("unknown")
+	b.expect("prepare", "yes")
+	if !e.suite.target.NoStatus {
+		bad.denied("status")
+	}
+	bad.denied("commit")
+	b.expect("rollback", "done")
+	b.effects(0)
+}
