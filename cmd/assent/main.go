@@ -26,6 +26,7 @@ type cli struct {
 	Cluster   clusterCmd   `cmd:"" help:"Show the nodes of the cluster, and move what they hold."`
 	Backup    backupCmd    `cmd:"" help:"Write the state of the whole cluster to a file."`
 	Restore   restoreCmd   `cmd:"" help:"Begin a cluster anew from a backup."`
+	Token     tokenCmd     `cmd:"" help:"Make and revoke the tokens that clients log in with."`
 	Demo      demoCmd      `cmd:"" help:"See it work: transfers, kills, an audit. Nothing to install."`
 	Ledger    ledgerCmd    `cmd:"" help:"Run an example service."`
 	Agent     agentCmd     `cmd:"" help:"Dress a database as a participant."`

@@ -52,6 +52,9 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
+	if err := c.logins(&cfg.API, std.err, log); err != nil {
+		return err
+	}
 	logFailed := make(chan error, 1)
 	cfg.Log.OnFatal = func(err error) { logFailed <- err }
 	node, err := member.New(ctx, cfg)

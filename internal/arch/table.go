@@ -77,8 +77,11 @@ var Table = map[string]Package{
 	"internal/cluster": {Ring: Edge, Imports: []string{
 		"internal/node", "internal/peer", "internal/replog", "internal/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
 	}},
+	"internal/access": {Ring: Quiet, Imports: []string{"internal/wire"}},
+	"internal/login":  {Ring: Edge, Imports: []string{"internal/access", "internal/reason", "internal/typed", "internal/wire"}},
 	"internal/server": {Ring: Edge, Imports: []string{
 		"internal/rest", "internal/wire", "internal/reason", "internal/trace", "internal/txnid", "api/assent/v1",
+		"internal/access", "internal/login",
 		"internal/backup", // the file that it answers
 		"internal/listen",
 		"internal/lock", // what a key may be
@@ -121,7 +124,7 @@ var Libraries = map[string][]string{
 	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/member", "internal/node", "internal/server", "cmd/assent"},
 	"github.com/tidwall/btree":            {"internal/node"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
-	"go.yaml.in/yaml":                     {"cmd/assent", "internal/config"},
+	"go.yaml.in/yaml":                     {"internal/login", "cmd/assent", "internal/config"},
 	"math/rand":                           {"internal/contention", "internal/sim", "internal/bench", "internal/ledger", "internal/replog", "internal/serveproc", "internal/node", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/check/linear"},
 	"testing":                             {"assenttest", "rm/rmtest", "internal/pgtest", "internal/sim", "internal/wiretest"},

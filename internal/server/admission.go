@@ -30,7 +30,7 @@ type arrival struct {
 	connections int64                      // that the request has for itself: 1 in REST, 0 in gRPC
 }
 
-// admit is what each request has to pass first, over both protocols. Who is let in calls leave
+// admit is what each request has to pass behind the gate, over both protocols. Who is let in calls leave
 // with the answer.
 func (s *Server) admit(m *method, a arrival) (leave func(), err error) {
 	if err := s.checkAddressee(a.header(rest.ClusterHeader)); err != nil {

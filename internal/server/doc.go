@@ -25,7 +25,10 @@
 //   - server.go, coordinator.go: the server's life, and what it asks of a node
 //   - rest.go, mux.go: the frame around REST requests, and the way to it
 //   - grpc.go, proto.go: the frame around calls, and the values of messages
-//   - admission.go: what every request has to pass first (admit), over both protocols. Pages may leave it out: see method
+//   - gate.go, gate_grpc.go, rates.go: who is calling, and whether they may; before the body is read
+//   - guard.go, redact.go: the services that they may name, and the data that they may see
+//   - trail.go: the audit log
+//   - admission.go: how much is worked on at a time (admit), over both protocols. Pages may leave it out: see method
 //   - host.go, addressee.go: requests that are meant for another host or cluster
 //   - errors.go, errors_grpc.go: reasons, statuses and how they are told
 //   - answers.go, answers_size.go, answers_fit.go: large answers

@@ -19,7 +19,8 @@ import (
 
 // newGRPC makes the gRPC side: the services, health and reflection.
 func (s *Server) newGRPC() *grpc.Server {
-	g := grpc.NewServer(
+	g := gatedGRPC{s: s}
+	g.Server = grpc.NewServer(
 		grpc.ChainUnaryInterceptor(s.hosts.guardUnary, s.unary()),
 		grpc.ChainStreamInterceptor(s.hosts.guardStream, stream),
 		grpc.ForceServerCodecV2(newCodec()),
@@ -34,7 +35,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	assentv1.RegisterClusterServiceServer(g, &clusterService{s: s})
 	healthpb.RegisterHealthServer(g, &grpcHealth{s: s})
 	reflection.Register(g)
-	return g
+	return g.Server
 }
 
 // unary frames a call as handler does a REST request.

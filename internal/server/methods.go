@@ -7,12 +7,14 @@ import (
 	"google.golang.org/grpc"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/access"
 )
 
 // method is a request that clients can make: an RPC of the proto file and the route that it is
 // annotated with, or what is served over HTTP alone.
 type method struct {
 	name    string // of the RPC, or of the page
+	rule    rule
 	verb    string
 	pattern string
 	query   []string // parameters that the route takes
@@ -20,7 +22,7 @@ type method struct {
 	serve   func(s *Server, ctx context.Context, r *request) (any, error)
 
 	// page is there instead of serve where an answer is no JSON, or must be there whatever else is asked.
-	// It gets every request, whatever admit would say: one that is not for everybody calls receive first.
+	// It gets every request that its rule lets in, whatever admit would say, unless it calls receive first.
 	page func(s *Server, m *method) http.Handler
 }
 
@@ -31,51 +33,61 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 // The functions of each subject are in the file of its name.
 var methods = []method{
 	// transactions.go
-	{name: "SubmitTransaction", verb: http.MethodPost, pattern: "/v1/transactions", work: submission, serve: submitTransaction},
-	{name: "GetTransaction", verb: http.MethodGet, pattern: "/v1/transactions/{id}", serve: getTransaction},
+	{name: "SubmitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions", work: submission, serve: submitTransaction},
+	{name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/transactions/{id}", serve: getTransaction},
 	{
-		name: "ListTransactions", verb: http.MethodGet, pattern: "/v1/transactions", serve: listTransactions,
+		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions", serve: listTransactions,
 		query: []string{"state", "service", "page_size", "page_token", "newest_first"},
 	},
-	{name: "RollbackTransaction", verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback", serve: rollbackTransaction},
+	{name: "RollbackTransaction", rule: needs(access.Submit | access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback", serve: rollbackTransaction},
 
 	// settle.go
-	{name: "ResolveTransaction", verb: http.MethodPost, pattern: "/v1/transactions/{id}/resolve", serve: resolveTransaction},
-	{name: "SettleBranch", verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:settle", serve: settleBranch},
+	{name: "ResolveTransaction", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/resolve", serve: resolveTransaction},
+	{name: "SettleBranch", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:settle", serve: settleBranch},
 
 	// steps.go
-	{name: "BeginTransaction", verb: http.MethodPost, pattern: "/v1/transactions:begin", work: submission, serve: beginTransaction},
-	{name: "EnlistOperations", verb: http.MethodPost, pattern: "/v1/transactions/{id}/operations", work: step, serve: enlistOperations},
-	{name: "AcquireLocks", verb: http.MethodPost, pattern: "/v1/transactions/{id}/locks", work: step, serve: acquireLocks},
-	{name: "CommitTransaction", verb: http.MethodPost, pattern: "/v1/transactions/{id}/commit", serve: commitTransaction},
-	{name: "HeartbeatTransaction", verb: http.MethodPost, pattern: "/v1/transactions/{id}/heartbeat", serve: heartbeatTransaction},
+	{name: "BeginTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions:begin", work: submission, serve: beginTransaction},
+	{name: "EnlistOperations", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/operations", work: step, serve: enlistOperations},
+	{name: "AcquireLocks", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/locks", work: step, serve: acquireLocks},
+	{name: "CommitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/commit", serve: commitTransaction},
+	{name: "HeartbeatTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/heartbeat", serve: heartbeatTransaction},
 
 	// locks.go
-	{name: "ListLocks", verb: http.MethodGet, pattern: "/v1/locks", query: []string{"service", "key", "waited", "page_size", "page_token"}, serve: listLocks},
-	{name: "ListDeadlocks", verb: http.MethodGet, pattern: "/v1/deadlocks", serve: listDeadlocks},
+	{name: "ListLocks", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/locks", query: []string{"service", "key", "waited", "page_size", "page_token"}, serve: listLocks},
+	{name: "ListDeadlocks", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/deadlocks", serve: listDeadlocks},
 
 	// services.go
-	{name: "PutService", verb: http.MethodPut, pattern: "/v1/services/{name}", serve: putService},
-	{name: "GetService", verb: http.MethodGet, pattern: "/v1/services/{name}", serve: getService},
-	{name: "ListServices", verb: http.MethodGet, pattern: "/v1/services", query: []string{"page_token"}, serve: listServices},
-	{name: "DeleteService", verb: http.MethodDelete, pattern: "/v1/services/{name}", serve: deleteService},
-	{name: "WakeService", verb: http.MethodPost, pattern: "/v1/services/{name}:wake", serve: wakeService},
+	{name: "PutService", rule: needs(access.Register), verb: http.MethodPut, pattern: "/v1/services/{name}", serve: putService},
+	{name: "GetService", rule: needs(access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/services/{name}", serve: getService},
+	{name: "ListServices", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/services", query: []string{"page_token"}, serve: listServices},
+	{name: "DeleteService", rule: needs(access.Register), verb: http.MethodDelete, pattern: "/v1/services/{name}", serve: deleteService},
+	{name: "WakeService", rule: needs(access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/services/{name}:wake", serve: wakeService},
 
 	// cluster.go
-	{name: "GetCluster", verb: http.MethodGet, pattern: "/v1/cluster", serve: getCluster},
-	{name: "DrainNode", verb: http.MethodPost, pattern: "/v1/cluster/nodes/{name}:drain", serve: drainNode},
-	{name: "UndrainNode", verb: http.MethodPost, pattern: "/v1/cluster/nodes/{name}:undrain", serve: undrainNode},
-	{name: "RemoveNode", verb: http.MethodDelete, pattern: "/v1/cluster/nodes/{name}", serve: removeNode},
-	{name: "SetReplicas", verb: http.MethodPut, pattern: "/v1/cluster/replicas", serve: setReplicas},
-	{name: "TransferShard", verb: http.MethodPost, pattern: "/v1/cluster/shards/{shard}:transfer", serve: transferShard},
+	{name: "GetCluster", rule: rule{strangers: true}, verb: http.MethodGet, pattern: "/v1/cluster", serve: getCluster},
+	{name: "DrainNode", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/nodes/{name}:drain", serve: drainNode},
+	{name: "UndrainNode", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/nodes/{name}:undrain", serve: undrainNode},
+	{name: "RemoveNode", rule: needs(access.Admin), verb: http.MethodDelete, pattern: "/v1/cluster/nodes/{name}", serve: removeNode},
+	{name: "SetReplicas", rule: needs(access.Admin), verb: http.MethodPut, pattern: "/v1/cluster/replicas", serve: setReplicas},
+	{name: "TransferShard", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/shards/{shard}:transfer", serve: transferShard},
 
 	// backup.go
-	{name: "Backup", verb: http.MethodGet, pattern: "/v1/backup", page: backupPage},
+	{name: "Backup", rule: needs(access.Admin), verb: http.MethodGet, pattern: "/v1/backup", page: backupPage},
 
 	// health.go
-	{name: "Live", verb: http.MethodGet, pattern: "/healthz", page: livePage},
-	{name: "Ready", verb: http.MethodGet, pattern: "/readyz", page: readyPage},
-	{name: "Metrics", verb: http.MethodGet, pattern: "/metrics", page: metricsPage},
+	{name: "Live", rule: rule{open: true}, verb: http.MethodGet, pattern: "/healthz", page: livePage},
+	{name: "Ready", rule: rule{open: true}, verb: http.MethodGet, pattern: "/readyz", page: readyPage},
+	{name: "Metrics", rule: needs(access.Read), verb: http.MethodGet, pattern: "/metrics", page: metricsPage},
+}
+
+// libraryCalls are the rules of what gRPC serves beside the proto file.
+var libraryCalls = map[string]rule{
+	"/grpc.health.v1.Health/Check": {open: true},
+	"/grpc.health.v1.Health/List":  {open: true},
+	"/grpc.health.v1.Health/Watch": {open: true},
+
+	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":      needs(access.Read),
+	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": needs(access.Read),
 }
 
 // grpcServices are those of the proto file.

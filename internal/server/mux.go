@@ -31,9 +31,9 @@ func (s *Server) newMux() http.Handler {
 	for i := range methods {
 		m := &methods[i]
 		if m.page != nil {
-			add(m.verb, m.pattern, m.page(s, m))
+			add(m.verb, m.pattern, s.gated(m, m.page(s, m)))
 		} else {
-			add(m.verb, m.pattern, s.handler(m))
+			add(m.verb, m.pattern, s.gated(m, s.handler(m)))
 		}
 	}
 	mux.HandleFunc("/", s.noSuchPath)

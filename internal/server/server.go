@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -25,6 +26,9 @@ type Config struct {
 	Gatherer    prometheus.Gatherer   // what /metrics shows
 	Logger      *slog.Logger          // nil: slog.Default()
 	Version     string                // of the program; named in backups
+
+	Logins Logins
+	Trail  io.Writer // gets a JSON line for each login, refusal and operator's action; may be nil
 }
 
 // Server is the API of one node.
@@ -42,6 +46,10 @@ type Server struct {
 	crossOrigin *http.CrossOriginProtection
 	hosts       *Hosts
 
+	logins Logins
+	rates  *rates
+	trail  *trail
+
 	http *http.Server
 	grpc *grpc.Server
 
@@ -58,12 +66,14 @@ func New(cfg Config) (*Server, error) {
 		cfg.ClusterID = func() string { return "" }
 	}
 	s := &Server{
-		coordinator: newInTurn(cfg.Coordinator), cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, log: cfg.Logger, version: cfg.Version,
+		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
 	}
+	s.logins, s.rates, s.trail = cfg.Logins, newRates(cfg.Logins.SubmitRate, cfg.Logins.SubmitBurst), newTrail(cfg.Trail)
+	s.coordinator = newGuard(newInTurn(cfg.Coordinator), s.trail)
 	s.admission = &admission{limits: &s.limits}
 	s.answers = newAnswers(s.limits.MaxAnswerBytesInFlight)
 	s.connections = newConnections(&s.limits, s.log)

@@ -358,7 +358,7 @@ func transactionJSON(t *wire.Transaction) rest.Transaction {
 		out.Branches[i] = rest.Branch{
 			ID: b.ID, Service: b.Service, State: b.State, Vote: b.Vote, Operations: b.Operations, Attempts: b.Attempts,
 			LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt),
-			Results: values(b.Results), Payloads: values(b.Payloads), Action: b.Action, When: b.When, Result: readable(b.Result),
+			Results: values(b.Results), Payloads: values(b.Payloads), Action: b.Action, When: b.When, Result: readable(b.Result), ResultsOmitted: b.Withheld,
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &rest.Settlement{Outcome: s.Outcome, Reason: s.Reason, At: rest.TimeOf(s.At)}
@@ -416,7 +416,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 			Id: b.ID, Service: b.Service, State: branchStates.values[b.State], Vote: votes.values[b.Vote], Results: b.Results,
 			Operations: b.Operations, Attempts: b.Attempts, LastError: utf8Only(b.LastError),
 			Hazard: outcomes.values[b.Hazard], Resolution: utf8Only(b.Resolution), RetryAt: timestamp(b.RetryAt), Payloads: b.Payloads,
-			Action: b.Action, When: whens.values[b.When], Result: b.Result,
+			Action: b.Action, When: whens.values[b.When], Result: b.Result, ResultsOmitted: b.Withheld,
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &assentv1.Settlement{Outcome: outcomes.values[s.Outcome], Reason: utf8Only(s.Reason), At: timestamp(s.At)}

@@ -141,6 +141,8 @@ type Branch struct {
 	Action string `json:"Action,omitzero"`
 	When   string `json:"When,omitzero"`   // before_commit, after_commit or check
 	Result []byte `json:"Result,omitzero"` // JSON
+
+	Withheld bool `json:"-"` // the API has taken out data that its caller may not see
 }
 
 // Settlement is how an operator ends a branch whose participant is gone for good.

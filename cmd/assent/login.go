@@ -1,0 +1,63 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+
+	"github.com/assent-tx/assent/internal/login"
+	"github.com/assent-tx/assent/internal/server"
+)
+
+// logins tells the API who may call, and where that is written down: in a file, or among the lines of the log.
+func (c *serveCmd) logins(api *server.Config, logOutput io.Writer, log *slog.Logger) error {
+	if c.Identities != "" {
+		ids, err := login.Open(c.Identities, log)
+		if errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("--identities: %w: check the name; assent token new makes an identities file", err)
+		} else if err != nil {
+			return fmt.Errorf("--identities: %w", err)
+		}
+		api.Logins = server.Logins{Identities: ids, Optional: c.AcceptPlain, SubmitRate: c.SubmitRate, SubmitBurst: c.SubmitBurst}
+		api.Trail = logOutput
+	}
+	if c.AuditLog != "" {
+		file := &auditFile{name: c.AuditLog, instead: logOutput, log: log}
+		if err := file.add(nil); err != nil {
+			return fmt.Errorf("--audit-log: %w: name a file that this user may write", err)
+		}
+		api.Trail = file
+	}
+	return nil
+}
+
+// auditFile is opened for each line, so that it can be rotated by moving it away.
+type auditFile struct {
+	name    string
+	instead io.Writer // while the file cannot be written: a coordinator must not stop for that
+	log     *slog.Logger
+	failing bool
+}
+
+// Write is called for one line at a time.
+func (a *auditFile) Write(line []byte) (int, error) {
+	err := a.add(line)
+	if err != nil && !a.failing {
+		a.log.Error("--audit-log cannot be written: its lines go to this log meanwhile", "error", err)
+	}
+	if a.failing = err != nil; a.failing {
+		return a.instead.Write(line)
+	}
+	return len(line), nil
+}
+
+func (a *auditFile) add(line []byte) error {
+	f, err := os.OpenFile(a.name, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(line)
+	return errors.Join(err, f.Close())
+}

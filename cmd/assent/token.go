@@ -1,0 +1,64 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/access"
+	"github.com/assent-tx/assent/internal/login"
+)
+
+// tokenCmd is `assent token`. It works on a file, and needs no coordinator.
+type tokenCmd struct {
+	New    tokenNewCmd    `cmd:"" help:"Make a token for an identity, and print it."`
+	Revoke tokenRevokeCmd `cmd:"" help:"Take the tokens of an identity away."`
+}
+
+type tokenNewCmd struct {
+	Name       string   `arg:"" help:"Name of the identity."`
+	Role       []string `sep:"none" placeholder:"ROLE" help:"Role of a new identity; may be repeated: submit[:SERVICES], register[:SERVICES], credential[:NAMES], read, read-data, operate, admin."`
+	Identities string   `env:"ASSENT_IDENTITIES" placeholder:"FILE" help:"Identities file to add its hash to; made if it is not there. Without it, the lines to add are shown."`
+}
+
+const everyNode = "Give every node this file; none needs a restart."
+
+// Run writes nothing but the token to standard output, so that it can go into a file.
+func (c *tokenNewCmd) Run(std *streams) error {
+	if _, err := access.Parse(c.Role...); err != nil {
+		return &exitError{exitUsage, err}
+	}
+	token, hash := login.NewToken()
+	if c.Identities == "" {
+		entry, err := login.Entry(c.Name, c.Role, hash)
+		if err != nil {
+			return &exitError{exitUsage, err}
+		}
+		fmt.Fprintf(std.err, "The token is shown only once. Add this to the identities file of every node:\n\n%s\n", entry)
+	} else {
+		if err := login.AddToken(c.Identities, c.Name, c.Role, hash); err != nil {
+			return err
+		}
+		fmt.Fprintf(std.err, "The token is shown only once; its hash is in %s. %s\n", c.Identities, everyNode)
+	}
+	_, err := fmt.Fprintln(std.out, token)
+	return err
+}
+
+type tokenRevokeCmd struct {
+	Name       string `arg:"" help:"Name of the identity."`
+	Old        bool   `help:"Keep its newest token: the last step of a rotation."`
+	Identities string `env:"ASSENT_IDENTITIES" required:"" placeholder:"FILE" help:"The identities file."`
+}
+
+// Run leaves the identity its roles and certificates.
+func (c *tokenRevokeCmd) Run(std *streams) error {
+	keep := 0
+	if c.Old {
+		keep = 1
+	}
+	n, err := login.RevokeTokens(c.Identities, c.Name, keep)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(std.out, "Tokens of %s revoked in %s: %d. %s\n", c.Name, c.Identities, n, everyNode)
+	return err
+}

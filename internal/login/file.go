@@ -1,0 +1,140 @@
+package login
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/assent-tx/assent/internal/access"
+	"github.com/assent-tx/assent/internal/typed"
+)
+
+const maxFileBytes = 1 << 20
+
+// content is the file as it is written.
+type content struct {
+	Identities []identity `yaml:"identities"`
+	Issuers    []issuer   `yaml:"issuers"`
+}
+
+type identity struct {
+	Name         string   `yaml:"name"`
+	Roles        []string `yaml:"roles,flow"`
+	Tokens       []string `yaml:"tokens,omitempty"` // the oldest first
+	Certificates []string `yaml:"certificates,omitempty"`
+}
+
+type digest = [sha256.Size]byte
+
+// table is the file as it is looked up.
+type table struct {
+	tokens       map[digest]*access.Identity
+	certificates map[string]*access.Identity
+	issuers      map[string]*issuer
+	verified     *lru.Cache[digest, verified]
+}
+
+// readPrivate lets the file's group read it, which is how containers are given their secrets.
+func readPrivate(file string) ([]byte, error) {
+	info, err := os.Stat(file)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is not a file: name the identities file itself", file)
+	case info.Mode().Perm()&0o026 != 0 && runtime.GOOS != "windows":
+		return nil, fmt.Errorf("other users may read or change %s (mode %o): run chmod 600 %[1]s", file, info.Mode().Perm())
+	}
+	return typed.ReadFile(file, maxFileBytes)
+}
+
+var (
+	// validName has no "#", which the names of JWTs all have.
+	validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
+	anyToken  = regexp.MustCompile(tokenPrefix + `[0-9a-f]{64}`)
+)
+
+const nameHint = "write 1 to 64 letters, digits and . _ @ -"
+
+func parse(text []byte) (*table, error) {
+	if at := anyToken.FindIndex(text); at != nil { // first, so that no other error quotes it
+		return nil, fmt.Errorf("line %d has a token itself: write its hash (sha256:...), as assent token new does", 1+bytes.Count(text[:at[0]], []byte("\n")))
+	}
+	var c content
+	d := yaml.NewDecoder(bytes.NewReader(text))
+	d.KnownFields(true)
+	switch err := d.Decode(&c); {
+	case errors.Is(err, io.EOF):
+		return nil, errors.New("it is empty: add an identity with assent token new")
+	case err != nil:
+		return nil, fmt.Errorf("%w; docs/API.md shows the format", err)
+	case !errors.Is(d.Decode(new(any)), io.EOF):
+		return nil, errors.New("it has several YAML documents: join them")
+	}
+	cache, err := lru.New[digest, verified](maxVerified)
+	if err != nil {
+		return nil, err
+	}
+	t := &table{tokens: map[digest]*access.Identity{}, certificates: map[string]*access.Identity{}, issuers: map[string]*issuer{}, verified: cache}
+	names := map[string]bool{}
+	for i, id := range c.Identities {
+		switch {
+		case !validName.MatchString(id.Name):
+			return nil, fmt.Errorf("identity %d has no valid name: %s", i+1, nameHint)
+		case names[id.Name]:
+			return nil, fmt.Errorf("identity %q is there twice: join the two", id.Name)
+		}
+		names[id.Name] = true
+		if err := t.addIdentity(id); err != nil {
+			return nil, fmt.Errorf("identity %q: %w", id.Name, err)
+		}
+	}
+	for i := range c.Issuers {
+		if err := t.addIssuer(&c.Issuers[i]); err != nil {
+			return nil, fmt.Errorf("issuer %d: %w", i+1, err)
+		}
+	}
+	return t, nil
+}
+
+func (t *table) addIdentity(id identity) error {
+	roles, err := access.Parse(id.Roles...)
+	if err != nil {
+		return err
+	}
+	for i, text := range id.Tokens {
+		digits, isHash := strings.CutPrefix(text, hashPrefix)
+		sum, err := hex.DecodeString(digits)
+		if !isHash || err != nil || len(sum) != sha256.Size {
+			return fmt.Errorf("token %d is not a hash: write sha256: and 64 hexadecimal digits, as assent token new does", i+1)
+		}
+		if other := t.tokens[digest(sum)]; other != nil {
+			return fmt.Errorf("token %d is listed for %q already: make another with assent token new", i+1, other.Name)
+		}
+		t.tokens[digest(sum)] = &access.Identity{Name: id.Name, By: "token", Roles: roles}
+	}
+	who := &access.Identity{Name: id.Name, By: "certificate", Roles: roles}
+	for _, name := range id.Certificates {
+		if name == "" || strings.ContainsAny(name, "* ") {
+			return fmt.Errorf("certificate %.80q: write one DNS or URI name (SAN) in full", name)
+		}
+		if !isURI(name) {
+			name = strings.ToLower(name)
+		}
+		if other := t.certificates[name]; other != nil {
+			return fmt.Errorf("certificate %.80q is listed for %q already: list it once", name, other.Name)
+		}
+		t.certificates[name] = who
+	}
+	return nil
+}

@@ -1,0 +1,167 @@
+// Package login finds out who is calling, by the identities file.
+//
+//	token       -> its hash is in the file ----------------+
+//	certificate -> one of its SANs is in the file ---------+-> access.Identity
+//	JWT         -> an issuer in the file has signed it ----+
+//
+// file.go reads the file, token.go changes its tokens, jwt.go and issuer.go verify JWTs.
+// No error and no log line contains a token.
+package login
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/internal/access"
+	"github.com/assent-tx/assent/internal/reason"
+)
+
+// rereadAfter is how long a credential still works that was taken out of the file.
+const rereadAfter = time.Second
+
+// Identities is an identities file, followed as it changes.
+type Identities struct {
+	file string
+	log  *slog.Logger
+	now  func() time.Time
+
+	table  atomic.Pointer[table]
+	readAt atomic.Pointer[time.Time]
+	misses *rate.Limiter // unknown credentials that have the file read at once
+	own    sync.Map      // digest -> *access.Identity, of Issue
+
+	mu      sync.Mutex // held while the file is read
+	text    []byte     // that table was made of
+	trouble string     // with the file, as last logged
+}
+
+// Open reads the file. If it becomes unusable later, that is logged and its last good content stays in force.
+func Open(file string, log *slog.Logger) (*Identities, error) {
+	ids := &Identities{file: file, log: log, now: time.Now, misses: rate.NewLimiter(20, 20)}
+	ids.table.Store(&table{})
+	ids.readAt.Store(new(ids.now()))
+	if err := ids.read(); err != nil {
+		return nil, err
+	}
+	return ids, nil
+}
+
+func (ids *Identities) read() error {
+	text, err := readPrivate(ids.file)
+	if err != nil || ids.text != nil && bytes.Equal(text, ids.text) {
+		return err
+	}
+	t, err := parse(text)
+	if err == nil {
+		err = t.connect(ids.file, ids.table.Load(), ids.log)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", ids.file, err)
+	}
+	ids.text = text
+	ids.table.Store(t)
+	ids.log.Info("identities read", "file", ids.file, "tokens", len(t.tokens), "certificates", len(t.certificates), "issuers", len(t.issuers))
+	return nil
+}
+
+// current is the file as it was less than maxAge ago.
+func (ids *Identities) current(maxAge time.Duration) *table {
+	now := ids.now()
+	if now.Sub(*ids.readAt.Load()) < maxAge {
+		return ids.table.Load()
+	}
+	ids.mu.Lock()
+	defer ids.mu.Unlock()
+	if now.Sub(*ids.readAt.Load()) >= maxAge {
+		if err := ids.read(); err == nil {
+			ids.trouble = ""
+		} else if err.Error() != ids.trouble {
+			ids.trouble = err.Error()
+			ids.log.Error("the identities file cannot be used: its last good content stays in force", "error", err)
+		}
+		ids.readAt.Store(new(now))
+	}
+	return ids.table.Load()
+}
+
+// find looks at the file again before it refuses, so that a new credential works at once.
+func (ids *Identities) find(in func(*table) (*access.Identity, error)) (*access.Identity, error) {
+	t := ids.current(rereadAfter)
+	who, err := in(t)
+	if err != nil && ids.misses.Allow() {
+		if newer := ids.current(0); newer != t {
+			return in(newer)
+		}
+	}
+	return who, err
+}
+
+// Token tells whose bearer token or JWT this is.
+func (ids *Identities) Token(ctx context.Context, token string) (*access.Identity, error) {
+	sum := sha256.Sum256([]byte(token)) // the time of a look-up tells about the hash, not the token
+	return ids.find(func(t *table) (*access.Identity, error) {
+		if who := t.tokens[sum]; who != nil {
+			return who, nil
+		}
+		if strings.Count(token, ".") == 2 {
+			return t.jwt(ctx, token, sum, ids.now())
+		}
+		if who, ok := ids.own.Load(sum); ok {
+			return who.(*access.Identity), nil
+		}
+		return nil, reason.New(reason.Unauthenticated, "make one with assent token new, and give every node the same identities file", "the token is wrong, or has been revoked")
+	})
+}
+
+// Issue makes a token for a part of this process. No other node knows it.
+func (ids *Identities) Issue(name string, roles access.Roles) string {
+	token, _ := NewToken()
+	ids.own.Store(sha256.Sum256([]byte(token)), &access.Identity{Name: name, By: "token", Roles: roles})
+	return token
+}
+
+// Certificate tells whose client certificate this is. The caller has verified its chain.
+func (ids *Identities) Certificate(leaf *x509.Certificate) (*access.Identity, error) {
+	if ids.now().After(leaf.NotAfter) { // a connection may outlive it
+		return nil, reason.New(reason.Unauthenticated, "renew it, and connect again", "the client certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339))
+	}
+	var names []string
+	for _, uri := range leaf.URIs {
+		if uri.Scheme != "" {
+			names = append(names, uri.String())
+		}
+	}
+	for _, name := range leaf.DNSNames {
+		if !isURI(name) {
+			names = append(names, strings.ToLower(name))
+		}
+	}
+	return ids.find(func(t *table) (who *access.Identity, err error) {
+		for _, name := range names {
+			switch found := t.certificates[name]; {
+			case found == nil:
+			case who != nil && who != found:
+				return nil, reason.New(reason.Unauthenticated, "give each identity its own certificate", "the client certificate names two identities, %q and %q", who.Name, found.Name)
+			default:
+				who = found
+			}
+		}
+		if who == nil {
+			return nil, reason.New(reason.Unauthenticated, "list one of its DNS or URI names (SAN) under certificates in the identities file; the common name does not count",
+				"no identity has the client certificate for %.200q", strings.Join(names, ", "))
+		}
+		return who, nil
+	})
+}
+
+func isURI(name string) bool { return strings.Contains(name, ":") }

@@ -1,0 +1,14 @@
+//go:build unix
+
+package login
+
+import (
+	"os"
+	"syscall"
+)
+
+// keepOwner gives a file the user and group of the one that it replaces.
+func keepOwner(f *os.File, old os.FileInfo) error {
+	stat := old.Sys().(*syscall.Stat_t)
+	return f.Chown(int(stat.Uid), int(stat.Gid))
+}

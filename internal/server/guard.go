@@ -1,0 +1,317 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/access"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// guard is the only Coordinator that handlers and pages have. It checks each service that a request
+// names, tells the next one who is calling, and redacts the answer. It checks the role again,
+// since a page may call anything.
+//
+// It does not embed next: a new method does not compile until it is guarded here.
+type guard struct {
+	next  Coordinator
+	trail *trail
+	rules map[string]rule // by the names of methods
+}
+
+func newGuard(next Coordinator, t *trail) *guard {
+	g := &guard{next: next, trail: t, rules: map[string]rule{}}
+	for _, m := range methods {
+		g.rules[m.name] = m.rule
+	}
+	return g
+}
+
+// allow returns the caller if one of the method's roles is theirs, for each of the services.
+func (g *guard) allow(ctx context.Context, method string, services ...string) (*caller, error) {
+	c, r := callerOf(ctx), g.rules[method]
+	if err := r.check(c.Identity, method); err != nil {
+		return nil, g.trail.refusal(c, err)
+	}
+	for _, service := range services {
+		if !c.Covers(r.roles, service) {
+			return nil, g.outOfScope(c, r.roles, "service", service)
+		}
+	}
+	return c, nil
+}
+
+func (g *guard) outOfScope(c *caller, roles access.Role, kind, name string) error {
+	e := reason.New(reason.PermissionDenied, roleHint, "%q does not have the role %v for the %s %q", c.Name, roles, kind, name)
+	e.Details = map[string]string{kind: name}
+	return g.trail.refusal(c, e)
+}
+
+func (c *caller) operates() bool { return c.Has(access.Operate) }
+
+// as names the caller in a request that reaches their own transactions, or as far as reach says.
+func (c *caller) as(ctx context.Context, reach wire.Caller) context.Context {
+	if c.Name == "" {
+		reach = wire.Caller{}
+	}
+	reach.Name, reach.Reason = c.Name, c.reason
+	return wire.WithCaller(ctx, reach)
+}
+
+func (c *caller) own(ctx context.Context) context.Context { return c.as(ctx, wire.Caller{}) }
+
+func (c *caller) all(ctx context.Context) context.Context {
+	return c.as(ctx, wire.Caller{Others: true})
+}
+
+// answer has no data beside an error, whoever has logged in: errors end up in logs.
+func (g *guard) answer(c *caller, t wire.Transaction, err error) (wire.Transaction, error) {
+	if err != nil && c.Identity != unchecked {
+		t = withoutData(t)
+	}
+	return c.redacted(t), g.trail.refusal(c, err)
+}
+
+func (g *guard) Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "SubmitTransaction", s.Services()...)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Submit(c.own(ctx), s)
+	return g.answer(c, t, err)
+}
+
+func (g *guard) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
+	var services []string
+	if b.Check != nil {
+		services = append(services, b.Check.Service)
+	}
+	c, err := g.allow(ctx, "BeginTransaction", services...)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Begin(c.own(ctx), b)
+	return g.answer(c, t, err)
+}
+
+// Enlist tells a service that joins another's transaction what became of its own step.
+func (g *guard) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "EnlistOperations", s.Services()...)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Enlist(c.own(ctx), id, s)
+	seen, err := g.answer(c, t, err)
+	if err != nil {
+		return seen, err
+	}
+	seen.StepResults = t.StepResults
+	if a := t.Abort; a != nil && (a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict) &&
+		slices.ContainsFunc(s.Operations, func(op wire.StepOperation) bool { return op.Now && op.Service == a.Service }) {
+		seen.Abort = a
+	}
+	return seen, nil
+}
+
+func (g *guard) Commit(ctx context.Context, id string, wait wire.WaitMode) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "CommitTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Commit(c.own(ctx), id, wait)
+	return g.answer(c, t, err)
+}
+
+func (g *guard) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "HeartbeatTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Heartbeat(c.own(ctx), id)
+	return g.answer(c, t, err)
+}
+
+// Transaction also answers participants, who ask before they end an orphan.
+func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "GetTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Transaction(c.as(ctx, wire.Caller{Others: c.Has(access.Read | access.Register)}), id)
+	switch {
+	case err != nil, c.Has(access.Read), c.owns(&t):
+	case slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return c.Covers(access.Register, b.Service) }):
+	case c.Has(access.Register) && t.State == "aborted": // the record of an orphan need not have its branch
+		t = wire.Transaction{ID: t.ID, State: t.State}
+	default:
+		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
+	}
+	return g.answer(c, t, err)
+}
+
+func (g *guard) Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+	c, err := g.allow(ctx, "ListTransactions")
+	if err != nil {
+		return wire.TransactionPage{}, err
+	}
+	page, err := g.next.Transactions(c.all(ctx), q)
+	page.Transactions = each(page.Transactions, c.redacted)
+	return page, err
+}
+
+func each[T any](list []T, change func(T) T) []T {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i] = change(list[i])
+	}
+	return list
+}
+
+func (g *guard) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "RollbackTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Rollback(c.as(ctx, wire.Caller{Others: c.operates(), Orphans: !c.Has(access.Submit | access.Operate)}), id)
+	if c.operates() && (c.reason != "" || t.Owner != c.Name) { // else it is a client's everyday work
+		g.trail.action(c, id, "", err)
+	}
+	return g.answer(c, t, err)
+}
+
+func (g *guard) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "ResolveTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Resolve(c.all(ctx), id, r)
+	g.trail.action(c, id, r.Note, err)
+	return g.answer(c, t, err)
+}
+
+func (g *guard) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "SettleBranch")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Settle(c.all(ctx), id, branch, s)
+	if !s.DryRun {
+		g.trail.action(c, id+"/"+branch, s.Reason, err)
+	}
+	return g.answer(c, t, err)
+}
+
+// PutService checks credentials like services: who names one has the provider called with it.
+func (g *guard) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Service, error) {
+	c, err := g.allow(ctx, "PutService", spec.Name)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	for _, a := range spec.Actions {
+		if a.Credential != "" && !c.Covers(access.Credential, a.Credential) { // not shown: it may be the secret itself
+			return wire.Service{}, g.outOfScope(c, access.Credential, "field", "actions."+a.Name+".credential")
+		}
+	}
+	s, err := g.next.PutService(c.own(ctx), spec)
+	g.trail.action(c, spec.Name, "", err)
+	return c.redactedService(s), err
+}
+
+func (g *guard) Service(ctx context.Context, name string) (wire.Service, error) {
+	c, err := g.allow(ctx, "GetService", name)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	s, err := g.next.Service(c.own(ctx), name)
+	return c.redactedService(s), err
+}
+
+func (g *guard) Services(ctx context.Context) ([]wire.Service, error) {
+	c, err := g.allow(ctx, "ListServices")
+	if err != nil {
+		return nil, err
+	}
+	list, err := g.next.Services(c.own(ctx))
+	return each(list, c.redactedService), err
+}
+
+func (g *guard) DeleteService(ctx context.Context, name string) (wire.Service, error) {
+	c, err := g.allow(ctx, "DeleteService", name)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	s, err := g.next.DeleteService(c.own(ctx), name)
+	g.trail.action(c, name, "", err)
+	return c.redactedService(s), err
+}
+
+func (g *guard) Wake(ctx context.Context, service string) (wire.Waking, error) {
+	c, err := g.allow(ctx, "WakeService", service)
+	if err != nil {
+		return wire.Waking{}, err
+	}
+	w, err := g.next.Wake(c.all(ctx), service)
+	g.trail.action(c, service, "", err)
+	w.Service, w.Error = c.redactedService(w.Service), c.redactedText(service, w.Error)
+	return w, err
+}
+
+func (g *guard) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error) {
+	c, err := g.allow(ctx, "ListLocks")
+	if err != nil {
+		return wire.LockPage{}, err
+	}
+	return g.next.Locks(c.all(ctx), q)
+}
+
+func (g *guard) Deadlocks(ctx context.Context) ([]wire.Deadlock, error) {
+	c, err := g.allow(ctx, "ListDeadlocks")
+	if err != nil {
+		return nil, err
+	}
+	return g.next.Deadlocks(c.all(ctx))
+}
+
+// Cluster tells who has no role only which cluster this is: clients ask that before they send a credential.
+func (g *guard) Cluster(ctx context.Context) (wire.Cluster, error) {
+	cluster, err := g.next.Cluster(ctx)
+	if len(callerOf(ctx).Roles) == 0 {
+		return wire.Cluster{ID: cluster.ID, Incarnation: cluster.Incarnation}, err
+	}
+	return cluster, err
+}
+
+// operate guards an operator's action whose answer needs no redaction.
+func operate[T any](ctx context.Context, g *guard, method, target string, do func(context.Context) (T, error)) (answer T, err error) {
+	c, err := g.allow(ctx, method)
+	if err != nil {
+		return answer, err
+	}
+	answer, err = do(c.all(ctx))
+	g.trail.action(c, target, "", err)
+	return answer, err
+}
+
+func (g *guard) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {
+	return operate(ctx, g, "DrainNode", name, func(ctx context.Context) (wire.Cluster, error) { return g.next.DrainMember(ctx, name, draining) })
+}
+
+func (g *guard) RemoveMember(ctx context.Context, name string) (wire.Cluster, error) {
+	return operate(ctx, g, "RemoveNode", name, func(ctx context.Context) (wire.Cluster, error) { return g.next.RemoveMember(ctx, name) })
+}
+
+func (g *guard) SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error) {
+	return operate(ctx, g, "SetReplicas", strconv.Itoa(replicas), func(ctx context.Context) (wire.Cluster, error) { return g.next.SetReplicas(ctx, replicas) })
+}
+
+func (g *guard) TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error) {
+	return operate(ctx, g, "TransferShard", strconv.Itoa(int(shard)), func(ctx context.Context) (wire.Cluster, error) { return g.next.TransferShard(ctx, shard, to) })
+}
+
+func (g *guard) Backup(ctx context.Context) (*wire.Backup, error) {
+	return operate(ctx, g, "Backup", "", g.next.Backup)
+}
+
+func (g *guard) Health() wire.Health { return g.next.Health() }

@@ -1,0 +1,96 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/internal/reason"
+)
+
+// loginAgain is when a caller who keeps calling gets another line.
+const loginAgain = time.Hour
+
+// trail writes a JSON line for each login, refusal and operator's action.
+type trail struct {
+	log  *slog.Logger
+	seen *lru.Cache[origin, time.Time]
+
+	// Each kind has its own budget, so that strangers cannot crowd out the others.
+	logins, services *budget
+	refusals         map[reason.Code]*budget
+}
+
+type origin struct{ name, by, host string }
+
+// budget keeps callers from filling the disk.
+type budget struct {
+	*rate.Limiter
+	omitted atomic.Int64 // since the last line
+}
+
+func newTrail(to io.Writer) *trail {
+	lines := func(perSecond int) *budget {
+		return &budget{Limiter: rate.NewLimiter(rate.Limit(perSecond), 100*perSecond)}
+	}
+	seen, _ := lru.New[origin, time.Time](maxRemembered) // fails only without a size
+	t := &trail{
+		log: slog.New(slog.DiscardHandler), seen: seen, logins: lines(10), services: lines(10),
+		refusals: map[reason.Code]*budget{reason.Unauthenticated: lines(10), reason.PermissionDenied: lines(10), reason.NotOwner: lines(10), reason.RateLimited: lines(1)},
+	}
+	if to != nil {
+		t.log = slog.New(slog.NewJSONHandler(to, nil))
+	}
+	return t
+}
+
+// write leaves the line out if it is over the budget. Nil has no limit.
+func (t *trail) write(b *budget, event string, c *caller, facts ...any) {
+	if b != nil {
+		if !b.Allow() {
+			b.omitted.Add(1)
+			return
+		}
+		if n := b.omitted.Swap(0); n > 0 {
+			facts = append(facts, "omitted", n)
+		}
+	}
+	t.log.Info("audit", append([]any{"event", event, "identity", c.Name, "by", cmp.Or(c.By, "none"), "address", c.address, "method", c.method}, facts...)...)
+}
+
+func (t *trail) login(c *caller) {
+	host, _, _ := net.SplitHostPort(c.address)
+	from := origin{c.Name, c.By, host}
+	if last, ok := t.seen.Peek(from); !ok || time.Since(last) >= loginAgain {
+		t.seen.Add(from, time.Now())
+		t.write(t.logins, "login", c)
+	}
+}
+
+// refusal writes err down if it is about who the caller is, and returns it.
+func (t *trail) refusal(c *caller, err error) error {
+	if e, ok := errors.AsType[*reason.Error](err); ok && t.refusals[e.Code] != nil {
+		t.write(t.refusals[e.Code], "refusal", c, "code", string(e.Code), "message", e.Message)
+	}
+	return err
+}
+
+// action also tells of one that failed: it may have been carried out all the same.
+func (t *trail) action(c *caller, target, why string, err error) {
+	code := "OK"
+	if err != nil {
+		code = string(problemOf(err).err.Code)
+	}
+	var b *budget
+	if !c.operates() {
+		b = t.services
+	}
+	t.write(b, "action", c, "target", target, "reason", cmp.Or(why, c.reason), "code", code)
+}
