@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/wire"
 )
 
 // signingKeys are asked at each call to a service. Nil without the flag: calls are not signed.
@@ -43,6 +44,9 @@ there are two lines: give the service both.
 
 // Run prints the keys.
 func (c *serviceKeyCmd) Run(std *streams) error {
+	if err := wire.CheckServiceName(c.Name); err != nil {
+		return &exitError{exitUsage, err}
+	}
 	cluster, err := signature.ReadClusterKeys(c.SigningKeys)
 	if err != nil {
 		return &exitError{exitUsage, fmt.Errorf("--signing-keys: %w", err)}

@@ -161,7 +161,7 @@ func (p *pool) exchange(c *conn, req *http.Request, try *queue.Attempt) (*respon
 	// counts, the error of the write does not.
 	c.left = maxHeaderBytes
 	if _, err := c.br.Peek(1); err != nil {
-		if writeErr != nil {
+		if writeErr != nil && !deniesCertificate(err) {
 			err = writeErr
 		}
 		if isTimeout(err) {
