@@ -1,65 +1,188 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/peer"
+	"github.com/assent-tx/assent/internal/pki"
+	"github.com/assent-tx/assent/internal/server"
 )
 
-// peerTLS is for both directions between nodes; nil: plain connections.
-func peerTLS(c *config.Serve, registry prometheus.Registerer) (*tls.Config, error) {
-	if c.PeerCert == "" {
-		return nil, nil //nolint:nilnil // plain connections
+// certificates makes the TLS of a node from the files that its settings name. They are read at each
+// handshake, so that a renewal needs no restart.
+type certificates struct {
+	*config.Serve
+	registry prometheus.Registerer
+	log      *slog.Logger
+
+	// outsiders are the authorities of clients and services, by flag: what they sign is not a node.
+	outsiders map[string]func() *pki.Bundle
+}
+
+// addTLS gives a node that of its API, of its calls to services and of its port between nodes.
+func addTLS(node *member.Config, settings *config.Serve) error {
+	c := &certificates{settings, node.Registry, node.Logger, map[string]func() *pki.Bundle{}}
+	if err := c.api(&node.API); err != nil {
+		return err
 	}
-	// Read at each handshake, so that a renewed certificate needs no restart.
-	load := func() (*tls.Certificate, error) { return ownCertificate(c) }
-	if _, err := load(); err != nil {
-		return nil, fmt.Errorf("--peer-cert, --peer-key: %w", err)
+	if err := c.participants(node); err != nil {
+		return err
 	}
-	registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	return c.peers(&node.Port)
+}
+
+func (c *certificates) api(api *server.Config) error {
+	if c.TLSCert == "" {
+		return nil
+	}
+	own, err := c.pair("api", "--tls-cert, --tls-key", c.TLSCert, c.TLSKey, true)
+	if err != nil {
+		return err
+	}
+	api.TLS = &server.TLS{Certificate: own, AcceptPlain: c.AcceptPlain}
+	if c.ClientCA == "" {
+		return nil
+	}
+	clients, err := c.bundle("client-ca", c.ClientCA)
+	if err != nil {
+		return err
+	}
+	c.outsiders["--client-ca"] = clients
+	api.TLS.ClientAuthorities = func() *x509.CertPool { return clients().Pool }
+	return nil
+}
+
+func (c *certificates) participants(node *member.Config) error {
+	if c.ParticipantCA != "" {
+		services, err := c.bundle("participant-ca", c.ParticipantCA)
+		if err != nil {
+			return err
+		}
+		if c.Identities != "" { // without logins one authority may serve both: the API is open to services anyway
+			c.outsiders["--participant-ca"] = services
+		}
+	}
+	if c.ParticipantCert == "" {
+		return nil
+	}
+	own, err := c.pair("participant", "--participant-cert, --participant-key", c.ParticipantCert, c.ParticipantKey, true)
+	if err != nil {
+		return err
+	}
+	node.Calls.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if cert := own(); asked.SupportsCertificate(cert) == nil {
+			return cert, nil
+		}
+		return &tls.Certificate{}, nil // a service that asks for another authority's may do without
+	}}
+	return nil
+}
+
+func (c *certificates) peers(port *peer.Config) error {
+	if c.Peer == "" || c.PeerCert == "" {
+		return nil
+	}
+	own, err := c.pair("peer", "--peer-cert, --peer-key", c.PeerCert, c.PeerKey, c.Identities != "")
+	if err != nil {
+		return err
+	}
+	c.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_peer_certificate_expires_seconds", Help: "Unix time at which the certificate between nodes expires; 0: it cannot be read.",
 	}, func() float64 {
-		cert, err := load()
+		cert, err := pki.ReadPair(c.PeerCert, c.PeerKey)
 		if err != nil {
 			return 0
 		}
 		return float64(cert.Leaf.NotAfter.Unix())
 	}))
-	pem, err := os.ReadFile(c.PeerCA)
+	nodes, err := c.bundle("peer-ca", c.PeerCA)
 	if err != nil {
-		return nil, fmt.Errorf("--peer-ca: %w", err)
+		return err
 	}
-	pool := x509.NewCertPool()
-	if err := typed.AddAuthorities(pool, pem); err != nil {
-		return nil, fmt.Errorf("--peer-ca: %s: %w", c.PeerCA, err)
+	if err := c.nodesAlone(nodes().Certificates); err != nil {
+		return fmt.Errorf("--peer-ca: %s: %w", c.PeerCA, err)
 	}
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13, RootCAs: pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert,
-		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return load() },
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return load() },
-	}, nil
+	port.AcceptPlain = c.AcceptPlain
+	port.Authorities = func() *x509.CertPool { return nodes().Pool }
+	port.TLS = &tls.Config{
+		MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAndVerifyClientCert, SessionTicketsDisabled: true,
+		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own(), nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own(), nil },
+		// The files may have changed since the start, and the clients' authority may be below the nodes'.
+		VerifyConnection: func(s tls.ConnectionState) error {
+			if err := c.nodesAlone(slices.Concat(s.VerifiedChains...)); err != nil {
+				return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
+			}
+			return nil
+		},
+	}
+	return nil
 }
 
-// ownCertificate is that of this node among the others.
-func ownCertificate(c *config.Serve) (*tls.Certificate, error) {
-	chain, err := os.ReadFile(c.PeerCert)
+// nodesAlone refuses authorities that sign for clients or services as well.
+func (c *certificates) nodesAlone(authorities []*x509.Certificate) error {
+	for flag, theirs := range c.outsiders {
+		if i := slices.IndexFunc(authorities, theirs().Has); i >= 0 {
+			return fmt.Errorf("the authority %q is also in %s, so a client or a service could pass for a node: give the nodes an authority of their own, as 'assent secure init' does",
+				authorities[i].Subject.CommonName, flag)
+		}
+	}
+	return nil
+}
+
+// pair follows a certificate and its key. While a renewal has replaced only one of them, the former
+// two count. Unless it is strict, what earlier versions started with is only warned of.
+func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool) (func() *tls.Certificate, error) {
+	var warned sync.Once
+	latest, err := renewed(flags, c.log, func() (*tls.Certificate, error) {
+		flaw := pki.CheckPair(certFile, keyFile)
+		cert, err := pki.ReadPair(certFile, keyFile)
+		if err != nil || strict {
+			return cert, cmp.Or(err, flaw)
+		}
+		if flaw != nil {
+			warned.Do(func() { c.log.Warn("a certificate is used in spite of a flaw", "flag", flags, "error", flaw) })
+		}
+		return cert, nil
+	})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", flags, err)
 	}
-	key, err := os.ReadFile(c.PeerKey)
+	c.watchExpiry(use, certFile, func() time.Time { return latest().Leaf.NotAfter })
+	return latest, nil
+}
+
+// bundle follows a file of authorities.
+func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
+	latest, err := renewed("--"+flag, c.log, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}
-	if bytes.Contains(typed.PEM(key), []byte("ENCRYPTED")) {
-		return nil, fmt.Errorf("the key in %s has a password: keep it without one, readable by this user alone (openssl pkey -in FILE)", c.PeerKey)
+	c.watchExpiry(flag, file, func() time.Time {
+		return slices.MinFunc(latest().Certificates, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+	})
+	return latest, nil
+}
+
+// watchExpiry makes it a metric. An expired certificate does not prevent the start: the node can do
+// the rest of its work, and picks up the renewal.
+func (c *certificates) watchExpiry(use, file string, expiry func() time.Time) {
+	if at := expiry(); time.Now().After(at) {
+		c.log.Warn("a certificate has expired", "file", file, "at", at, "hint", "renew it (assent secure cert); no restart is needed")
 	}
-	cert, err := tls.X509KeyPair(typed.PEM(chain), typed.PEM(key))
-	return &cert, err
+	c.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "assent_certificate_expiry_timestamp_seconds", ConstLabels: prometheus.Labels{"use": use},
+		Help: "Unix time at which a certificate in use expires; of a file of authorities, the first to expire.",
+	}, func() float64 { return float64(expiry().Unix()) }))
 }

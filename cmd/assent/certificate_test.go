@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"log/slog"
 	"math/big"
 	"os"
 	"path/filepath"
@@ -16,7 +17,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/member"
 )
+
+func tlsOf(c *config.Serve) (*member.Config, error) {
+	node := &member.Config{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
+	return node, addTLS(node, c)
+}
 
 // Certificates may have gone through any editor.
 func TestCertificateForms(t *testing.T) {
@@ -33,7 +40,7 @@ func TestCertificateForms(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	c := &config.Serve{PeerCert: filepath.Join(dir, "cert"), PeerKey: filepath.Join(dir, "key"), PeerCA: filepath.Join(dir, "cert")}
+	c := &config.Serve{Peer: "127.0.0.1:0", PeerCert: filepath.Join(dir, "cert"), PeerKey: filepath.Join(dir, "key"), PeerCA: filepath.Join(dir, "cert")}
 	for _, saved := range []func(string) string{
 		func(text string) string { return "\ufeff" + text },
 		func(text string) string { return "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n") },
@@ -44,14 +51,14 @@ func TestCertificateForms(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := peerTLS(c, prometheus.NewRegistry()); err != nil {
+		if _, err := tlsOf(c); err != nil {
 			t.Errorf("%q: %v", saved("…"), err)
 		}
 	}
 	if err := os.WriteFile(c.PeerKey, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: secret}), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := peerTLS(c, prometheus.NewRegistry()); err == nil || !strings.Contains(err.Error(), "has a password") {
+	if _, err := tlsOf(c); err == nil || !strings.Contains(err.Error(), "has a password") {
 		t.Errorf("a key with a password: %v", err)
 	}
 }

@@ -54,7 +54,7 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		fmt.Fprintf(out, "; %s for each shard", votersText(c.Replicas))
 	}
 	fmt.Fprint(out, "\n\n")
-	w := table(out, "NODE", "STATE", "LEADS", "REPLICAS", "HTTP", "GRPC", "PEER", "ID")
+	w := table(out, "NODE", "STATE", "LEADS", "REPLICAS", "HTTP", "GRPC", "PEER", "ID", "PROTECTION")
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		leads, replicas := shardsOf(c, n.ID)
@@ -62,7 +62,7 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		if n.Draining {
 			state += ", draining"
 		}
-		row(w, plain(n.Name), state, leads, replicas, plain(n.HTTP), plain(n.GRPC), plain(n.Peer), plain(n.ID))
+		row(w, plain(n.Name), state, leads, replicas, plain(n.HTTP), plain(n.GRPC), plain(n.Peer), plain(n.ID), plain(n.Protection))
 	}
 	_ = w.Flush() // into memory
 	fmt.Fprintln(out)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"crypto/tls"
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -9,7 +8,6 @@ import (
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/member"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/replog"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/server"
@@ -34,20 +32,13 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 	if err != nil {
 		return member.Config{}, err
 	}
-	var security *tls.Config
-	if c.Peer != "" {
-		if security, err = peerTLS(&c.Serve, registry); err != nil {
-			return member.Config{}, err
-		}
-	}
 	return member.Config{
 		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: founders, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
-		Registry: registry, Logger: log,
+		Protection: c.protection(), Registry: registry, Logger: log,
 		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version()},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Authorities: authorities, Credentials: credentials, SigningKeys: keys},
 		Cluster: cluster.Config{Replicas: c.Replicas},
-		Port:    peer.Config{TLS: security},
 		Node: node.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,
 		},

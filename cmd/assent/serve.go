@@ -55,12 +55,16 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err := c.logins(&cfg.API, std.err, log); err != nil {
 		return err
 	}
+	if err := addTLS(&cfg, &c.Serve); err != nil {
+		return err
+	}
 	logFailed := make(chan error, 1)
 	cfg.Log.OnFatal = func(err error) { logFailed <- err }
 	node, err := member.New(ctx, cfg)
 	if err != nil {
 		return err
 	}
+	c.warnIfOpen(log)
 	go profiles.serve()
 	if err := node.Open(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -68,8 +72,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		}
 		return err
 	}
-	log.Info("serving", "http", node.HTTP.String(), "grpc", addressOf(node.GRPC), "data", c.Data, "node", c.Node, "version", version())
-	c.warnIfOpen(log)
+	log.Info("serving", "http", node.HTTP.String(), "grpc", addressOf(node.GRPC), "data", c.Data, "node", c.Node, "version", version(), "protection", cfg.Protection)
 	defer c.startAgents(ctx, node.URL(), guards, node.Agents, registry, log)()
 
 	select {
@@ -92,19 +95,6 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	}
 	log.Info("ended")
 	return nil
-}
-
-// warnIfOpen: the API asks nobody who he is.
-func (c *serveCmd) warnIfOpen(log *slog.Logger) {
-	for _, address := range []string{c.HTTP, c.GRPC, c.Pprof} {
-		host, _, err := net.SplitHostPort(address)
-		if err != nil || host == "localhost" {
-			continue
-		}
-		if ip := net.ParseIP(host); ip == nil || !ip.IsLoopback() {
-			log.Warn("whoever reaches this address may submit transactions and register services: keep it in a trusted network", "address", address)
-		}
-	}
 }
 
 func addressOf(a net.Addr) string {

@@ -73,7 +73,7 @@ var Table = map[string]Package{
 	"internal/listen":    {Ring: Edge},
 	"internal/pki":       {Ring: Quiet, Imports: []string{"internal/typed"}},
 	"internal/backup":    {Ring: Quiet},
-	"internal/peer":      {Ring: Edge, Imports: []string{"discovery"}}, // Names alone
+	"internal/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // of discovery, Names alone
 	"internal/cluster": {Ring: Edge, Imports: []string{
 		"internal/node", "internal/peer", "internal/replog", "internal/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
 	}},
@@ -89,7 +89,7 @@ var Table = map[string]Package{
 	}},
 
 	"internal/member": {Ring: Edge, Imports: []string{
-		"internal/cluster", "internal/listen", "internal/node", "internal/peer", "internal/replog", "internal/server",
+		"internal/cluster", "internal/listen", "internal/node", "internal/peer", "internal/pki", "internal/replog", "internal/server",
 		"internal/rm/http", "internal/rm/local", "internal/rm/queue",
 	}},
 

@@ -72,6 +72,8 @@ type Self struct {
 	Peer   string // host:port between nodes
 	HTTP   string // base URL of the REST API
 	GRPC   string // host:port
+
+	Protection string // as in wire.Member
 }
 
 // Cluster is this node's view of the cluster. It answers from New on, and executes from

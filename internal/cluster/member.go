@@ -310,7 +310,11 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 	members, missing := c.withReplicas(r, table), c.missing(r)
 	for _, m := range members {
 		v := wire.Member{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: "down", Draining: m.Draining, Level: m.Level}
-		if s, up := c.statusOf(m.ID); up || m.ID == c.self.Member || c.via(m.ID) != "" {
+		s, up := c.statusOf(m.ID)
+		if v.Protection = s.Protection; m.ID == c.self.Member {
+			v.Protection = c.self.Protection
+		}
+		if up || m.ID == c.self.Member || c.via(m.ID) != "" {
 			v.State = "up"
 			if up {
 				statuses[m.ID] = s

@@ -21,7 +21,7 @@ type heard struct {
 const kickEvery = 20 * time.Millisecond
 
 func (c *Cluster) ownStatus(r *running) status {
-	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.node.LowSpace(), Replicas: c.told(r)}
+	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.node.LowSpace(), Replicas: c.told(r), Protection: c.self.Protection}
 	s.Reaches, s.Led = c.second()
 	s.Places = c.places(r)
 	for i := range r.node.Shards() {

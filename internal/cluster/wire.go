@@ -115,6 +115,8 @@ type status struct {
 	Reaches  []string      `json:"reaches,omitempty"` // who has answered it lately
 	Led      []led         `json:"led,omitempty"`     // by others
 	Places   []place       `json:"places,omitempty"`  // where this node is, and others that it knows of
+
+	Protection string `json:"protection,omitempty"`
 }
 
 // shardStatus is what a node tells of its replica of a shard.

@@ -66,7 +66,7 @@ type Serve struct {
 	Replicas        int           `group:"cluster" placeholder:"N" help:"Nodes that vote on each shard of a new cluster: 3 survive one failure, 5 two (default 3). Later: assent cluster replicas."`
 	ElectionTimeout time.Duration `group:"cluster" default:"500ms" help:"Silence of a leader after which another one is elected; up to twice that (random)."`
 	AcceptOldData   bool          `group:"cluster" name:"accept-old-data" help:"Take part with a data directory that was put back to an earlier state. What this node acknowledged since is lost, unless another one has it."`
-	AdvertiseHTTP   string        `group:"cluster" name:"advertise-http" placeholder:"URL" help:"The REST API as clients reach it (default: http:// and --http, unless that is on loopback and other nodes are not)."`
+	AdvertiseHTTP   string        `group:"cluster" name:"advertise-http" placeholder:"URL" help:"The REST API as clients reach it (default: http:// or https:// and --http, unless that is on loopback and other nodes are not)."`
 	AdvertiseGRPC   string        `group:"cluster" name:"advertise-grpc" placeholder:"HOST:PORT" help:"The gRPC API as clients reach it (default: --grpc, in the same way)."`
 	AdvertisePeer   string        `group:"cluster" name:"advertise-peer" placeholder:"HOST:PORT" help:"--peer as other nodes reach it (default: what --cluster says, or this flag or that said last, or --peer)."`
 	PeerCert        string        `group:"cluster" placeholder:"FILE" help:"Certificate of this node (PEM), for TLS between nodes; with --peer-key and --peer-ca."`
@@ -165,8 +165,13 @@ A file holds the same names, one a line:
         dsn-file: /etc/assent/bank.dsn
 
 Flags win over the environment, the environment over the file. What is blank counts as
-not set; only a blank --grpc (ASSENT_GRPC) means none. The API asks nobody who he is:
-keep it on loopback or in a trusted network.
+not set; only a blank --grpc (ASSENT_GRPC) means none. In the file, a path that begins
+with $CONFIG_DIR/ is relative to the file's folder.
+
+Without --identities the API requires no login. Beyond loopback, protect it:
+
+  assent secure init secure --nodes n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
+  assent serve --config secure/n1/assent.yaml
 
 Exit codes: 0 stopped by SIGINT or SIGTERM; 1 cannot start (address in use, data
 directory of another node); 2 bad usage; 3 the log failed: what was durable is there
@@ -302,7 +307,11 @@ func (s *Serve) Validate() error {
 		return err
 	}
 	if s.AdvertiseHTTP != "" && !strings.Contains(s.AdvertiseHTTP, "://") {
-		s.AdvertiseHTTP = "http://" + s.AdvertiseHTTP
+		scheme := "http://"
+		if s.TLSCert != "" && !s.AcceptPlain {
+			scheme = "https://"
+		}
+		s.AdvertiseHTTP = scheme + s.AdvertiseHTTP
 	}
 	if u, err := url.Parse(s.AdvertiseHTTP); s.AdvertiseHTTP != "" && (err != nil || !advertisable(u)) {
 		return fmt.Errorf("--advertise-http is %q: write http://host:port, or clients pass this node over", s.AdvertiseHTTP)

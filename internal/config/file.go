@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -19,6 +20,9 @@ import (
 
 // maxFileBytes bounds a configuration file.
 const maxFileBytes = 1 << 20
+
+// Here begins a path that is relative to the folder of the configuration file.
+const Here = "$CONFIG_DIR"
 
 // file is a configuration file as a resolver of flags.
 type file struct {
@@ -163,6 +167,13 @@ func (f *file) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, err
 	}
 	if typed.Blank(v.text) && !slices.Contains(blankMeansNone, flag.Name) {
 		return nil, nil //nolint:nilnil // blank is not set
+	}
+	if rest, relative := strings.CutPrefix(v.text, Here+"/"); relative {
+		dir, err := filepath.Abs(filepath.Dir(f.path))
+		if err != nil {
+			return nil, fmt.Errorf("%s:%d: %w", f.path, v.line, err)
+		}
+		v.text = filepath.Join(dir, rest)
 	}
 	scratch := reflect.New(flag.Target.Type()).Elem()
 	if err := flag.Parse(kong.Scan().PushTyped(v.text, kong.FlagValueToken), scratch); err != nil {

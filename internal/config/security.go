@@ -37,6 +37,8 @@ func (s *Serve) validateSecurity() error {
 		return errors.New("--identities in a cluster needs --peer-cert, --peer-key and --peer-ca, or the port between nodes is a way around the login: 'assent secure init' makes them")
 	case s.AcceptPlain && s.TLSCert == "" && s.PeerCert == "" && s.Identities == "":
 		return errors.New("--accept-plain is for a node with certificates or --identities: add those ('assent secure init --existing' makes them), or leave it out")
+	case s.TLSCert != "" && !s.AcceptPlain && strings.HasPrefix(strings.ToLower(s.AdvertiseHTTP), "http://"):
+		return fmt.Errorf("--advertise-http is %q, but with --tls-cert the API speaks TLS alone: write https://", s.AdvertiseHTTP)
 	case s.SubmitRate < 0 || math.IsNaN(s.SubmitRate) || s.SubmitRate > 1e9:
 		return fmt.Errorf("--submit-rate is %v: use a number of transactions a second, or 0 for no limit", s.SubmitRate)
 	case s.SubmitBurst < 0 || s.SubmitBurst > 0 && s.SubmitRate == 0:
@@ -47,7 +49,7 @@ func (s *Serve) validateSecurity() error {
 	if open := s.Unprotected(); s.Secure && len(open) > 0 {
 		var texts []string
 		for _, l := range open {
-			texts = append(texts, fmt.Sprintf("%s %s %s", l.Name, l.Address, l.Remedy))
+			texts = append(texts, l.String())
 		}
 		return fmt.Errorf("--secure: %s ('assent secure init' writes a configuration that is complete)", strings.Join(texts, "; "))
 	}
@@ -59,6 +61,8 @@ type Listener struct {
 	Name, Address string
 	Remedy        string // the end of a sentence that begins with the two
 }
+
+func (l Listener) String() string { return l.Name + " " + l.Address + " " + l.Remedy }
 
 // Unprotected are the listeners that anybody who reaches them may use, or listen in on.
 func (s *Serve) Unprotected() (open []Listener) {

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/pki"
 )
 
 // listeners of a node; what is nil is not there.
@@ -58,22 +60,30 @@ func Listen(ctx context.Context, flag, address string) (net.Listener, error) {
 func (m *Member) URL() string {
 	host, port, err := net.SplitHostPort(m.HTTP.String())
 	if ip := net.ParseIP(host); err == nil && ip != nil && ip.IsUnspecified() {
-		return "http://" + net.JoinHostPort("127.0.0.1", port)
+		return m.cfg.scheme() + net.JoinHostPort("127.0.0.1", port)
 	}
-	return "http://" + m.HTTP.String()
+	return m.cfg.scheme() + m.HTTP.String()
+}
+
+// scheme is that of the REST API. While it accepts both, it is the one that every client can use.
+func (c *Config) scheme() string {
+	if c.API.TLS == nil || c.API.TLS.AcceptPlain {
+		return "http://"
+	}
+	return "https://"
 }
 
 // announce is how others are told to reach this node.
 func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
-	self := cluster.Self{Member: member, Name: c.Name, HTTP: c.AdvertiseHTTP, GRPC: c.AdvertiseGRPC}
+	self := cluster.Self{Member: member, Name: c.Name, HTTP: c.AdvertiseHTTP, GRPC: c.AdvertiseGRPC, Protection: c.Protection}
 	http := func() string {
 		if l.http == nil {
 			return ""
 		}
-		return "http://" + reachedAt(l.http)
+		return c.scheme() + apiAt(c, c.HTTP, l.http)
 	}
 	if l.peer == nil { // nobody is told
-		self.HTTP, self.GRPC = cmp.Or(self.HTTP, http()), cmp.Or(self.GRPC, reachedAt(l.grpc))
+		self.HTTP, self.GRPC = cmp.Or(self.HTTP, http()), cmp.Or(self.GRPC, apiAt(c, c.GRPC, l.grpc))
 		return self, nil
 	}
 	var err error
@@ -87,7 +97,7 @@ func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
 		self.HTTP = http()
 	}
 	if self.GRPC == "" && !hidden(l.grpc) {
-		self.GRPC = reachedAt(l.grpc)
+		self.GRPC = apiAt(c, c.GRPC, l.grpc)
 	}
 	for _, a := range []struct {
 		api                   string
@@ -118,6 +128,28 @@ func certified(c *Config, address string) string {
 		return address
 	}
 	return net.JoinHostPort(name, port)
+}
+
+// apiAt is where clients reach an API that was told to listen at given. With TLS that is a host which
+// the certificate names, if there is one that leads to the listener.
+func apiAt(c *Config, given string, l net.Listener) string {
+	address := reachedAt(l)
+	host, port, err := net.SplitHostPort(address)
+	if err != nil || c.API.TLS == nil {
+		return address
+	}
+	cert := c.API.TLS.Certificate().Leaf
+	name, _, _ := net.SplitHostPort(given)
+	hosts := []string{host, name}
+	if name == "" || net.ParseIP(name).IsUnspecified() {
+		hosts = append(hosts, pki.Names(cert)...)
+	}
+	for _, h := range hosts {
+		if cert.VerifyHostname(h) == nil && !strings.HasPrefix(h, "*") {
+			return net.JoinHostPort(h, port)
+		}
+	}
+	return address
 }
 
 func onLoopback(l net.Listener) bool {

@@ -47,6 +47,8 @@ type Config struct {
 	HTTP, GRPC, Peer string
 	// How others reach them, where the listeners do not tell.
 	AdvertiseHTTP, AdvertiseGRPC, AdvertisePeer string
+	// Protection of the listeners, as the cluster shows it.
+	Protection string
 
 	Registry *prometheus.Registry // of the node's metrics, shown by the API. Nil: one of its own
 	Logger   *slog.Logger         // nil: nothing is logged

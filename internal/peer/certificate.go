@@ -26,6 +26,8 @@ func (p *Port) complain(who string, err error) {
 	var told *net.OpError
 	var text, hint string
 	switch {
+	case errors.Is(err, errPlain):
+		text, hint = "a connection at the port between nodes is refused", "if it is a node, give it --peer-cert; until all nodes have one, start this one with --accept-plain"
 	case errors.As(err, &bad):
 		text, hint = "the certificate of another node is refused", "renew it there: it is read at the next connection"
 		if reason := validity(bad.UnverifiedCertificates, time.Now()); reason != "" {

@@ -13,11 +13,13 @@
 //	call.go     calls
 //	reach.go    the way to a member that may be at one of several addresses
 //	silence.go  members that take connections, or once did, and say nothing
+//	tls.go      TLS, and nodes that have none yet
 package peer
 
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -65,6 +67,10 @@ type Config struct {
 	Addresses func(member string) []string
 	// TLS of both directions; nil: plain TCP, for loopback and trusted networks.
 	TLS *tls.Config
+	// Authorities are asked at each handshake, instead of those in TLS; nil: those.
+	Authorities func() *x509.CertPool
+	// AcceptPlain: in spite of TLS, nodes that have none are answered and dialled.
+	AcceptPlain bool
 	// Lookup returns the addresses of a host name. Default: the system's resolver.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 	Logger *slog.Logger
@@ -98,6 +104,8 @@ type hello struct {
 	To      string `json:"to"`   // "": whoever listens there
 	Kind    string `json:"kind"` // raft, call
 	Shard   uint32 `json:"shard,omitempty"`
+	// Fallback: the caller has TLS, and does without because its handshake was hung up on.
+	Fallback bool `json:"fallback,omitempty"`
 }
 
 type answer struct {
@@ -189,9 +197,11 @@ func (p *Port) accept() {
 
 // welcome takes the hello of a connection and hands it on; left runs when it is closed.
 func (p *Port) welcome(raw net.Conn, left func()) (err error) {
-	c := raw
-	if p.cfg.TLS != nil {
-		c = tls.Server(raw, p.cfg.TLS)
+	c, err := p.answerTLS(raw)
+	if err != nil {
+		_ = raw.Close()
+		left()
+		return err
 	}
 	t := p.newConn(c, left)
 	defer func() {
@@ -238,6 +248,8 @@ func (p *Port) route(h *hello) (*queue, string) {
 		return nil, fmt.Sprintf("this is member %s, not %s", p.cfg.Self, h.To)
 	case h.Cluster != "" && stranger && p.cfg.Cluster() != "":
 		return nil, fmt.Sprintf("this is a node of cluster %s, not of %s", p.cfg.Cluster(), h.Cluster)
+	case h.Fallback && p.cfg.TLS != nil: // it was restarted between the two tries
+		return nil, "this node speaks TLS, too"
 	case h.Kind == kindCall:
 		return p.calls, ""
 	case h.Kind != kindRaft:
@@ -262,6 +274,11 @@ func (p *Port) stranger(cluster string) bool { return cluster == "" || cluster !
 func (p *Port) connect(ctx context.Context, address string, h hello) (*conn, error) {
 	c, err := p.names.Connect(ctx, "tcp", address, func(ctx context.Context, to string) (net.Conn, error) {
 		c, err := p.greet(ctx, address, to, h)
+		if p.cfg.AcceptPlain && hungUp(err) {
+			plain := h
+			plain.Fallback = true
+			c, err = p.greet(ctx, address, to, plain)
+		}
 		if err != nil {
 			return nil, err // and no nil pointer in an interface
 		}
@@ -280,9 +297,9 @@ func (p *Port) greet(ctx context.Context, address, to string, h hello) (*conn, e
 		return nil, err
 	}
 	c := raw
-	if p.cfg.TLS != nil {
+	if p.cfg.TLS != nil && !h.Fallback {
 		host, _, _ := net.SplitHostPort(address)
-		config := p.cfg.TLS.Clone()
+		config := p.tlsConfig()
 		if config.ServerName == "" {
 			config.ServerName = host
 		}

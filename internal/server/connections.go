@@ -26,8 +26,8 @@ func newConnections(l *Limits, log *slog.Logger) *listen.Limit {
 
 // followState tells a REST connection when a request is under way.
 func followState(conn net.Conn, state http.ConnState) {
-	c, ok := conn.(*listen.Conn)
-	if !ok {
+	c := listen.Of(conn.RemoteAddr())
+	if c == nil {
 		return
 	}
 	switch state { //nolint:exhaustive // the others end it

@@ -25,6 +25,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.ChainStreamInterceptor(s.hosts.guardStream, stream),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(s.limits.MaxRequestBytes+64<<10), // what is a little over is refused with its reason
+		grpc.Creds(newListenerCredentials()),
 		grpc.MaxConcurrentStreams(uint32(s.limits.MaxRequestsInFlight)),
 		grpc.ConnectionTimeout(s.limits.ReadHeaderTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: s.limits.IdleTimeout, Time: time.Minute, Timeout: 20 * time.Second}),

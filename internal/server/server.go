@@ -21,6 +21,7 @@ type Config struct {
 	Coordinator Coordinator
 	ClusterID   func() string         // 32 hexadecimal digits; empty until the node has started. Nil: it never is known
 	Hosts       *Hosts                // that requests over loopback may name; nil: this machine's alone
+	TLS         *TLS                  // nil: none
 	Limits      Limits                // zero fields mean the defaults
 	Registerer  prometheus.Registerer // for the requests' meters
 	Gatherer    prometheus.Gatherer   // what /metrics shows
@@ -45,6 +46,7 @@ type Server struct {
 	connections *listen.Limit
 	crossOrigin *http.CrossOriginProtection
 	hosts       *Hosts
+	tls         *TLS
 
 	logins Logins
 	rates  *rates
@@ -67,7 +69,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, log: cfg.Logger, version: cfg.Version,
-		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts,
+		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
@@ -106,7 +108,7 @@ func (s *Server) Serve(httpListener, grpcListener net.Listener) error {
 	failed := make(chan error, 2)
 	running := 1
 	go func() {
-		err := s.http.Serve(s.connections.Listener(httpListener))
+		err := s.http.Serve(s.listener(httpListener, alpnREST))
 		if errors.Is(err, http.ErrServerClosed) {
 			err = nil
 		}
@@ -115,7 +117,7 @@ func (s *Server) Serve(httpListener, grpcListener net.Listener) error {
 	if grpcListener != nil {
 		running++
 		go func() {
-			err := s.grpc.Serve(s.connections.Listener(grpcListener))
+			err := s.grpc.Serve(s.listener(grpcListener, alpnGRPC))
 			if errors.Is(err, grpc.ErrServerStopped) {
 				err = nil
 			}

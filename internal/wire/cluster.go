@@ -70,3 +70,11 @@ func NotStarted() *reason.Error {
 	e.RetryAfterMs = 200
 	return e
 }
+
+// The values of Member.Protection.
+const (
+	ProtectionFull      = "full"      // TLS and a login at every listener
+	ProtectionLoopback  = "loopback"  // what lacks them listens on loopback
+	ProtectionUpgrading = "upgrading" // --accept-plain
+	ProtectionNone      = "none"      // other machines can reach a listener that lacks them
+)

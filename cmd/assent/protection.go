@@ -1,0 +1,47 @@
+package main
+
+import (
+	"log/slog"
+	"net"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// protection is how well the listeners of this node are protected: the worst of them counts.
+func (c *serveCmd) protection() string {
+	switch {
+	case c.AcceptPlain:
+		return wire.ProtectionUpgrading
+	case len(c.exposed()) > 0:
+		return wire.ProtectionNone
+	case len(c.Unprotected()) > 0:
+		return wire.ProtectionLoopback
+	}
+	return wire.ProtectionFull
+}
+
+// exposed describes the unprotected listeners that other machines can reach.
+func (c *serveCmd) exposed() (list []string) {
+	for _, l := range c.Unprotected() {
+		if host, _, _ := net.SplitHostPort(l.Address); !isLoopback(host) {
+			list = append(list, l.String())
+		}
+	}
+	return list
+}
+
+func isLoopback(host string) bool {
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+}
+
+func (c *serveCmd) warnIfOpen(log *slog.Logger) {
+	if c.AcceptPlain {
+		log.Warn("this node is not protected yet: --accept-plain lets in connections without TLS and requests without a credential",
+			"hint", "once every node has its certificates and every client its credential, restart each node without it")
+	}
+	if open := c.exposed(); len(open) > 0 {
+		log.Warn("this node is not protected: anybody who reaches these addresses may use them, or read their traffic", "open", strings.Join(open, "; "),
+			"hint", "run: assent secure init DIR --existing --nodes "+c.Node+"=HOST,...")
+	}
+}

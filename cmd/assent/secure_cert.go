@@ -1,0 +1,142 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/pki"
+)
+
+// secureCertCmd is `assent secure cert`.
+type secureCertCmd struct {
+	issueFlags
+	Node    string `xor:"holder" placeholder:"NAME[=HOST]" help:"A node, written as for init. A new one gets a folder."`
+	Client  string `xor:"holder" placeholder:"NAME[=SAN]" help:"A client, which logs in with it; under NAME, unless a DNS name or a URI follows."`
+	Service string `xor:"holder" placeholder:"NAME[=HOST]" help:"A service, which serves https with it."`
+}
+
+// Help is shown by --help.
+func (*secureCertCmd) Help() string {
+	return `DIR is the directory that 'assent secure init' has written. A name alone renews a certificate
+with a new key, for the names that it has; the former one stays valid until it expires. Several
+names are joined with "+".
+
+  assent secure cert secure --node n1
+  assent secure cert secure --node n4=10.0.0.4
+  assent secure cert secure --client shop
+  assent secure cert secure --service bank-a=bank-a.example.com+10.0.1.7`
+}
+
+// Run issues one holder's certificates.
+func (c *secureCertCmd) Run(std *streams) error {
+	if err := c.check(); err != nil {
+		return &exitError{exitUsage, err}
+	}
+	if c.Node+c.Client+c.Service == "" {
+		return &exitError{exitUsage, errors.New("say whose certificate it is, with --node, --client or --service")}
+	}
+	general, err := c.authority(generalCA)
+	if err != nil {
+		return err
+	}
+	files, issue := folder{}, c.outsider
+	if c.Node != "" {
+		issue = c.node
+	}
+	next, err := issue(files, general)
+	if err != nil {
+		return err
+	}
+	if err := files.replace(c.Dir); err != nil {
+		return err
+	}
+	for _, path := range files.paths() {
+		fmt.Fprintln(std.out, "wrote", filepath.Join(c.Dir, path))
+	}
+	fmt.Fprintf(std.out, "\n%s\n", next)
+	return nil
+}
+
+func (c *secureCertCmd) authority(name string) (*pki.Authority, error) {
+	a, err := pki.ReadAuthority(filepath.Join(c.Dir, name+certExt), filepath.Join(c.Dir, name+keyExt))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w: name the directory that 'assent secure init' has written", err)
+	}
+	return a, err
+}
+
+// formerNames are those in the certificate that is renewed.
+func (c *secureCertCmd) formerNames(holder, pair string) ([]string, error) {
+	former, err := pki.ReadBundle(filepath.Join(c.Dir, pair+certExt))
+	if err != nil {
+		return nil, fmt.Errorf("there is no certificate to renew (%w): for a new one, write %s=HOST", err, holder)
+	}
+	return pki.Names(former.Certificates[0]), nil
+}
+
+// outsider issues for a client or a service, and says what to do next.
+func (c *secureCertCmd) outsider(files folder, general *pki.Authority) (string, error) {
+	holder, names, err := parseHolder(c.Client + c.Service)
+	if err != nil {
+		return "", &exitError{exitUsage, err}
+	}
+	use, path := pki.Server, filepath.Join(servicesDir, holder)
+	if c.Client != "" {
+		use, path = pki.Client, filepath.Join(clientsDir, holder)
+	}
+	if len(names) == 0 {
+		if names, err = c.formerNames(holder, path); use == pki.Client && errors.Is(err, fs.ErrNotExist) {
+			names = []string{holder}
+		} else if err != nil {
+			return "", err
+		}
+	}
+	pair, err := general.Issue(use, time.Now(), c.ValidFor, names...)
+	if err != nil {
+		return "", &exitError{exitUsage, err}
+	}
+	files.addPair(path, pair)
+	if use == pki.Server {
+		return fmt.Sprintf("Serve https with them at %s. To let in the nodes alone, require a client certificate from %s.",
+			strings.Join(names, ", "), filepath.Join(c.Dir, peerCA+certExt)), nil
+	}
+	return fmt.Sprintf("Give them to the client as ASSENT_CERT and ASSENT_KEY. Its roles go in each node's %s:\n\n  - name: %q\n    roles: [read]\n    certificates: [%q]",
+		identitiesFile, holder, names[0]), nil
+}
+
+// node issues for a node, and says what to do next.
+func (c *secureCertCmd) node(files folder, general *pki.Authority) (string, error) {
+	n, err := parseSite(c.Node)
+	if err != nil {
+		return "", &exitError{exitUsage, err}
+	}
+	peers, err := c.authority(peerCA)
+	if err != nil {
+		return "", err
+	}
+	if len(n.hosts) == 0 {
+		if n.hosts, err = c.formerNames(n.name, filepath.Join(n.name, peerPair)); err != nil {
+			return "", err
+		}
+	}
+	if err := files.addNodePairs(n, general, peers, c.ValidFor); err != nil {
+		return "", &exitError{exitUsage, err}
+	}
+	if _, err := os.Stat(filepath.Join(c.Dir, n.name)); err == nil {
+		return "Copy them to the node's folder on its machine (scp -p). No restart is needed.", nil
+	}
+	for _, name := range []string{generalCA + certExt, peerCA + certExt} {
+		if files[filepath.Join(n.name, name)], err = os.ReadFile(filepath.Join(c.Dir, name)); err != nil {
+			return "", err
+		}
+	}
+	files[filepath.Join(n.name, settingsFile)] = []byte(n.securitySettings() + dataSetting("") + n.addressSettings(true))
+	// The copies that init has left here may hold tokens and keys that were withdrawn since.
+	return fmt.Sprintf("Add %s and %s from a running node, and copy the folder to the new machine (scp -rp).\nStart it there with the peer address of a running node:\n\n  assent serve --config %s --join HOST:%d",
+		identitiesFile, signingKeysFile, shellWord(filepath.Join(c.Dir, n.name, settingsFile)), restPort+peerOffset), nil
+}

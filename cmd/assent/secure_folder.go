@@ -1,0 +1,114 @@
+package main
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/assent-tx/assent/internal/pki"
+)
+
+// What `assent secure` calls its files. A pair has one with each extension.
+const (
+	certExt, keyExt         = ".pem", ".key"
+	generalCA, peerCA       = "ca", "peer-ca"
+	apiPair, peerPair       = "api", "peer"
+	clientsDir, servicesDir = "clients", "services"
+	settingsFile            = "assent.yaml"
+	identitiesFile          = "identities.yaml"
+	signingKeysFile         = "signing.keys"
+)
+
+// folder holds files that are yet to be written, by their relative paths.
+type folder map[string][]byte
+
+func (f folder) addPair(path string, pair pki.Pair) {
+	f[path+certExt], f[path+keyExt] = pair.Cert, pair.Key
+}
+
+// addNodePairs issues the two certificates of a node.
+func (f folder) addNodePairs(n site, general, peers *pki.Authority, lifetime time.Duration) error {
+	api, err := general.Issue(pki.Server, time.Now(), lifetime, n.apiNames()...)
+	if err != nil {
+		return fmt.Errorf("node %s: %w", n.name, err)
+	}
+	peer, err := peers.Issue(pki.Server|pki.Client, time.Now(), lifetime, n.hosts...)
+	if err != nil {
+		return fmt.Errorf("node %s: %w", n.name, err)
+	}
+	f.addPair(filepath.Join(n.name, apiPair), api)
+	f.addPair(filepath.Join(n.name, peerPair), peer)
+	return nil
+}
+
+func (f folder) paths() []string { return slices.Sorted(maps.Keys(f)) }
+
+// create writes all files or none, and replaces nothing.
+func (f folder) create(dir string) error { return f.write(dir, "") }
+
+// replace writes all files before it puts the first in place: a node may be reading them.
+func (f folder) replace(dir string) error {
+	suffix := "." + rand.Text()
+	if err := f.write(dir, suffix); err != nil {
+		return err
+	}
+	for _, path := range f.paths() {
+		if err := os.Rename(filepath.Join(dir, path+suffix), filepath.Join(dir, path)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f folder) write(dir, suffix string) (err error) {
+	var written []string
+	defer func() {
+		if err != nil {
+			for _, file := range written {
+				_ = os.Remove(file) // the first error counts
+			}
+		}
+	}()
+	for _, path := range f.paths() {
+		name, mode := filepath.Join(dir, path), os.FileMode(0o600)
+		if filepath.Ext(path) == certExt {
+			mode = 0o644
+		}
+		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+			return err
+		}
+		file, err := os.OpenFile(name+suffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+		if err != nil {
+			return err
+		}
+		written = append(written, file.Name())
+		_, err = file.Write(f[path])
+		if err := errors.Join(err, inherit(file, name), file.Sync(), file.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inherit gives a file the owner and group of the one that it replaces, so that a node still can read
+// a key that root has renewed.
+func inherit(file *os.File, former string) error {
+	info, err := os.Stat(former)
+	if err != nil || file.Name() == former {
+		return nil //nolint:nilerr // it replaces none
+	}
+	mode := info.Mode().Perm()
+	if filepath.Ext(former) != certExt {
+		mode &^= 0o007
+	}
+	if owner, ok := info.Sys().(*syscall.Stat_t); ok {
+		err = file.Chown(int(owner.Uid), int(owner.Gid))
+	}
+	return errors.Join(err, file.Chmod(mode))
+}

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/typed"
+)
+
+// site is a node and where it is reached: NAME=HOST[:PORT][+HOST...].
+type site struct {
+	name  string
+	hosts []string // it is dialled at the first
+	port  int      // of the REST API
+	fixed bool     // the port was given
+}
+
+// The ports of a node follow each other.
+const (
+	restPort   = 7070
+	grpcOffset = 1
+	peerOffset = 2
+	nextOffset = 100 // of another node on the same host
+)
+
+var holderName = regexp.MustCompile(`^\w[\w.-]{0,62}$`)
+
+// parseHolder reads NAME[=NAME+NAME...]: whose certificate it is, and the names in it.
+func parseHolder(text string) (holder string, names []string, err error) {
+	holder, rest, named := strings.Cut(text, "=")
+	if holder = typed.Value(holder); !holderName.MatchString(holder) {
+		return "", nil, fmt.Errorf("%q does not begin with a name: use up to 63 letters, digits, '-', '_' and '.', as in n1=10.0.0.1", text)
+	}
+	if named {
+		for name := range strings.SplitSeq(rest, "+") {
+			names = append(names, typed.Value(name))
+		}
+	}
+	return holder, names, nil
+}
+
+// parseSite allows a name without hosts.
+func parseSite(text string) (site, error) {
+	name, hosts, err := parseHolder(text)
+	if err != nil {
+		return site{}, err
+	}
+	if name == clientsDir || name == servicesDir || strings.HasSuffix(name, certExt) || strings.HasSuffix(name, keyExt) {
+		return site{}, fmt.Errorf("the name %q is needed for other files: give the node another one", name)
+	}
+	s := site{name: name, hosts: hosts, port: restPort}
+	for i, host := range hosts {
+		if strings.Contains(host, "/") || i == 0 && strings.Contains(host, "*") {
+			return site{}, fmt.Errorf("%q is not a host: write a DNS name or an IP address, without https://", host)
+		}
+		if bare, port, err := net.SplitHostPort(host); i == 0 && err == nil {
+			if s.port, err = strconv.Atoi(port); err != nil || s.port < 1 || s.port > 65535-peerOffset {
+				return site{}, fmt.Errorf("the port of %q cannot be used: choose one from 1 to %d", text, 65535-peerOffset)
+			}
+			host, s.fixed = bare, true
+		}
+		s.hosts[i] = strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
+	}
+	return s, nil
+}
+
+// parseSites reads the nodes of one cluster.
+func parseSites(texts []string) ([]site, error) {
+	if len(texts) == 0 {
+		return nil, errors.New("--nodes is blank: write the nodes as NAME=HOST, divided by commas")
+	}
+	var sites []site
+	for _, text := range texts {
+		s, err := parseSite(text)
+		if err != nil {
+			return nil, fmt.Errorf("--nodes: %w", err)
+		}
+		if len(s.hosts) == 0 {
+			return nil, fmt.Errorf("--nodes has %q: write each node as NAME=HOST, and further names of it after '+'", text)
+		}
+		for _, o := range sites {
+			if strings.EqualFold(o.name, s.name) {
+				return nil, fmt.Errorf("--nodes names %q twice", s.name)
+			}
+		}
+		for ; slices.ContainsFunc(sites, s.collides); s.port += nextOffset {
+			if s.fixed {
+				return nil, fmt.Errorf("--nodes: %s needs three ports in a row, and another node has one of them: write, for example, %[1]s=%s", s.name, s.address(nextOffset))
+			}
+		}
+		sites = append(sites, s)
+	}
+	return sites, nil
+}
+
+// collides reports whether two nodes would listen at the same place.
+func (s site) collides(o site) bool {
+	return o.hosts[0] == s.hosts[0] && max(o.port-s.port, s.port-o.port) <= peerOffset
+}
+
+func (s site) address(offset int) string {
+	return net.JoinHostPort(s.hosts[0], strconv.Itoa(s.port+offset))
+}
+
+// apiNames are its hosts, and what its own machine calls it.
+func (s site) apiNames() []string {
+	names := slices.Clone(s.hosts)
+	for _, local := range []string{"localhost", "127.0.0.1", "::1"} {
+		if !slices.Contains(names, local) {
+			names = append(names, local)
+		}
+	}
+	return names
+}
+
+// securitySettings begin the node's configuration file.
+func (s site) securitySettings() string {
+	text := fmt.Sprintf("# For assent serve --config. %s is the folder that this file is in.\nnode: %q\nsecure: true\n", config.Here, s.name)
+	for _, setting := range [][2]string{
+		{"tls-cert", apiPair + certExt},
+		{"tls-key", apiPair + keyExt},
+		{"client-ca", generalCA + certExt},
+		{"identities", identitiesFile},
+		{"peer-cert", peerPair + certExt},
+		{"peer-key", peerPair + keyExt},
+		{"peer-ca", peerCA + certExt},
+		{"signing-keys", signingKeysFile},
+		{"participant-cert", peerPair + certExt}, // a service that trusts peer-ca.pem lets in nodes, and no client
+		{"participant-key", peerPair + keyExt},
+		{"participant-ca", generalCA + certExt},
+	} {
+		text += fmt.Sprintf("%s: %s/%s\n", setting[0], config.Here, setting[1])
+	}
+	return text + "\n"
+}
+
+func dataSetting(dir string) string {
+	return fmt.Sprintf("data: %q\n", cmp.Or(dir, config.Here+"/data"))
+}
+
+// addressSettings say where it listens. Beyond loopback that is every address of its machine, since
+// the host may be that of a router in front of it.
+func (s site) addressSettings(clustered bool) string {
+	listen := func(flag, scheme string, offset int) string {
+		if isLoopback(s.hosts[0]) {
+			return fmt.Sprintf("%s: %q\n", flag, s.address(offset))
+		}
+		return fmt.Sprintf("%s: \":%d\"\nadvertise-%[1]s: %[3]q\n", flag, s.port+offset, scheme+s.address(offset))
+	}
+	text := listen("http", "https://", 0) + listen("grpc", "", grpcOffset)
+	if clustered {
+		text += listen("peer", "", peerOffset)
+	}
+	if len(s.hosts) > 1 {
+		text += fmt.Sprintf("allow-host: %q\n", strings.Join(s.hosts[1:], ","))
+	}
+	return text
+}
