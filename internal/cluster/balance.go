@@ -257,6 +257,8 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 	if to != "" && before == to {
 		return c.Cluster(ctx)
 	}
+	_, term := c.heardLead(shard)
+	term = max(term, r.node.Shard(shard).Term)
 	if err := c.change(ctx, change{shard, "transfer", to}); err != nil {
 		var refused *reason.Error
 		if errors.As(err, &refused) && refused.Code != reason.Internal {
@@ -264,6 +266,7 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 		}
 		return wire.Cluster{}, reason.New(reason.NotReady, "see assent cluster status: it must be a voter of the shard that is up", "shard %d was not taken over: %v", shard, err)
 	}
+	c.auditTransfer(ctx, shard, term, to)
 	told := time.NewTimer(transferTold)
 	defer told.Stop()
 	for {

@@ -23,6 +23,7 @@
 //	search.go   members that are not where they were
 //	replicas.go how many voters a shard has
 //	backup.go   the state of every shard, for a file
+//	audit.go    what operators did
 //	balance.go  where replicas and leaders belong, one step at a time
 package cluster
 

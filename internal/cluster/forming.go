@@ -240,7 +240,7 @@ func (c *Cluster) register(ctx context.Context, n *node.Node, m *txn.Member) err
 	if m.Level < n.Level() {
 		return reason.New(reason.InvalidField, "run a version that is not older than the cluster's", "the cluster writes records of level %d; the node knows up to %d", n.Level(), m.Level)
 	}
-	return n.PutMember(ctx, m)
+	return n.PutMember(ctx, m, 0)
 }
 
 // Founded is what a directory that is part of a cluster says of it.

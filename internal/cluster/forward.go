@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node"
@@ -110,12 +112,15 @@ func (c *Cluster) Handlers() map[string]peer.Handler {
 		"begin": serve(c, doBegin), "enlist": serve(c, doEnlist), "commit": serve(c, doCommit), "heartbeat": serve(c, doHeartbeat),
 		"put-service": serve(c, doPutService), "delete-service": serve(c, doDeleteService), "registrations": serve(c, doRegistrations),
 		"services": serve(c, doServices), "transactions": serve(c, doTransactions), "locks": serve(c, doLocks),
-		"deadlocks": serve(c, doDeadlocks), "open": serve(c, doOpen), "backup": serve(c, c.doBackup),
+		"deadlocks": serve(c, doDeadlocks), "open": serve(c, doOpen), "audit": serve(c, doAudit), "transferred": serve(c, doTransferred), "backup": serve(c, c.doBackup),
 		"put-member": serve(c, c.doPutMember), "treat-member": serve(c, c.doTreat), "drop-member": serve(c, c.doDropMember), "change": serve(c, c.doChange), "place": serve(c, c.doPlace), "set-replicas": serve(c, c.doSetReplicas), "admit": serve(c, c.doAdmit),
 		"messages": c.takeMessages, "status": c.takeStatus, "relay": c.takeRelay, "hello": c.takeHello, "join": c.takeJoin, "testify": c.takeTestimony,
 	}
 	for _, name := range actingCalls {
 		handlers[name+withActions] = handlers[name]
+	}
+	for _, name := range ownedCalls {
+		handlers[withLogin(name)] = handlers[name]
 	}
 	return handlers
 }
@@ -133,6 +138,17 @@ func callName(name string, acts bool) string {
 	return name
 }
 
+// Likewise, a version that passes over the caller would begin a transaction without its owner, and roll
+// back more than an orphan. Other requests may go there: while it leads, nothing has an owner.
+var ownedCalls = []string{"submit", "begin", "rollback"}
+
+func withLogin(name string) string {
+	if plain := strings.TrimSuffix(name, withActions); slices.Contains(ownedCalls, plain) {
+		return plain + "-as"
+	}
+	return name
+}
+
 // serve answers a call by executing it here.
 func serve[Q, A any](c *Cluster, do func(context.Context, *node.Node, Q) (A, error)) peer.Handler {
 	return func(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
@@ -146,6 +162,9 @@ func serve[Q, A any](c *Cluster, do func(context.Context, *node.Node, Q) (A, err
 		r := c.running.Load()
 		if r == nil {
 			return encode(envelope[A]{Error: notStarted()}), nil
+		}
+		if q.Caller != (wire.Caller{}) {
+			ctx = wire.WithCaller(ctx, q.Caller)
 		}
 		answer, err := do(ctx, r.node, q.Request)
 		out := envelope[A]{Answer: answer}

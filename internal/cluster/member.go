@@ -117,7 +117,7 @@ func (c *Cluster) doPutMember(ctx context.Context, n *node.Node, m txn.Member) (
 	if i := slices.IndexFunc(list, func(o *txn.Member) bool { return o.ID == m.ID }); i >= 0 {
 		m.Draining, m.Leaving = list[i].Draining, list[i].Leaving
 	}
-	return c.putMember(ctx, n, m)
+	return c.putMember(ctx, n, m, 0)
 }
 
 // doTreat changes the table as the leader of shard 0 has it, one change after the other.
@@ -146,7 +146,7 @@ func (c *Cluster) doTreat(ctx context.Context, n *node.Node, q treatment) (bool,
 	if q.Draining != nil {
 		m.Draining = *q.Draining
 	}
-	done, err := c.putMember(ctx, n, *m)
+	done, err := c.putMember(ctx, n, *m, q.deed())
 	var refused *reason.Error
 	if m.Leaving && !c.up(m.ID) && errors.As(err, &refused) && refused.Code == reason.UpgradePending {
 		// A founder that died before it was heard: the log waits for its word at the first level, which
@@ -160,12 +160,12 @@ func (c *Cluster) doTreat(ctx context.Context, n *node.Node, q treatment) (bool,
 }
 
 // putMember must be called with the table locked.
-func (c *Cluster) putMember(ctx context.Context, n *node.Node, m txn.Member) (bool, error) {
+func (c *Cluster) putMember(ctx context.Context, n *node.Node, m txn.Member, deed txn.Deed) (bool, error) {
 	r := c.running.Load()
 	if !slices.ContainsFunc(r.log.Group(0).Members(), func(o replog.Replica) bool { return o.Member == m.ID }) {
 		return false, reason.New(reason.UnknownMember, "start it with an empty data directory and --join", "member %s is not part of the cluster", m.ID)
 	}
-	return true, n.PutMember(ctx, &m)
+	return true, n.PutMember(ctx, &m, deed)
 }
 
 func (c *Cluster) doDropMember(ctx context.Context, n *node.Node, id string) (bool, error) {

@@ -44,7 +44,7 @@ func (c *Cluster) mindReplicas(r *running, current bool) {
 	case n == 0 && r.node.Level() >= txn.LevelReplicas && r.node.Shard(0).Leading && c.haveAllTold(r):
 		ctx, cancel := context.WithTimeout(c.ctx, c.cfg.LeaderPatience)
 		defer cancel()
-		if err := r.node.SetReplicas(ctx, uint32(c.replicas(r))); err != nil {
+		if err := r.node.SetReplicas(ctx, uint32(c.replicas(r)), 0); err != nil {
 			c.log.Debug("the number of voters was not recorded", "error", err)
 		}
 	case n > 0 && current && c.cfg.Replicas > 0 && c.cfg.Replicas != n && c.saidReplicas != n:
@@ -65,7 +65,7 @@ func (c *Cluster) haveAllTold(r *running) bool {
 }
 
 func (c *Cluster) doSetReplicas(ctx context.Context, n *node.Node, replicas uint32) (bool, error) {
-	return true, n.SetReplicas(ctx, replicas)
+	return true, n.SetReplicas(ctx, replicas, txn.DeedReplicas)
 }
 
 // SetReplicas says how many voters each shard is to have. They are added and removed one at a time,

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -80,6 +81,9 @@ func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, re
 		default:
 			answer, err = remote[Q, A](ctx, c, shard, leader, name, request)
 		}
+		if err == nil && r.node.Level() < txn.LevelOwners {
+			c.sayUnaudited(ctx, name)
+		}
 		again, unsure := mayHelp(err)
 		if !again && taken {
 			err = afterLostTry(name, err)
@@ -124,7 +128,7 @@ func afterLostTry(name string, err error) error {
 		return err
 	}
 	switch refused.Code {
-	case reason.InvalidID, reason.IDConflict, reason.StepConflict, reason.NotInteractive, reason.CommitAsked, reason.AlreadyCommitted, reason.OnePhasePending:
+	case reason.InvalidID, reason.NotOwner, reason.IDConflict, reason.StepConflict, reason.NotInteractive, reason.CommitAsked, reason.AlreadyCommitted, reason.OnePhasePending:
 		return err
 	}
 	unknown := reason.New(reason.OutcomeUnknown, "send the same request again: it is executed once", "%s; an earlier try of the request has no answer", refused.Message)
@@ -221,7 +225,11 @@ func remote[Q, A any](ctx context.Context, c *Cluster, shard uint32, to, name st
 
 func call[Q, A any](ctx context.Context, c *Cluster, to, name string, shard uint32, request Q) (A, error) {
 	var answer envelope[A]
-	body, err := c.send(ctx, to, name, encode(question[Q]{shard, request}))
+	caller := wire.CallerOf(ctx)
+	if caller.Name != "" {
+		name = withLogin(name)
+	}
+	body, err := c.send(ctx, to, name, encode(question[Q]{shard, request, caller}))
 	if errors.Is(err, peer.ErrUnknownCall) { // nothing was executed, and it does not help to repeat it there
 		e := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
 			"node %s leads shard %d and runs a version that does not know this request", nameOf(to), shard)

@@ -14,8 +14,9 @@ import (
 
 // question is a request between nodes.
 type question[Q any] struct {
-	Shard   uint32 `json:"shard"`
-	Request Q      `json:"request"`
+	Shard   uint32      `json:"shard"`
+	Request Q           `json:"request"`
+	Caller  wire.Caller `json:"caller,omitzero"`
 }
 
 // envelope is an answer between nodes.
@@ -59,6 +60,14 @@ type (
 	lockListing struct {
 		Shard uint32         `json:"shard"`
 		Query wire.LockQuery `json:"query"`
+	}
+	auditListing struct {
+		Shard uint32          `json:"shard"`
+		Query wire.AuditQuery `json:"query"`
+	}
+	transferred struct {
+		Shard  uint32 `json:"shard"`
+		Detail string `json:"detail"`
 	}
 	openAt struct {
 		Shard    uint32   `json:"shard"`

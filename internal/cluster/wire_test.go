@@ -55,6 +55,8 @@ func wireMessages() map[string]any {
 	executed(m, "locks", doLocks)
 	executed(m, "deadlocks", doDeadlocks)
 	executed(m, "open", doOpen)
+	executed(m, "audit", doAudit)
+	executed(m, "transferred", doTransferred)
 	executed(m, "backup", c.doBackup)
 	executed(m, "put-member", c.doPutMember)
 	executed(m, "treat-member", c.doTreat)
@@ -100,6 +102,7 @@ func TestWireIsWhole(t *testing.T) {
 	for _, call := range []string{"submit", "begin", "enlist", "resolve", "settle", "put-service", "transactions"} {
 		pinned[call+"-actions"] = true // with the same messages
 	}
+	pinned["submit-as"], pinned["begin-as"], pinned["rollback-as"] = true, true, true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {

@@ -119,7 +119,8 @@ func (n *Node) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transac
 func (n *Node) enlist(ctx context.Context, id txnid.ID, s wire.Step) (wire.Transaction, *reason.Error) {
 	digests := n.stepDigests(&s)
 	if s.Key != "" {
-		return n.enlistKeyed(ctx, id, &s, digests)
+		t, refused := n.enlistKeyed(ctx, id, &s, digests)
+		return forGuest(ctx, t, &s), refused
 	}
 	return n.enlistNumbered(ctx, id, &s, digests)
 }
@@ -193,7 +194,7 @@ func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	}
 	c.Digest = digests[0]
 	token := shard.Token(n.tokens.Add(1))
-	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf}
+	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
 	rep := n.home(id).do(ctx, token, ev, &shard.Cancel{ID: id})
 	return n.computed(&rep)
 }

@@ -27,6 +27,7 @@ type Parts interface {
 	TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) ([]wire.Transaction, error)
 	LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wire.Lock, error)
 	DeadlocksAt(ctx context.Context, at uint32) ([]wire.Deadlock, error)
+	AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]wire.AuditEntry, error)
 	ServicesAt(ctx context.Context, name string) ([]wire.Service, error)
 	OpenAt(ctx context.Context, at uint32, services []string) ([]wire.Use, error)
 	WakeAt(ctx context.Context, at uint32, service string, idle bool) (wire.Waking, error)

@@ -52,9 +52,10 @@ func (n *Node) Replicas() int { return int(n.members.Load().replicas) }
 // Level is that of the records in shard 0's log.
 func (n *Node) Level() uint32 { return n.members.Load().level }
 
-// PutMember adds a member, or changes it: this node must lead shard 0.
-func (n *Node) PutMember(ctx context.Context, m *txn.Member) error {
-	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.PutMember{Token: t, Member: m} })
+// PutMember adds a member, or changes it: this node must lead shard 0. The deed is 0 unless an
+// operator asks for it.
+func (n *Node) PutMember(ctx context.Context, m *txn.Member, deed txn.Deed) error {
+	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.PutMember{Token: t, Member: m, Deed: deed} })
 }
 
 // RemoveMember takes out a member that is to vote nowhere.
@@ -68,8 +69,8 @@ func (n *Node) Place(ctx context.Context, at uint32, voters []string) error {
 }
 
 // SetReplicas records how many voters a shard is to have.
-func (n *Node) SetReplicas(ctx context.Context, replicas uint32) error {
-	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.SetReplicas{Token: t, N: replicas} })
+func (n *Node) SetReplicas(ctx context.Context, replicas uint32, deed txn.Deed) error {
+	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.SetReplicas{Token: t, N: replicas, Deed: deed} })
 }
 
 func (n *Node) administer(ctx context.Context, event func(shard.Token) shard.Event) error {

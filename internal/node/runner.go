@@ -343,7 +343,7 @@ func (r *runner) end() {
 func (r *runner) do(ctx context.Context, token shard.Token, ev shard.Event, cancel *shard.Cancel) shard.Reply {
 	reply := make(chan shard.Reply, 1)
 	select {
-	case r.inbox <- request{ev: ev, token: token, reply: reply}:
+	case r.inbox <- request{ev: withCaller(ctx, token, ev), token: token, reply: reply}:
 	case <-r.n.stop:
 		return shard.Reply{Err: errStopping()}
 	case <-ctx.Done():

@@ -111,7 +111,8 @@ func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire
 	case err != nil || !there:
 		return wire.Transaction{}, nil
 	}
-	t, failed := n.Transaction(ctx, id.String())
+	asOwner := wire.WithCaller(ctx, wire.Caller{Name: wire.CallerOf(ctx).Name}) // who may read it may not repeat it
+	t, failed := n.Transaction(asOwner, id.String())
 	switch {
 	case failed != nil:
 		return wire.Transaction{}, &knownID{asReason(failed)}
@@ -138,7 +139,7 @@ func (n *Node) settled(ctx context.Context, id txnid.ID, underWay func(*shard.Sh
 		if !coming {
 			return nil
 		}
-		if _, err := n.Transaction(ctx, id.String()); err != nil && asReason(err).Code != reason.NotFound { // told through the log, behind that record
+		if _, err := n.Transaction(wire.WithCaller(ctx, wire.Caller{}), id.String()); err != nil && asReason(err).Code != reason.NotFound { // told through the log, behind that record
 			break
 		}
 	}

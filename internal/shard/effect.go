@@ -115,7 +115,7 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.giveWay(e.ID)
 	case txn.EffectDrainedHere:
 		s.drainedHere(e)
-	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced, txn.EffectReplicas:
+	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced, txn.EffectReplicas, txn.EffectAudited:
 		s.memberDone(e)
 	case txn.EffectLevel:
 		s.notice(Notice{Kind: NoticeLevel, N: int(s.st.Level())})

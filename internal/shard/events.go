@@ -55,6 +55,7 @@ type Enlist struct {
 	Also   [32]byte // the digest that the same step may have in a record of another version
 	Enlist []byte
 	Locks  []lock.Need // those of Enlist
+	Keyed  bool        // it has a step_key, so that others than the owner may take it
 
 	// Services of which the step has locks and no operation. The record says nothing of
 	// their registrations, so they are looked at before it is proposed.

@@ -434,7 +434,7 @@ func (s *Shard) confirmOver(id txnid.ID, shard uint32) {
 		return
 	}
 	if _, under := s.unrecorded[id]; !under {
-		s.unrecorded[id] = struct{}{}
+		s.unrecorded[id] = origin{}
 		s.command(txn.AppendAbort(s.openEntry(), txn.AbortCmd{ID: id, Reason: reason.ClientRollback, Message: "locks of it were found, but nothing else"}))
 	}
 }

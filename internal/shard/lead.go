@@ -19,7 +19,7 @@ type leadership struct {
 	runs map[txnid.ID]*run
 
 	// unrecorded are ids without a record: their first one, BEGIN or ABORT, is on its way.
-	unrecorded map[txnid.ID]struct{}
+	unrecorded map[txnid.ID]origin
 
 	requests     requests
 	proposals    proposals
@@ -43,7 +43,7 @@ type leadership struct {
 func newLeadership(shards uint32) leadership {
 	return leadership{
 		runs:       map[txnid.ID]*run{},
-		unrecorded: map[txnid.ID]struct{}{},
+		unrecorded: map[txnid.ID]origin{},
 		requests: requests{
 			records: map[txnid.ID][]waiter{}, steps: map[txnid.ID][]waiter{},
 			services: map[string][]serviceWaiter{}, removals: map[string][]Token{},

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/reason"
@@ -14,6 +15,7 @@ import (
 type PutMember struct {
 	Token  Token
 	Member *txn.Member
+	Deed   txn.Deed // 0: no operator asks for it
 }
 
 // RemoveMember takes out a member that is to vote nowhere.
@@ -33,6 +35,7 @@ type Place struct {
 type SetReplicas struct {
 	Token Token
 	N     uint32
+	Deed  txn.Deed // 0: no operator asks for it
 }
 
 func (*SetReplicas) event()  {}
@@ -45,7 +48,8 @@ func (s *Shard) putMember(ev *PutMember) {
 		s.refuse(ev.Token, memberRefusal(&txn.Effect{Reason: reason.InvalidMember, Name: ev.Member.ID}, 0))
 		return
 	}
-	s.proposeMember(ev.Token, txn.AppendPutMember(nil, ev.Member))
+	a := s.audit(txn.Audit{Deed: ev.Deed, Subject: ev.Member.ID})
+	s.proposeMember(ev.Token, txn.AppendPutMember(txn.AppendAudited(nil, a), ev.Member))
 }
 
 func (s *Shard) removeMember(ev *RemoveMember) {
@@ -68,7 +72,8 @@ func (s *Shard) place(ev *Place) {
 }
 
 func (s *Shard) setReplicas(ev *SetReplicas) {
-	s.proposeMember(ev.Token, txn.AppendReplicas(nil, ev.N))
+	a := s.audit(txn.Audit{Deed: ev.Deed, Detail: fmt.Sprintf("%d for each shard", ev.N)})
+	s.proposeMember(ev.Token, txn.AppendReplicas(txn.AppendAudited(nil, a), ev.N))
 }
 
 // proposeMember keeps the request until its record is applied. The records of this leader

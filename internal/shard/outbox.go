@@ -292,7 +292,7 @@ func (s *Shard) settlePosted(ev *Settle, t *txn.Txn) {
 		s.answer(ev.Token, s.view(t, false))
 	default:
 		s.wait(ev.ID, waiter{token: ev.Token, kind: waitSettle, settles: ev})
-		s.command(append(s.openEntry(), command...))
+		s.command(append(s.audited(ev.audit(t)), command...))
 	}
 }
 

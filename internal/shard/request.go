@@ -12,7 +12,10 @@ import (
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
-func (s *Shard) reply(r Reply) { s.out.Replies = append(s.out.Replies, r) }
+func (s *Shard) reply(r Reply) {
+	s.checkAnswer(&r)
+	s.out.Replies = append(s.out.Replies, r)
+}
 
 func (s *Shard) answer(token Token, v *View) { s.reply(Reply{Token: token, View: v}) }
 
@@ -97,6 +100,8 @@ func (s *Shard) submit(ev *Submit) {
 	err := s.untimely(ev.ID)
 	switch {
 	case err != nil:
+	case s.caller.Name != "" && s.st.Level() < txn.LevelOwners: // it would be everybody's
+		err = upgradePending(txn.LevelOwners, s.st.Level())
 	case s.lowSpace:
 		err = reason.New(reason.Overloaded, "make room on the disk of the data directory, or lower --min-free-space; what is open goes on meanwhile", "the disk of shard %d's leader is nearly full", s.cfg.Shard)
 		err.RetryAfterMs = 1000
@@ -121,15 +126,21 @@ func (s *Shard) submit(ev *Submit) {
 		s.refuse(ev.Token, err)
 		return
 	}
-	s.unrecorded[ev.ID] = struct{}{}
+	s.unrecorded[ev.ID] = origin{begun: true, owner: s.caller.Name}
 	s.wait(ev.ID, w)
-	s.command(append(s.openEntry(), ev.Begin...))
+	entry := s.openEntry()
+	if s.caller.Name != "" {
+		entry = txn.AppendOwned(entry, s.caller.Name)
+	}
+	s.command(append(entry, ev.Begin...))
 }
 
 // notRetried refuses to try again what cannot be: what is committed would be done twice.
 // Only what never changes is looked at, since this leader may have been deposed.
 func (s *Shard) notRetried(id txnid.ID) *reason.Error {
 	switch t := s.st.Get(id); {
+	case !id.IsZero() && s.originOf(id).excludes(s.caller.Name):
+		return notOwner(id).About("retry_of")
 	case t == nil || t.NeverBegun:
 	case !t.Interactive:
 		return reason.New(reason.NotInteractive, "leave retry_of out: it keeps the age of transactions begun with POST /v1/transactions:begin", "transaction %s, which retry_of names, was submitted as a whole", id)
@@ -194,7 +205,10 @@ func (s *Shard) rollback(ev *Rollback) {
 		return
 	}
 	w := waiter{token: ev.Token, kind: waitRollback}
-	abort := txn.AbortCmd{ID: ev.ID, Reason: reason.ClientRollback, Message: "rolled back by the client"}
+	abort := txn.AbortCmd{ID: ev.ID, Reason: reason.ClientRollback, Message: "rolled back by the client", Audit: s.auditRollback(ev.ID)}
+	if abort.Audit != nil && s.caller.Others {
+		abort.Message = "rolled back by an operator"
+	}
 	t := s.st.Get(ev.ID)
 	switch {
 	case t != nil:
@@ -209,7 +223,9 @@ func (s *Shard) rollback(ev *Rollback) {
 		s.answer(ev.Token, &View{Txn: txn.Txn{ID: ev.ID, NeverBegun: true, Status: txn.Aborted, Abort: &txn.Abort{Reason: reason.ClientRollback}}})
 	default:
 		// A BEGIN may be on its way: the record that is applied first wins.
-		s.unrecorded[ev.ID] = struct{}{}
+		if !s.UnderWay(ev.ID) {
+			s.unrecorded[ev.ID] = origin{}
+		}
 		s.wait(ev.ID, w)
 		s.command(txn.AppendAbort(s.openEntry(), abort))
 	}
@@ -311,11 +327,13 @@ func (s *Shard) resolve(ev *Resolve) {
 		return
 	}
 	s.wait(ev.ID, waiter{token: ev.Token, kind: waitGet})
+	a := txn.Audit{Deed: txn.DeedResolve, Subject: ev.ID.String(), Reason: ev.Note}
 	if ev.Posted == DropPosted && t.Posted() {
-		s.command(txn.AppendResolvePosted(s.openEntry(), ev.ID, ev.Note, true))
+		a.Detail = "after-commit actions dropped"
+		s.command(txn.AppendResolvePosted(s.audited(a), ev.ID, ev.Note, true))
 		return
 	}
-	s.command(txn.AppendResolve(s.openEntry(), ev.ID, ev.Note))
+	s.command(txn.AppendResolve(s.audited(a), ev.ID, ev.Note))
 }
 
 func (s *Shard) resolved(e *txn.Effect) {

@@ -21,13 +21,13 @@ func (s *Shard) putService(ev *PutService) {
 		return
 	}
 	s.waitService(ev.Service.Name, serviceWaiter{token: ev.Token})
-	s.command(append(s.openEntry(), command...))
+	s.command(append(s.audited(txn.Audit{Deed: txn.DeedRegister, Subject: v.Name}), command...))
 }
 
 func (s *Shard) deleteService(ev *DeleteService) {
 	if s.admit(ev.Token) {
 		s.waitService(ev.Name, serviceWaiter{token: ev.Token, drain: true})
-		s.command(txn.AppendDrainService(s.openEntry(), ev.Name))
+		s.command(txn.AppendDrainService(s.audited(txn.Audit{Deed: txn.DeedDelete, Subject: ev.Name}), ev.Name))
 	}
 }
 

@@ -63,7 +63,7 @@ func (s *Shard) settleBranch(ev *Settle) {
 	if decides {
 		r.deciding, r.settling = true, ev // what the participant says from now on comes too late
 	}
-	s.command(append(s.openEntry(), command...))
+	s.command(append(s.audited(ev.audit(t)), command...))
 }
 
 // stillAnswers refuses to settle a branch whose participant has answered since a call to it

@@ -127,13 +127,17 @@ type Shard struct {
 	marks     timeMarks  // which log time it was when
 	deadlocks []Deadlock // the latest maxDeadlocks that this replica has seen as a leader, the oldest first
 
+	// unchecked are the callers of waiting requests about ids that had no record, until they are answered.
+	unchecked map[Token]string
+
+	caller  Caller       // of the request that is being taken
 	effects []txn.Effect // of the entry that is being applied
 	out     Ready        // what the driver has not taken over yet
 }
 
 // New returns a shard that follows.
 func New(cfg Config) *Shard {
-	return &Shard{cfg: cfg, st: txn.New(cfg.Shard, cfg.Shards), leadership: newLeadership(cfg.Shards)}
+	return &Shard{cfg: cfg, st: txn.New(cfg.Shard, cfg.Shards), leadership: newLeadership(cfg.Shards), unchecked: map[Token]string{}}
 }
 
 // Identify sets what the first leader of a new cluster writes into BOOT. It must
@@ -166,7 +170,16 @@ func (s *Shard) Restore(snapshot []byte) error {
 // Step takes one event.
 func (s *Shard) Step(now Time, ev Event) {
 	s.setNow(now)
+	s.take(ev)
+	s.fireTimers()
+}
+
+func (s *Shard) take(ev Event) {
 	switch ev := ev.(type) {
+	case *As:
+		s.as(ev)
+	case *Transferred:
+		s.transferred(ev)
 	case *Submit:
 		s.submit(ev)
 	case *Enlist:
@@ -222,7 +235,6 @@ func (s *Shard) Step(now Time, ev Event) {
 		s.follow()
 	case *Tick:
 	}
-	s.fireTimers()
 }
 
 // Apply applies one committed entry. An error means that this replica must halt. A leader

@@ -65,6 +65,7 @@ const (
 	EffectActed                      // Txn, Branch: an action has answered
 	EffectDelivered                  // Txn, Branch: what followed the commit is done, or dropped
 	EffectSettled                    // Txn, Branch: an operator's SETTLE was applied; Reason: it was refused, and Txn may be nil
+	EffectAudited                    // an AUDIT was applied
 )
 
 // Effect is one thing that an applied command changed.
@@ -249,6 +250,14 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	case kindReplicas:
 		if n := r.uint32("replicas"); r.err == nil {
 			s.applyReplicas(n)
+		}
+	case kindOwned:
+		s.applyOwned(term, r)
+	case kindAudited:
+		s.applyAudited(term, r)
+	case kindAudit:
+		if a := r.audit(); r.err == nil {
+			s.applyAudit(a)
 		}
 	case kindVerify:
 		s.applyVerify()

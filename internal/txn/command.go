@@ -66,8 +66,11 @@ const (
 	kindActed
 	kindResolvePosted
 	kindPutActing
+	kindOwned // from here on written at level 7 and above
+	kindAudited
+	kindAudit
 
-	lastKind = kindPutActing
+	lastKind = kindAudit
 )
 
 // ErrFormat is wrapped by every decoding error: the replica must halt.
@@ -182,6 +185,8 @@ type AbortCmd struct {
 	// it refused, it rolled back, or no prepare has reached it. Nothing else aborts a one-phase
 	// transaction whose locks are granted: see State.revoke.
 	Refused bool
+	// Audit is written around the record; nil: no operator asked for it.
+	Audit *Audit
 }
 
 // Ack records a branch's acknowledgement: Fate is FateDone or a hazard.
@@ -351,7 +356,7 @@ func AppendCommit(dst []byte, c Commit) []byte {
 // AppendAbort appends the command; the message is cut to MaxMessageBytes.
 func AppendAbort(dst []byte, c AbortCmd) []byte {
 	c.Message = cut(c.Message)
-	dst = append(dst, byte(kindAbort))
+	dst = append(AppendAudited(dst, c.Audit), byte(kindAbort))
 	dst = append(dst, c.ID[:]...)
 	dst = str(dst, string(c.Reason))
 	dst = str(dst, c.Message)

@@ -13,7 +13,7 @@ var kindNames = [...]string{
 	kindClaim: "CLAIM", kindRelease: "RELEASE", kindDrainHere: "DRAIN_SERVICE",
 	kindPutMember: "PUT_MEMBER", kindRemoveMember: "REMOVE_MEMBER", kindPlace: "PLACE", kindReplicas: "REPLICAS", kindVerify: "VERIFY", kindHash: "HASH",
 	kindPutIdentified: "PUT_SERVICE", kindSettle: "SETTLE", kindBeginActions: "BEGIN", kindEnlistActions: "ENLIST", kindOpenChecked: "OPEN", kindStart: "START", kindActed: "ACTED",
-	kindResolvePosted: "RESOLVE", kindPutActing: "PUT_SERVICE",
+	kindResolvePosted: "RESOLVE", kindPutActing: "PUT_SERVICE", kindOwned: "OWNED", kindAudited: "AUDITED", kindAudit: "AUDIT",
 }
 
 // Describe lists the commands of an entry, one line each: "COMMIT 0199…".
@@ -28,7 +28,13 @@ func Describe(entry []byte) ([]string, error) {
 		if k < kindBoot || k > lastKind {
 			return lines, fmt.Errorf("%w: record kind %d", ErrFormat, k)
 		}
-		subject := r.describe(k)
+		var around Audit
+		if k == kindOwned {
+			around.By, k = r.owned()
+		} else if k == kindAudited {
+			around, k = r.audited()
+		}
+		subject := r.describe(k) + by(around.By)
 		if r.err != nil {
 			return lines, r.err
 		}
@@ -111,7 +117,10 @@ func (r *reader) describe(k kind) string {
 		return fmt.Sprintf("shard %d at %s", c.Shard, strings.Join(c.Voters, ", "))
 	case kindReplicas:
 		return fmt.Sprint(r.uint())
-	case kindVerify:
+	case kindAudit:
+		a := r.audit()
+		return a.Deed.String() + " " + a.Subject + by(a.By)
+	case kindVerify, kindOwned, kindAudited: // the last two are told by the record within
 		return ""
 	case kindSettle:
 		c := r.settle()
@@ -152,4 +161,11 @@ func oneBased(branches []uint32) []uint32 {
 		list[i] = b + 1
 	}
 	return list
+}
+
+func by(name string) string {
+	if name == "" {
+		return ""
+	}
+	return " by " + name
 }

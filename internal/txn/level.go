@@ -40,12 +40,18 @@ const (
 	// LevelActions is from where on there are operations that are not prepared: see action.go.
 	LevelActions = 6
 
-	levelTop = LevelActions // of this source; a binary may know less, see Level
+	// LevelOwners is from where on transactions have owners, and there is an audit trail: see owner.go
+	// and audit.go.
+	LevelOwners = 7
+
+	levelTop = LevelOwners // of this source; a binary may know less, see Level
 )
 
 // needs is the level from which on a kind of record is written.
 func (k kind) needs() uint32 {
 	switch {
+	case k >= kindOwned:
+		return LevelOwners
 	case k >= kindBeginActions:
 		return LevelActions
 	case k >= kindSettle:

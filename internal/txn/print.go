@@ -22,6 +22,7 @@ func (s *State) String() string {
 		b.WriteByte('\n')
 	}
 	s.printMembers(&b)
+	s.printTrail(&b)
 	for _, id := range s.LiveIDs() {
 		printTxn(&b, s.txns[id])
 	}
@@ -51,7 +52,7 @@ func (s *State) String() string {
 }
 
 func printTxn(b *strings.Builder, t *Txn) {
-	fmt.Fprintf(b, "txn %s %s", t.ID, t.Status)
+	fmt.Fprintf(b, "txn %s%s %s", t.ID, by(t.Owner), t.Status)
 	if t.OnePhase {
 		b.WriteString(" one_phase")
 	}

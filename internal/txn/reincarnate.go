@@ -13,6 +13,8 @@ type Reincarnation struct {
 	// may have run, and may have ended either way, after the snapshot was taken. It
 	// never begins again, and nobody is told that it aborted.
 	ExpireMs uint64
+	// By and Reason are for the audit trail, which has the restore at ExpireMs.
+	By, Reason string
 }
 
 // lostGenerations is more than services are registered while a backup is taken. Its parts are not
@@ -35,12 +37,17 @@ func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewrit
 		return nil, 0, fmt.Errorf("%w: snapshot of cluster %x, not %x", ErrFormat, s.cluster, c.Cluster)
 	case s.incarnation >= c.Incarnation:
 		return nil, 0, fmt.Errorf("%w: snapshot of incarnation %d, not older than %d", ErrFormat, s.incarnation, c.Incarnation)
+	case len(c.By) > MaxNameBytes:
+		return nil, 0, fmt.Errorf("%w: a name of %d bytes", ErrFormat, len(c.By))
 	case c.ExpireMs >= 1<<48:
 		return nil, 0, fmt.Errorf("%w: no id has the time %d", ErrFormat, c.ExpireMs)
 	}
 	s.incarnation = c.Incarnation
 	if shard == 0 {
 		s.lastGeneration += lostGenerations
+	}
+	if shard == 0 && s.level >= LevelOwners {
+		s.addToTrail(Audit{Deed: DeedRestore, Detail: fmt.Sprintf("incarnation %d", c.Incarnation), By: c.By, Reason: c.Reason}, c.ExpireMs)
 	}
 	s.watermark = max(s.watermark, c.ExpireMs)
 	if s.level >= LevelClocks {

@@ -365,7 +365,7 @@ func indices(s string) (list []uint32) {
 // the number of voters and clocks that are wrong, and without settled branches, with what was open, ended, and hazardous then. Those from v3 on are what is written until the
 // level is raised.
 func TestRestoreReadsEarlierVersions(t *testing.T) {
-	for _, version := range []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7"} {
+	for _, version := range []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8"} {
 		old, err := os.ReadFile("testdata/golden/snapshot-" + version + ".bin")
 		if err != nil {
 			t.Fatal(err)

@@ -13,7 +13,8 @@ import (
 // Versions of the snapshot. The first had no interactive transactions and no execute
 // endpoints, the second no locks over several shards; they are read, and written no more.
 // The third has no members, the fourth no identities of services, the fifth no number of
-// voters and one clock only, the sixth no branches that an operator ended, the seventh no actions. Each is written until
+// voters and one clock only, the sixth no branches that an operator ended, the seventh no actions,
+// the eighth no owners and no audit trail. Each is written until
 // the log's level allows more, so that a member of the version before can read it and
 // hashes the same bytes.
 const (
@@ -25,11 +26,14 @@ const (
 	snapshotVersion6 = 6
 	snapshotVersion7 = 7
 	snapshotVersion8 = 8
+	snapshotVersion9 = 9
 )
 
 // snapshotVersion is the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelOwners:
+		return snapshotVersion9
 	case level >= LevelActions:
 		return snapshotVersion8
 	case level >= LevelSettle:
@@ -161,6 +165,9 @@ func (s *State) appendHead(dst []byte) []byte {
 	if s.level >= LevelClocks {
 		dst = appendSpans(appendSpans(uv(dst, s.wallMs), s.expiredAbove), s.retiredGenerations)
 	}
+	if s.level >= LevelOwners {
+		dst = s.appendTrail(dst)
+	}
 	return s.locks.AppendSnapshot(s.appendClaims(dst))
 }
 
@@ -220,6 +227,9 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 	}
 	if level >= LevelActions {
 		dst = uv(uv(flag(dst, t.Voted), t.beganAheadMs), t.decidedAheadMs)
+	}
+	if level >= LevelOwners {
+		dst = str(dst, t.Owner)
 	}
 	dst = flag(dst, t.Interactive)
 	if t.Interactive {
@@ -306,6 +316,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 	}
 	if version >= snapshotVersion8 {
 		t.Voted, t.beganAheadMs, t.decidedAheadMs = r.bool(), r.uint(), r.uint()
+	}
+	if version >= snapshotVersion9 {
+		t.Owner = r.name()
 	}
 	t.AgeMs = t.BeganMs
 	if version > snapshotVersion1 {
@@ -411,6 +424,9 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 	}
 	if version > snapshotVersion5 {
 		s.wallMs, s.expiredAbove, s.retiredGenerations = r.uint(), r.spans("expired ids"), r.spans("removed services")
+	}
+	if version >= snapshotVersion9 {
+		s.restoreTrail(r)
 	}
 	if version > snapshotVersion2 {
 		s.restoreClaims(r)

@@ -150,6 +150,8 @@ type StepOp struct {
 // replace it, so that a snapshot may keep a pointer.
 type Txn struct {
 	ID txnid.ID
+	// Owner is the identity that began it, and never changes; empty: none did.
+	Owner string
 	// Digest is that of the client's request, by which a repetition is told from other work.
 	Digest [32]byte
 	// NeverBegun is true if ABORT came for an id without a record. A BEGIN that comes later is
@@ -352,6 +354,9 @@ type State struct {
 	placement        map[uint32][]string
 	replicas         uint32
 	membersChangedAt uint64
+
+	// trail is what operators did, the oldest entry first; see audit.go.
+	trail []*AuditEntry
 
 	// These are derived from the above, and made anew when a snapshot is restored. The
 	// heaps are there for their lowest id: the first has every live transaction, the second every

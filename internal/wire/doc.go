@@ -12,7 +12,7 @@
 //   - lock.go: keys, who has them, and deadlocks
 //   - cluster.go: nodes and shards
 //   - backup.go: the state of every shard
-//   - caller.go: who makes a request
+//   - caller.go, audit.go: who makes a request, and what operators did
 //   - page.go, forwarding.go: where a list goes on, and where a request went
 //
 // What nodes say to each other besides is in internal/cluster (wire.go), internal/shard (message.go)

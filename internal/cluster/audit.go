@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// auditWithin bounds the recording of what has been done already.
+const auditWithin = 5 * time.Second
+
+const notAudited = "what an operator did is not in the audit trail"
+
+// AuditAt implements node.Parts.
+func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
+	return at(ctx, c, shard, "audit", auditListing{shard, q}, doAudit)
+}
+
+func doAudit(ctx context.Context, n *node.Node, q auditListing) ([]wire.AuditEntry, error) {
+	return n.AuditAt(ctx, q.Shard, q.Query)
+}
+
+func doTransferred(ctx context.Context, n *node.Node, q transferred) (bool, error) {
+	return true, n.Transferred(ctx, q.Shard, q.Detail)
+}
+
+// auditTransfer records a change of leader, which is no record itself, even if its caller has gone.
+func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, to string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditWithin)
+	defer cancel()
+	q := transferred{shard, fmt.Sprintf("after term %d", term)}
+	if to != "" {
+		q.Detail = "to " + nameOf(to) + ", " + q.Detail
+	}
+	if _, err := at(ctx, c, 0, "transferred", q, doTransferred); err != nil {
+		by := wire.CallerOf(ctx)
+		c.log.Warn(notAudited, "request", "transfer", "shard", shard, "by", by.Name, "reason", by.Reason, "error", err)
+	}
+}
+
+// sayUnaudited logs who has made a change, and why, while the log has no trail to keep that.
+func (c *Cluster) sayUnaudited(ctx context.Context, name string) {
+	by := wire.CallerOf(ctx)
+	switch name = strings.TrimSuffix(name, withActions); name {
+	case "settle", "resolve", "rollback", "put-service", "delete-service", "treat-member", "set-replicas":
+		if by != (wire.Caller{}) {
+			c.log.Warn(notAudited, "request", name, "by", by.Name, "reason", by.Reason, "hint", "upgrade every node of the cluster")
+		}
+	}
+}
+
+func (q *treatment) deed() txn.Deed {
+	switch {
+	case q.Leaving != nil && *q.Leaving:
+		return txn.DeedRemove
+	case q.Draining != nil && *q.Draining:
+		return txn.DeedDrain
+	}
+	return txn.DeedUndrain
+}
