@@ -162,6 +162,7 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 
 // restoreCmd is `assent restore`.
 type restoreCmd struct {
+	reasonFlag
 	From        string `required:"" placeholder:"FILE" help:"Backup to restore."`
 	Check       bool   `help:"Only tell whether the file is sound, and what is in it."`
 	Data        string `placeholder:"DIR" help:"New data directory: absent or empty."`
@@ -224,7 +225,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
-	change := txn.Reincarnation{Incarnation: uint32(incarnation), ExpireMs: uint64(time.Now().UnixMilli())}
+	change := txn.Reincarnation{Incarnation: uint32(incarnation), ExpireMs: uint64(time.Now().UnixMilli()), By: localUser(), Reason: string(c.Reason)}
 	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
 		return err
 	}

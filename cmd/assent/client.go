@@ -42,7 +42,8 @@ func (f *clientFlags) Validate() error {
 
 // client sends requests to a coordinator.
 type client struct {
-	flags *clientFlags
+	flags  *clientFlags
+	reason string // for the audit trail
 	// redated is the request with another id, of the time that the coordinator has told; nil:
 	// its id is not this command's to choose.
 	redated func(unixMs uint64) any
@@ -93,7 +94,7 @@ func (c *client) do(ctx context.Context, method, path string, body any) ([]byte,
 			return nil, &exitError{exitUsage, fmt.Errorf("the request cannot be written as JSON: %w", err)}
 		}
 	}
-	answer, _, err := c.send(ctx, &discovery.Request{Method: method, Path: path, Body: payload, Wait: c.flags.Wait, MaxBytes: maxAnswerBytes})
+	answer, _, err := c.send(ctx, &discovery.Request{Method: method, Path: path, Body: payload, Reason: c.reason, Wait: c.flags.Wait, MaxBytes: maxAnswerBytes})
 	if err != nil {
 		return nil, err
 	}

@@ -232,6 +232,7 @@ func (w *waitFlags) await(ctx context.Context, f *clientFlags, std *streams, ans
 
 type clusterDrainCmd struct {
 	clientFlags
+	reasonFlag
 	waitFlags
 	Name string `arg:"" help:"Name or id of the node."`
 }
@@ -245,7 +246,7 @@ undrain NAME takes it back.`
 
 // Run drains.
 func (c *clusterDrainCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, nodePath(c.Name)+":drain", nil)
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, nodePath(c.Name)+":drain", nil)
 	if err != nil {
 		return err
 	}
@@ -266,12 +267,13 @@ func (c *clusterDrainCmd) Run(ctx context.Context, std *streams) error {
 
 type clusterUndrainCmd struct {
 	clientFlags
+	reasonFlag
 	Name string `arg:"" help:"Name or id of the node."`
 }
 
 // Run takes a drain back.
 func (c *clusterUndrainCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, nodePath(c.Name)+":undrain", nil)
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, nodePath(c.Name)+":undrain", nil)
 	if err != nil {
 		return err
 	}
@@ -280,6 +282,7 @@ func (c *clusterUndrainCmd) Run(ctx context.Context, std *streams) error {
 
 type clusterRemoveCmd struct {
 	clientFlags
+	reasonFlag
 	waitFlags
 	Name string `arg:"" help:"Name or id of the node."`
 }
@@ -294,7 +297,7 @@ again. A node of the same name may join later, with a new one.`
 
 // Run removes.
 func (c *clusterRemoveCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodDelete, nodePath(c.Name), nil)
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodDelete, nodePath(c.Name), nil)
 	if err != nil {
 		return err
 	}
@@ -310,6 +313,7 @@ func (c *clusterRemoveCmd) Run(ctx context.Context, std *streams) error {
 
 type clusterReplicasCmd struct {
 	clientFlags
+	reasonFlag
 	waitFlags
 	Number uint32 `arg:"" help:"Voters of each shard: 3 survive one failure, 5 two."`
 }
@@ -322,7 +326,7 @@ and removed one at a time, and where there are fewer nodes, more are added when 
 
 // Run sets the number.
 func (c *clusterReplicasCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPut, clusterPath+"/replicas", rest.ReplicasBody{Replicas: c.Number})
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPut, clusterPath+"/replicas", rest.ReplicasBody{Replicas: c.Number})
 	if err != nil {
 		return err
 	}
@@ -345,13 +349,14 @@ func (c *clusterReplicasCmd) Run(ctx context.Context, std *streams) error {
 
 type clusterTransferCmd struct {
 	clientFlags
+	reasonFlag
 	Shard uint32 `arg:"" help:"Number of the shard."`
 	To    string `placeholder:"NAME" help:"A voter of the shard (default: any other)."`
 }
 
 // Run transfers.
 func (c *clusterTransferCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, clusterPath+"/shards/"+strconv.FormatUint(uint64(c.Shard), 10)+":transfer", rest.TransferBody{To: c.To})
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, clusterPath+"/shards/"+strconv.FormatUint(uint64(c.Shard), 10)+":transfer", rest.TransferBody{To: c.To})
 	if err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ type cli struct {
 	Locks     locksCmd     `cmd:"" help:"Show who holds and who waits for which keys."`
 	Deadlocks deadlocksCmd `cmd:"" help:"Show the latest deadlocks and who gave way."`
 	Cluster   clusterCmd   `cmd:"" help:"Show the nodes of the cluster, and move what they hold."`
+	Audit     auditCmd     `cmd:"" help:"Show what operators did, and why."`
 	Secure    secureCmd    `cmd:"" help:"Protect a cluster with TLS and logins."`
 	Backup    backupCmd    `cmd:"" help:"Write the state of the whole cluster to a file."`
 	Restore   restoreCmd   `cmd:"" help:"Begin a cluster anew from a backup."`

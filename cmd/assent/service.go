@@ -25,6 +25,7 @@ type serviceCmd struct {
 
 type servicePutCmd struct {
 	clientFlags
+	reasonFlag
 	Name string `arg:"" help:"Name: a-z, 0-9, '.', '_' and '-'."`
 
 	Base     string `placeholder:"URL" help:"Short for --prepare URL/prepare, --commit URL/commit and so on."`
@@ -91,7 +92,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 	if prepares && (body.HTTP.Prepare == "" || body.HTTP.Commit == "" || body.HTTP.Rollback == "") {
 		return &exitError{exitUsage, fmt.Errorf("name --prepare, --commit and --rollback, or --base for all of them; or only --action, for a service that prepares nothing")}
 	}
-	answer, err := c.client().do(ctx, http.MethodPut, servicePath(c.Name), body)
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPut, servicePath(c.Name), body)
 	if err != nil {
 		return err
 	}
@@ -144,6 +145,7 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 
 type serviceDeleteCmd struct {
 	clientFlags
+	reasonFlag
 	Name string `arg:"" help:"Name of the service."`
 }
 
@@ -156,7 +158,7 @@ first it shows the draining service, which is removed all the same (exit code 3)
 
 // Run drains and removes.
 func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodDelete, servicePath(c.Name), nil)
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodDelete, servicePath(c.Name), nil)
 	if err != nil {
 		return err
 	}

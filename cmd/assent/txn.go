@@ -299,6 +299,7 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 
 type txnRollbackCmd struct {
 	clientFlags
+	reasonFlag
 	ID string `arg:"" help:"Id of the transaction."`
 }
 
@@ -310,7 +311,7 @@ refused. A transaction whose commit is decided stays committed (exit code 4).`
 
 // Run aborts.
 func (c *txnRollbackCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/rollback", nil)
+	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, transactionPath(c.ID)+"/rollback", nil)
 	if err != nil {
 		return err
 	}
@@ -320,7 +321,7 @@ func (c *txnRollbackCmd) Run(ctx context.Context, std *streams) error {
 type txnResolveCmd struct {
 	clientFlags
 	ID   string `arg:"" help:"Id of the transaction."`
-	Note string `required:"" help:"What was found and done; kept with the transaction."`
+	Note string `required:"" aliases:"reason" help:"What was found and done; kept with the transaction."`
 
 	AfterCommit *string `enum:"run,drop" placeholder:"run|drop" help:"What becomes of the after-commit actions that the hazard holds back; required if there are any."`
 }

@@ -1,9 +1,9 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
@@ -12,7 +12,7 @@ import (
 
 // Audit lists what operators did, the latest first.
 func (l Lists) Audit(ctx context.Context, q wire.AuditQuery) (wire.AuditPage, error) {
-	size := cmp.Or(max(q.PageSize, 0), 100)
+	size := pageSize(q.PageSize)
 	list, err := merge(l, size, wire.AuditOrder, func(at uint32, behind *wire.AuditEntry, size int) ([]wire.AuditEntry, error) {
 		part := wire.AuditQuery{PageSize: size, PageToken: q.PageToken}
 		if behind != nil {
@@ -38,7 +38,7 @@ func (n *Node) AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]wir
 	}
 	var list []wire.AuditEntry
 	for _, e := range trail {
-		v := wire.AuditEntry{At: unixMs(e.AtMs), Shard: at, Number: e.Number, Action: e.Deed.String(), Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason}
+		v := wire.AuditEntry{At: unixMs(e.AtMs), Shard: at, Number: e.Number, Action: e.Deed.String(), Subject: e.Subject, Detail: e.Detail, By: validText(e.By), Reason: validText(e.Reason)}
 		if behind == nil || wire.AuditOrder(behind, &v) < 0 {
 			list = append(list, v)
 		}
@@ -51,3 +51,6 @@ func (n *Node) AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]wir
 func (n *Node) Transferred(ctx context.Context, of uint32, detail string) error {
 	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.Transferred{Token: t, Shard: of, Detail: detail} })
 }
+
+// validText keeps one entry from making its whole page unfit for JSON and gRPC.
+func validText(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

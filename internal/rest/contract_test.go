@@ -72,6 +72,13 @@ var bodies = map[string]struct {
 	"Cluster":              {Cluster{}, nil},
 	"ClusterNode":          {ClusterNode{}, nil},
 	"ShardPlacement":       {ShardPlacement{}, nil},
+
+	"AuditEntry":               {AuditEntry{}, nil},
+	"ListAuditEntriesResponse": {AuditList{}, nil},
+	"ListAuditEntriesRequest": {struct {
+		PageSize  int    `json:"page_size"`
+		PageToken string `json:"page_token"`
+	}{}, nil},
 	"ListServicesRequest": {struct {
 		PageToken string `json:"page_token"`
 	}{}, nil},

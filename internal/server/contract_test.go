@@ -183,6 +183,8 @@ func TestBadInput(t *testing.T) {
 		{"locks of a page of no key", "GET", "/v1/locks?page_token=a/", ``, 400, "INVALID_FIELD", "page_token"},
 		{"locks on a page of no size", "GET", "/v1/locks?page_size=0", ``, 400, "INVALID_FIELD", "page_size"},
 		{"deadlocks of one service", "GET", "/v1/deadlocks?service=a", ``, 400, "UNKNOWN_FIELD", "service"},
+		{"trail on a page of another list", "GET", "/v1/audit?page_token=1-2-3x", ``, 400, "INVALID_FIELD", "page_token"},
+		{"trail on too large a page", "GET", "/v1/audit?page_size=1001", ``, 400, "INVALID_FIELD", "page_size"},
 
 		{"bad service name", "PUT", "/v1/services/Ledger", goodPut, 400, "INVALID_SERVICE", "name"},
 		{"service name that begins with a dot", "PUT", "/v1/services/.a", goodPut, 400, "INVALID_SERVICE", "name"},
@@ -473,6 +475,7 @@ func TestAnswers(t *testing.T) {
 		{"sealed.json", "POST", "/v1/transactions/" + someID + "/commit", "", 200},
 		{"locks.json", "GET", "/v1/locks", "", 200},
 		{"deadlocks.json", "GET", "/v1/deadlocks", "", 200},
+		{"audit.json", "GET", "/v1/audit", "", 200},
 		{"cluster.json", "GET", "/v1/cluster", "", 200},
 		{"cluster.json", "POST", "/v1/cluster/nodes/n2:drain", "", 200},
 		{"cluster.json", "POST", "/v1/cluster/nodes/n2@0f3a0002:undrain", "{}", 200},

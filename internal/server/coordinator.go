@@ -34,6 +34,7 @@ type Coordinator interface { //nolint:interfacebloat // one method for each meth
 	RemoveMember(ctx context.Context, name string) (wire.Cluster, error)
 	SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error)
 	TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error)
+	Audit(ctx context.Context, q wire.AuditQuery) (wire.AuditPage, error)
 	Backup(ctx context.Context) (*wire.Backup, error)
 	Health() wire.Health
 }

@@ -357,3 +357,8 @@ func committed(id string) (wire.Transaction, error) {
 	t := wire.Transaction{ID: id, State: "committed", Decided: someTime, Branches: []wire.Branch{{ID: "1", Service: "a", State: "committed", Vote: "yes", Operations: 1}}}
 	return t, reason.New(reason.AlreadyCommitted, "undo it with a transaction of its own", "transaction %s is committed", id)
 }
+
+func (f *fake) Audit(context.Context, wire.AuditQuery) (wire.AuditPage, error) {
+	e := wire.AuditEntry{At: someTime, Action: "rollback", Subject: someID, Detail: "begun by shop", By: "ops", Reason: "stuck"}
+	return wire.AuditPage{Entries: []wire.AuditEntry{e}, NextPageToken: e.Token()}, nil
+}

@@ -196,6 +196,8 @@ func TestBothProtocolsAnswerTheSame(t *testing.T) {
 	same("list deadlocks", cycles, err, "GET", "/v1/deadlocks", "")
 	cluster, err := assentv1.NewClusterServiceClient(conn).GetCluster(ctx, &assentv1.GetClusterRequest{})
 	same("cluster", cluster, err, "GET", "/v1/cluster", "")
+	trail, err := assentv1.NewClusterServiceClient(conn).ListAuditEntries(ctx, &assentv1.ListAuditEntriesRequest{})
+	same("audit", trail, err, "GET", "/v1/audit", "")
 }
 
 func dropResults(v any) {

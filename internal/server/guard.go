@@ -274,6 +274,14 @@ func (g *guard) Deadlocks(ctx context.Context) ([]wire.Deadlock, error) {
 	return g.next.Deadlocks(c.all(ctx))
 }
 
+func (g *guard) Audit(ctx context.Context, q wire.AuditQuery) (wire.AuditPage, error) {
+	c, err := g.allow(ctx, "ListAuditEntries")
+	if err != nil {
+		return wire.AuditPage{}, err
+	}
+	return g.next.Audit(c.all(ctx), q)
+}
+
 // Cluster tells who has no role only which cluster this is: clients ask that before they send a credential.
 func (g *guard) Cluster(ctx context.Context) (wire.Cluster, error) {
 	cluster, err := g.next.Cluster(ctx)

@@ -71,6 +71,9 @@ var methods = []method{
 	{name: "SetReplicas", rule: needs(access.Admin), verb: http.MethodPut, pattern: "/v1/cluster/replicas", serve: setReplicas},
 	{name: "TransferShard", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/shards/{shard}:transfer", serve: transferShard},
 
+	// audit.go
+	{name: "ListAuditEntries", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/audit", query: []string{"page_size", "page_token"}, serve: listAuditEntries},
+
 	// backup.go
 	{name: "Backup", rule: needs(access.Admin), verb: http.MethodGet, pattern: "/v1/backup", page: backupPage},
 

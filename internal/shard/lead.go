@@ -21,6 +21,11 @@ type leadership struct {
 	// unrecorded are ids without a record: their first one, BEGIN or ABORT, is on its way.
 	unrecorded map[txnid.ID]origin
 
+	// caller is that of the request that is being taken. unchecked are the callers of those that wait
+	// and were about an id without a record; see owner.go.
+	caller    Caller
+	unchecked map[Token]string
+
 	requests     requests
 	proposals    proposals
 	participants participants
@@ -44,6 +49,7 @@ func newLeadership(shards uint32) leadership {
 	return leadership{
 		runs:       map[txnid.ID]*run{},
 		unrecorded: map[txnid.ID]origin{},
+		unchecked:  map[Token]string{},
 		requests: requests{
 			records: map[txnid.ID][]waiter{}, steps: map[txnid.ID][]waiter{},
 			services: map[string][]serviceWaiter{}, removals: map[string][]Token{},

@@ -127,17 +127,13 @@ type Shard struct {
 	marks     timeMarks  // which log time it was when
 	deadlocks []Deadlock // the latest maxDeadlocks that this replica has seen as a leader, the oldest first
 
-	// unchecked are the callers of waiting requests about ids that had no record, until they are answered.
-	unchecked map[Token]string
-
-	caller  Caller       // of the request that is being taken
 	effects []txn.Effect // of the entry that is being applied
 	out     Ready        // what the driver has not taken over yet
 }
 
 // New returns a shard that follows.
 func New(cfg Config) *Shard {
-	return &Shard{cfg: cfg, st: txn.New(cfg.Shard, cfg.Shards), leadership: newLeadership(cfg.Shards), unchecked: map[Token]string{}}
+	return &Shard{cfg: cfg, st: txn.New(cfg.Shard, cfg.Shards), leadership: newLeadership(cfg.Shards)}
 }
 
 // Identify sets what the first leader of a new cluster writes into BOOT. It must

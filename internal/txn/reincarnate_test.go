@@ -25,7 +25,7 @@ func TestReincarnate(t *testing.T) {
 		t.Fatal("no members to drop")
 	}
 	expire := uint64(epochMs + 3_600_000)
-	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: expire}
+	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: expire, By: "ops", Reason: "fire"}
 	after, applied, err := Reincarnate(0, 1, before, change)
 	if err != nil || applied != index {
 		t.Fatal(applied, err)
@@ -69,6 +69,11 @@ func TestReincarnate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	last := len(r.trail) - 1
+	if e := r.trail[last]; e.Audit != (Audit{Deed: DeedRestore, Detail: "incarnation 5", By: "ops", Reason: "fire"}) || e.AtMs != expire {
+		t.Errorf("the trail ends with %+v", e)
+	}
+	r.trail = r.trail[:last]
 	r.incarnation, r.watermark, r.nowMs, r.lastGeneration, r.members, r.placement, r.membersChangedAt = s.incarnation, s.watermark, s.nowMs, s.lastGeneration, s.members, s.placement, s.membersChangedAt
 	if string(snapshotOf(r)) != string(before) {
 		t.Error("something else was changed")

@@ -4808,6 +4808,208 @@ func (x *ShardPlacement) GetLearners() []string {
 	return nil
 }
 
+// Asks for a page of the audit trail.
+type ListAuditEntriesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 1000. Absent: 100.
+	PageSize int32 `protobuf:"varint,1,opt,name=page_size,proto3" json:"page_size,omitempty"`
+	// next_page_token of the previous page.
+	PageToken     string `protobuf:"bytes,2,opt,name=page_token,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAuditEntriesRequest) Reset() {
+	*x = ListAuditEntriesRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAuditEntriesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAuditEntriesRequest) ProtoMessage() {}
+
+func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
+func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *ListAuditEntriesRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListAuditEntriesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// One page of the audit trail.
+type ListAuditEntriesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The latest first.
+	Entries []*AuditEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Absent: this was the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAuditEntriesResponse) Reset() {
+	*x = ListAuditEntriesResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAuditEntriesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAuditEntriesResponse) ProtoMessage() {}
+
+func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
+func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ListAuditEntriesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// Something that an operator did.
+type AuditEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When.
+	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	// settle, resolve, rollback, register, delete, drain, undrain, remove, transfer, replicas
+	// or restore.
+	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
+	// The transaction, service, node or shard. Absent: the cluster.
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	// More about it, for people.
+	Detail string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	// The identity. Absent: there was no login.
+	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	// Why, as the operator said.
+	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditEntry) Reset() {
+	*x = AuditEntry{}
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditEntry) ProtoMessage() {}
+
+func (x *AuditEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
+func (*AuditEntry) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *AuditEntry) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *AuditEntry) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *AuditEntry) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *AuditEntry) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *AuditEntry) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 var File_assent_v1_assent_proto protoreflect.FileDescriptor
 
 const file_assent_v1_assent_proto_rawDesc = "" +
@@ -5134,7 +5336,23 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06voters\x18\x04 \x03(\tR\x06voters\x12\x1a\n" +
-	"\blearners\x18\x05 \x03(\tR\blearners*{\n" +
+	"\blearners\x18\x05 \x03(\tR\blearners\"W\n" +
+	"\x17ListAuditEntriesRequest\x12\x1c\n" +
+	"\tpage_size\x18\x01 \x01(\x05R\tpage_size\x12\x1e\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\n" +
+	"page_token\"u\n" +
+	"\x18ListAuditEntriesResponse\x12/\n" +
+	"\aentries\x18\x01 \x03(\v2\x15.assent.v1.AuditEntryR\aentries\x12(\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\"\xaa\x01\n" +
+	"\n" +
+	"AuditEntry\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
+	"\x06action\x18\x02 \x01(\tR\x06action\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x0e\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason*{\n" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fWHEN_PREPARE\x10\x01\x12\f\n" +
@@ -5241,7 +5459,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"GetService\x12\x1c.assent.v1.GetServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/services/{name}\x12e\n" +
 	"\fListServices\x12\x1e.assent.v1.ListServicesRequest\x1a\x1f.assent.v1.ListServicesResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/services\x12a\n" +
 	"\rDeleteService\x12\x1f.assent.v1.DeleteServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/services/{name}\x12n\n" +
-	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake2\xf2\x04\n" +
+	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake2\xe2\x05\n" +
 	"\x0eClusterService\x12S\n" +
 	"\n" +
 	"GetCluster\x12\x1c.assent.v1.GetClusterRequest\x1a\x12.assent.v1.Cluster\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12d\n" +
@@ -5250,7 +5468,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"RemoveNode\x12\x1c.assent.v1.RemoveNodeRequest\x1a\x12.assent.v1.Cluster\" \x82\xd3\xe4\x93\x02\x1a*\x18/v1/cluster/nodes/{name}\x12a\n" +
 	"\vSetReplicas\x12\x1d.assent.v1.SetReplicasRequest\x1a\x12.assent.v1.Cluster\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\x1a\x14/v1/cluster/replicas\x12t\n" +
-	"\rTransferShard\x12\x1f.assent.v1.TransferShardRequest\x1a\x12.assent.v1.Cluster\".\x82\xd3\xe4\x93\x02(:\x01*\"#/v1/cluster/shards/{shard}:transferB4Z2github.com/assent-tx/assent/api/assent/v1;assentv1b\x06proto3"
+	"\rTransferShard\x12\x1f.assent.v1.TransferShardRequest\x1a\x12.assent.v1.Cluster\".\x82\xd3\xe4\x93\x02(:\x01*\"#/v1/cluster/shards/{shard}:transfer\x12n\n" +
+	"\x10ListAuditEntries\x12\".assent.v1.ListAuditEntriesRequest\x1a#.assent.v1.ListAuditEntriesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/auditB4Z2github.com/assent-tx/assent/api/assent/v1;assentv1b\x06proto3"
 
 var (
 	file_assent_v1_assent_proto_rawDescOnce sync.Once
@@ -5265,7 +5484,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -5331,25 +5550,28 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*Cluster)(nil),                     // 61: assent.v1.Cluster
 	(*ClusterNode)(nil),                 // 62: assent.v1.ClusterNode
 	(*ShardPlacement)(nil),              // 63: assent.v1.ShardPlacement
-	nil,                                 // 64: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 65: assent.v1.Service.ActionsEntry
-	(*durationpb.Duration)(nil),         // 66: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 67: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 68: google.protobuf.Timestamp
+	(*ListAuditEntriesRequest)(nil),     // 64: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 65: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 66: assent.v1.AuditEntry
+	nil,                                 // 67: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 68: assent.v1.Service.ActionsEntry
+	(*durationpb.Duration)(nil),         // 69: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 70: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 71: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	30,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	66,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	69,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	66,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	66,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	69,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	69,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	14,  // 5: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
 	16,  // 6: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	17,  // 7: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	31,  // 8: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 9: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	67,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	66,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	70,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	69,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 12: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	38,  // 13: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	17,  // 14: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -5357,15 +5579,15 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	24,  // 16: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	25,  // 17: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	25,  // 18: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	68,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	68,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	71,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	71,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	28,  // 21: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	68,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	71,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	29,  // 23: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	31,  // 24: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 25: assent.v1.Operation.when:type_name -> assent.v1.When
-	67,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	66,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	70,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	69,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 28: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	38,  // 29: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	3,   // 30: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
@@ -5373,102 +5595,106 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	4,   // 32: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	39,  // 33: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	40,  // 34: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	66,  // 35: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	69,  // 35: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	42,  // 36: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	68,  // 37: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	68,  // 38: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	68,  // 39: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	68,  // 40: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	66,  // 41: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	68,  // 42: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	71,  // 37: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	71,  // 38: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	71,  // 39: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	71,  // 40: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	69,  // 41: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	71,  // 42: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
 	5,   // 43: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	6,   // 44: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	7,   // 45: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	68,  // 46: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	71,  // 46: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	41,  // 47: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 48: assent.v1.Branch.when:type_name -> assent.v1.When
 	7,   // 49: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	68,  // 50: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	71,  // 50: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
 	45,  // 51: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	8,   // 52: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	9,   // 53: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
 	46,  // 54: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	64,  // 55: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	66,  // 56: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	66,  // 57: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	66,  // 58: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	67,  // 55: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	69,  // 56: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	69,  // 57: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	69,  // 58: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
 	45,  // 59: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	8,   // 60: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	9,   // 61: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
 	46,  // 62: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	10,  // 63: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	68,  // 64: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	68,  // 65: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	71,  // 64: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	71,  // 65: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
 	48,  // 66: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	65,  // 67: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	68,  // 68: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	68,  // 69: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	68,  // 70: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	68,  // 67: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	71,  // 68: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	71,  // 69: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	71,  // 70: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
 	47,  // 71: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
 	47,  // 72: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
 	62,  // 73: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
 	63,  // 74: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
 	11,  // 75: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	44,  // 76: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	44,  // 77: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	12,  // 78: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	13,  // 79: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	15,  // 80: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	19,  // 81: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	20,  // 82: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	21,  // 83: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	22,  // 84: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	26,  // 85: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	32,  // 86: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	33,  // 87: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	35,  // 88: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	36,  // 89: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	37,  // 90: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	43,  // 91: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	49,  // 92: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	50,  // 93: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	54,  // 94: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	52,  // 95: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	55,  // 96: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	56,  // 97: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	57,  // 98: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	58,  // 99: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	59,  // 100: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	60,  // 101: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	38,  // 102: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	38,  // 103: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	18,  // 104: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	38,  // 105: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	38,  // 106: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	38,  // 107: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	23,  // 108: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	27,  // 109: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	38,  // 110: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	34,  // 111: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	38,  // 112: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	38,  // 113: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	38,  // 114: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	47,  // 115: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	47,  // 116: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	51,  // 117: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	47,  // 118: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	53,  // 119: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	61,  // 120: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	61,  // 121: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	61,  // 122: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	61,  // 123: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	61,  // 124: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	61,  // 125: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	102, // [102:126] is the sub-list for method output_type
-	78,  // [78:102] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	66,  // 76: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	71,  // 77: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	44,  // 78: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	44,  // 79: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	12,  // 80: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	13,  // 81: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	15,  // 82: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	19,  // 83: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	20,  // 84: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	21,  // 85: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	22,  // 86: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	26,  // 87: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	32,  // 88: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	33,  // 89: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	35,  // 90: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	36,  // 91: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	37,  // 92: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	43,  // 93: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	49,  // 94: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	50,  // 95: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	54,  // 96: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	52,  // 97: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	55,  // 98: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	56,  // 99: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	57,  // 100: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	58,  // 101: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	59,  // 102: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	60,  // 103: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	64,  // 104: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	38,  // 105: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	38,  // 106: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	18,  // 107: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	38,  // 108: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	38,  // 109: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	38,  // 110: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	23,  // 111: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	27,  // 112: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	38,  // 113: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	34,  // 114: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	38,  // 115: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	38,  // 116: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	38,  // 117: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	47,  // 118: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	47,  // 119: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	51,  // 120: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	47,  // 121: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	53,  // 122: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	61,  // 123: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	61,  // 124: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	61,  // 125: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	61,  // 126: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	61,  // 127: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	61,  // 128: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	65,  // 129: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	105, // [105:130] is the sub-list for method output_type
+	80,  // [80:105] is the sub-list for method input_type
+	80,  // [80:80] is the sub-list for extension type_name
+	80,  // [80:80] is the sub-list for extension extendee
+	0,   // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -5482,7 +5708,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   54,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

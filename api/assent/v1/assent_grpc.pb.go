@@ -934,12 +934,13 @@ var RegistryService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	ClusterService_GetCluster_FullMethodName    = "/assent.v1.ClusterService/GetCluster"
-	ClusterService_DrainNode_FullMethodName     = "/assent.v1.ClusterService/DrainNode"
-	ClusterService_UndrainNode_FullMethodName   = "/assent.v1.ClusterService/UndrainNode"
-	ClusterService_RemoveNode_FullMethodName    = "/assent.v1.ClusterService/RemoveNode"
-	ClusterService_SetReplicas_FullMethodName   = "/assent.v1.ClusterService/SetReplicas"
-	ClusterService_TransferShard_FullMethodName = "/assent.v1.ClusterService/TransferShard"
+	ClusterService_GetCluster_FullMethodName       = "/assent.v1.ClusterService/GetCluster"
+	ClusterService_DrainNode_FullMethodName        = "/assent.v1.ClusterService/DrainNode"
+	ClusterService_UndrainNode_FullMethodName      = "/assent.v1.ClusterService/UndrainNode"
+	ClusterService_RemoveNode_FullMethodName       = "/assent.v1.ClusterService/RemoveNode"
+	ClusterService_SetReplicas_FullMethodName      = "/assent.v1.ClusterService/SetReplicas"
+	ClusterService_TransferShard_FullMethodName    = "/assent.v1.ClusterService/TransferShard"
+	ClusterService_ListAuditEntries_FullMethodName = "/assent.v1.ClusterService/ListAuditEntries"
 )
 
 // ClusterServiceClient is the client API for ClusterService service.
@@ -964,6 +965,9 @@ type ClusterServiceClient interface {
 	SetReplicas(ctx context.Context, in *SetReplicasRequest, opts ...grpc.CallOption) (*Cluster, error)
 	// Have another voter lead a shard.
 	TransferShard(ctx context.Context, in *TransferShardRequest, opts ...grpc.CallOption) (*Cluster, error)
+	// List what operators did, the latest first. Each shard keeps the latest 500 entries of
+	// each action.
+	ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesResponse, error)
 }
 
 type clusterServiceClient struct {
@@ -1034,6 +1038,16 @@ func (c *clusterServiceClient) TransferShard(ctx context.Context, in *TransferSh
 	return out, nil
 }
 
+func (c *clusterServiceClient) ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAuditEntriesResponse)
+	err := c.cc.Invoke(ctx, ClusterService_ListAuditEntries_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServiceServer is the server API for ClusterService service.
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
@@ -1056,6 +1070,9 @@ type ClusterServiceServer interface {
 	SetReplicas(context.Context, *SetReplicasRequest) (*Cluster, error)
 	// Have another voter lead a shard.
 	TransferShard(context.Context, *TransferShardRequest) (*Cluster, error)
+	// List what operators did, the latest first. Each shard keeps the latest 500 entries of
+	// each action.
+	ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }
 
@@ -1083,6 +1100,9 @@ func (UnimplementedClusterServiceServer) SetReplicas(context.Context, *SetReplic
 }
 func (UnimplementedClusterServiceServer) TransferShard(context.Context, *TransferShardRequest) (*Cluster, error) {
 	return nil, status.Error(codes.Unimplemented, "method TransferShard not implemented")
+}
+func (UnimplementedClusterServiceServer) ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListAuditEntries not implemented")
 }
 func (UnimplementedClusterServiceServer) mustEmbedUnimplementedClusterServiceServer() {}
 func (UnimplementedClusterServiceServer) testEmbeddedByValue()                        {}
@@ -1213,6 +1233,24 @@ func _ClusterService_TransferShard_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_ListAuditEntries_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAuditEntriesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).ListAuditEntries(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_ListAuditEntries_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).ListAuditEntries(ctx, req.(*ListAuditEntriesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ClusterService_ServiceDesc is the grpc.ServiceDesc for ClusterService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1243,6 +1281,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TransferShard",
 			Handler:    _ClusterService_TransferShard_Handler,
+		},
+		{
+			MethodName: "ListAuditEntries",
+			Handler:    _ClusterService_ListAuditEntries_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os/user"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// reasonFlag is of every command that the audit trail tells of, unless it has a text of its own.
+type reasonFlag struct {
+	Reason auditReason `placeholder:"TEXT" help:"Why; kept in the audit trail."`
+}
+
+type auditReason string
+
+// Validate is called by kong.
+func (r auditReason) Validate() error {
+	if len(r) > wire.MaxReasonBytes || !utf8.ValidString(string(r)) {
+		return fmt.Errorf("write at most %d bytes of UTF-8", wire.MaxReasonBytes)
+	}
+	return nil
+}
+
+// because has the client's requests carry a reason.
+func (c *client) because(r auditReason) *client {
+	c.reason = string(r)
+	return c
+}
+
+// localUser names who runs a command that needs no login; empty: that is not known.
+func localUser() string {
+	u, err := user.Current()
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("local user %.60s", u.Username)
+}
+
+// auditCmd is `assent audit`.
+type auditCmd struct {
+	clientFlags
+	PageSize  int    `default:"100" help:"Entries on a page, at most 1000."`
+	PageToken string `placeholder:"TOKEN" help:"Go on where the previous page ended."`
+}
+
+// Help is shown by --help.
+func (*auditCmd) Help() string {
+	return `Who settled, resolved or rolled back a transaction, changed a service or the cluster, or
+restored it, and why; the latest first. A request that changed nothing is not listed.
+
+  assent cluster drain n2 --reason "new kernel"
+  assent audit`
+}
+
+// Run lists one page.
+func (c *auditCmd) Run(ctx context.Context, std *streams) error {
+	q := url.Values{"page_size": {strconv.Itoa(c.PageSize)}}
+	if c.PageToken != "" {
+		q.Set("page_token", c.PageToken)
+	}
+	answer, err := c.client().do(ctx, http.MethodGet, "/v1/audit?"+q.Encode(), nil)
+	if err != nil {
+		return err
+	}
+	return show(&c.clientFlags, std.out, answer, auditText)
+}
+
+func auditText(out io.Writer, list *rest.AuditList) {
+	if len(list.Entries) == 0 {
+		fmt.Fprintln(out, "nothing in the audit trail")
+		return
+	}
+	w := table(out, "AT", "BY", "ACTION", "SUBJECT", "DETAIL", "REASON")
+	for _, e := range list.Entries {
+		row(w, e.At.Format(time.RFC3339), plain(e.By), plain(e.Action), plain(e.Subject), plain(e.Detail), plain(e.Reason))
+	}
+	_ = w.Flush() // into memory
+	if list.NextPageToken != "" {
+		fmt.Fprintf(out, "\nmore: --page-token %s\n", shellWord(list.NextPageToken))
+	}
+}

@@ -1,0 +1,17 @@
+package rest
+
+// AuditList is one page of the audit trail.
+type AuditList struct {
+	Entries       []AuditEntry `json:"entries"`
+	NextPageToken string       `json:"next_page_token,omitzero"`
+}
+
+// AuditEntry is something that an operator did.
+type AuditEntry struct {
+	At      Time   `json:"at"`
+	Action  string `json:"action"`
+	Subject string `json:"subject,omitzero"`
+	Detail  string `json:"detail,omitzero"`
+	By      string `json:"by,omitzero"`
+	Reason  string `json:"reason,omitzero"`
+}
