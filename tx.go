@@ -247,6 +247,8 @@ func (tx *Tx) commit(ctx context.Context) error {
 		}
 		taken = true
 		switch {
+		case tx.checked && errors.As(err, new(*Error)): // the check may commit it, whatever was refused
+			return unknown(tx.id, errors.New(err.Error()), told)
 		case err != nil:
 			return unknown(tx.id, err, told)
 		case t.Committed():

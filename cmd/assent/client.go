@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -62,7 +63,18 @@ func (r *refusal) Error() string {
 	if r.Hint != "" {
 		text += "\n  " + r.Hint
 	}
+	switch {
+	case r.Status == http.StatusUnauthorized:
+		text += "\n  commands log in with --token-file (ASSENT_TOKEN_FILE), or with --cert and --cert-key"
+	case r.Reason == discovery.ReasonRateLimited:
+		text += fmt.Sprintf("\n  try again in %v, or wait with --retry-for", r.RetryAfter.Round(time.Millisecond))
+	}
 	return text
+}
+
+// ofCaller: it is about who asks, and says nothing of an earlier try.
+func (r *refusal) ofCaller() bool {
+	return r.Status == http.StatusUnauthorized || r.Status == http.StatusForbidden || r.Reason == discovery.ReasonRateLimited
 }
 
 // retryable: the request was not taken, or asks what may be asked again.
@@ -111,6 +123,7 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (answer *discov
 	}
 	defer nodes.Close()
 	until, first := time.Now().Add(c.flags.RetryFor), true
+	taken := false // an earlier try may have been
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		answer, err := once(ctx, nodes, r)
 		var refused *refusal
@@ -126,16 +139,23 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (answer *discov
 		if err == nil {
 			return answer, nodes.Cluster(), nil
 		}
-		if refused != nil && !refused.retryable() || errors.Is(err, discovery.ErrMixed) || errors.Is(err, discovery.ErrCutOff) || time.Now().Add(pause).After(until) {
-			return nil, "", explain(nodes, err)
+		taken = taken || r.MaybeTaken() || errors.Is(err, errNoReason) || refused != nil && !refused.Untaken()
+		wait := pause/2 + rand.N(pause/2)
+		if refused != nil && refused.Status == http.StatusTooManyRequests {
+			wait = max(wait, refused.RetryAfter)
+		}
+		if refused != nil && !refused.retryable() || errors.Is(err, discovery.ErrMixed) || errors.Is(err, discovery.ErrCutOff) || time.Now().Add(wait).After(until) {
+			return nil, "", explain(nodes, err, taken)
 		}
 		select {
 		case <-ctx.Done():
-			return nil, "", explain(nodes, err)
-		case <-time.After(pause/2 + rand.N(pause/2)):
+			return nil, "", explain(nodes, err, taken)
+		case <-time.After(wait):
 		}
 	}
 }
+
+var errNoReason = errors.New("without a reason: is it a coordinator that answers there?")
 
 func once(ctx context.Context, nodes *discovery.Nodes, r *discovery.Request) (*discovery.Answer, error) {
 	answer, err := nodes.Do(ctx, r)
@@ -147,13 +167,13 @@ func once(ctx context.Context, nodes *discovery.Nodes, r *discovery.Request) (*d
 	}
 	refused := answer.Refusal()
 	if refused.Reason == "" {
-		return nil, &unreachable{fmt.Errorf("HTTP status %d without a reason: is it a coordinator that answers there?", refused.Status)}
+		return nil, &unreachable{fmt.Errorf("HTTP status %d %w", refused.Status, errNoReason)}
 	}
 	return nil, &refusal{refused}
 }
 
-// explain gives an error its exit code and says what to do.
-func explain(nodes *discovery.Nodes, err error) error {
+// explain gives an error its exit code and says what to do. taken: some try may have been.
+func explain(nodes *discovery.Nodes, err error, taken bool) error {
 	var (
 		refused *refusal
 		nobody  *unreachable
@@ -163,7 +183,14 @@ func explain(nodes *discovery.Nodes, err error) error {
 		return &exitError{exitUsage, err}
 	case errors.Is(err, discovery.ErrCutOff):
 		return &exitError{exitUnknown, err}
-	case errors.As(err, &refused):
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return &exitError{exitUnknown, fmt.Errorf("the certificate of %s is not trusted: %w", nodes, err)}
+	case errors.As(err, &refused) && refused.ofCaller():
+		if taken {
+			return &exitError{exitUnknown, fmt.Errorf("%w\n  an earlier try of the request has no answer", err)}
+		}
+		return &exitError{exitRefused, err}
+	case refused != nil:
 		if refused.retryable() || refused.Reason == string(reason.OutcomeUnknown) {
 			return &exitError{exitUnknown, err}
 		}

@@ -50,3 +50,22 @@ func TestResultsWithANameTwice(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalsOfTheCaller(t *testing.T) {
+	refused := func(status int, reason string) answer {
+		return answer{status, fmt.Sprintf(`{"details":[{"reason":%q},{"retryDelay":"3600s"}]}`, reason)}
+	}
+	for want, c := range map[string]struct {
+		answers []answer
+		code    int
+	}{
+		"--token-file":        {[]answer{refused(401, "UNAUTHENTICATED")}, exitRefused},
+		"safely with --id":    {[]answer{{http.StatusGatewayTimeout, ""}, refused(403, "PERMISSION_DENIED")}, exitUnknown},
+		"try again in 1h0m0s": {[]answer{refused(429, "RATE_LIMITED"), {http.StatusOK, committedTx}}, exitRefused},
+	} {
+		_, url := startFake(t, c.answers...)
+		if code, _, text := assent(t, "", "txn", "submit", "--op", "a=1", "--retry-for", "1m", "--url", url); code != c.code || !strings.Contains(text, want) {
+			t.Errorf("exit code %d, %s\nwant %d, %q", code, text, c.code, want)
+		}
+	}
+}
