@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/bench"
 )
@@ -32,12 +33,16 @@ type benchCmd struct {
 	Scaling      bool          `help:"Measure how the cost of a transaction grows with nodes, shards, services and open transactions, in about eight minutes. Of the settings above, none applies."`
 	Contention   bool          `help:"Measure transactions that get in each other's way - hot keys, long readers, reads that become writes - in about two and a half minutes. Of the settings above, --concurrency, --shards, --nodes and --duration (of each workload) apply."`
 	ByHand       string        `placeholder:"DSN" help:"Measure beside a loop written by hand, in turns: it keeps its log in this PostgreSQL database, with three synced commits for each transaction, and makes the same calls. Transactions are answered at the decision, and when they are completed. Of the settings above, --concurrency, --branches, --keys, --payload, --nodes, --shards, --rounds, --duration (of each) and --warmup apply. The schema assent_bench is made there anew."`
+	TLS          bool          `name:"tls" help:"Measure what TLS costs, on every connection: a coordinator with it and one without, in turns."`
+	Token        bool          `help:"Measure likewise what logins with a token and signed calls cost; with --tls: all three."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling: only the tables whose name contains this (shards, services, open, 3 nodes); with --contention: only such workloads (zipf, hot, reader, once, steps)."`
 	Participants string        `enum:"http,postgres,postgres-agents" default:"http" help:"Who takes part: http (services that answer at once), postgres (databases behind agents in the coordinator's process) or postgres-agents (each agent in a process of its own). With databases the floor is a loop that does the same by hand."`
 	DSN          []string      `name:"dsn" placeholder:"DSN" help:"A PostgreSQL database to move money between, once for each participant. The schema assent_bench is made there anew."`
 	URL          string        `help:"Aim at a running coordinator instead of starting one. It must reach this machine's loopback addresses."`
 	Dir          string        `type:"path" help:"Where the data goes; the disk that it is on is measured. Default: a temporary directory."`
 	Output       string        `enum:"text,json" default:"text" help:"text or json."`
+
+	Credentials discovery.Credentials `embed:""`
 }
 
 // Help is shown by --help.
@@ -67,6 +72,9 @@ func (c *benchCmd) Run() error {
 	}
 	if c.Actions && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || len(c.DSN) > 0 || c.Participants != "http") {
 		return &exitError{exitUsage, errors.New("--actions is a measurement of its own: leave out --suite, --scaling, --contention, --by-hand, --dsn and --participants")}
+	}
+	if err := c.checkProtection(); err != nil {
+		return err
 	}
 	if c.Suite {
 		suite, err := bench.RunSuite(ctx, self, c.Dir, os.Stderr)
@@ -109,7 +117,18 @@ func (c *benchCmd) Run() error {
 	cfg := bench.Config{
 		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
 		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
-		Apart: c.Participants == "postgres-agents", Actions: c.Actions,
+		Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
+	}
+	if c.TLS || c.Token {
+		report, err := bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr)
+		if err != nil {
+			return err
+		}
+		if c.Output == "json" {
+			return printJSON(report)
+		}
+		report.Print(os.Stdout)
+		return nil
 	}
 	if c.ByHand != "" {
 		if err := c.onItsOwn("--by-hand"); err != nil {
@@ -145,6 +164,20 @@ func (c *benchCmd) Run() error {
 	return nil
 }
 
+func (c *benchCmd) checkProtection() error {
+	switch {
+	case c.URL == "" && c.Credentials != discovery.Credentials{}:
+		return &exitError{exitUsage, errors.New("--token-file, --cert, --cert-key and --ca are for the coordinator at --url; --tls and --token make their own")}
+	case !c.TLS && !c.Token:
+		return nil
+	case c.Suite || c.Scaling || c.Contention || c.ByHand != "":
+		return &exitError{exitUsage, errors.New("--tls and --token are a measurement of their own: leave out --suite, --scaling, --contention and --by-hand")}
+	case c.Nodes > 1 && !c.TLS:
+		return &exitError{exitUsage, errors.New("logins in a cluster need TLS between its nodes: add --tls")}
+	}
+	return c.onItsOwn("--tls or --token")
+}
+
 func readDSN(flag string, text *string) error {
 	dsn, err := postgres.ParseDSN(*text)
 	if err != nil {
@@ -161,10 +194,12 @@ func printJSON(v any) error {
 }
 
 // benchParticipantsCmd is the hidden child process of bench.
-type benchParticipantsCmd struct{}
+type benchParticipantsCmd struct{ bench.ParticipantFiles }
 
 // Run serves until its standard input ends.
-func (benchParticipantsCmd) Run() error { return bench.ServeParticipants(os.Stdout, os.Stdin) }
+func (c *benchParticipantsCmd) Run() error {
+	return bench.ServeParticipants(os.Stdout, os.Stdin, c.ParticipantFiles)
+}
 
 // onItsOwn refuses what a comparison cannot use that starts its own processes.
 func (c *benchCmd) onItsOwn(flag string) error {

@@ -106,7 +106,7 @@ var Table = map[string]Package{
 	"internal/wiretest":  {Ring: Quiet},
 	"internal/serveproc": {Ring: Edge, Imports: []string{"internal/rest", "internal/txnid"}},
 	"internal/e2e":       {Ring: Edge, Imports: []string{".", "internal/check", "internal/check/linear", "internal/check/replay", "internal/ledger", "internal/serveproc", "internal/bench", "internal/pgtest"}},
-	"internal/bench":     {Ring: Edge, Imports: []string{".", "internal/contention", "internal/replog", "internal/serveproc", "internal/txnid"}},
+	"internal/bench":     {Ring: Edge, Imports: []string{".", "discovery", "internal/contention", "internal/pki", "internal/replog", "internal/serveproc", "internal/signature", "internal/txnid", "internal/typed"}},
 
 	"cmd/assent":      {Ring: Edge, Imports: []string{"..."}},
 	"scripts/openapi": {Ring: Quiet},

@@ -15,12 +15,14 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
 
+	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/serveproc"
 )
 
@@ -46,6 +48,9 @@ type Config struct {
 	NoFloor     bool          // do not measure the floor
 	DSNs        []string      // PostgreSQL databases to be the participants, by agents; empty: HTTP services that answer at once
 	Apart       bool          // each agent in a process of its own, not in the coordinator's
+
+	Credentials discovery.Credentials // for the coordinator at URL
+	secrets     secrets               // of the one that is started
 }
 
 // Report is what a run found. Rates are per second, times in milliseconds.
@@ -93,19 +98,29 @@ type Report struct {
 
 // Run runs the benchmark. It fails if any transaction did not take effect
 // exactly once at each of its participants.
-func Run(ctx context.Context, cfg Config, progress io.Writer) (*Report, error) {
+func Run(ctx context.Context, cfg Config, progress io.Writer) (report *Report, err error) {
+	err = within(ctx, cfg, func(b *run) (err error) {
+		report, err = b.rounds(ctx, progress)
+		return err
+	})
+	return report, err
+}
+
+// within has a coordinator and its participants running while measure is.
+func within(ctx context.Context, cfg Config, measure func(*run) error) error {
 	if cfg.URL != "" && (cfg.Open > 0 || cfg.Nodes > 1 || cfg.Shards > 1) {
-		return nil, errors.New("transactions that stay open, several nodes and shards are for a coordinator of the benchmark's own: leave out --url, or the others")
+		return errors.New("transactions that stay open, several nodes and shards are for a coordinator of the benchmark's own: leave out --url, or the others")
 	}
 	dir := cfg.Dir
 	if dir == "" {
 		var err error
 		if dir, err = os.MkdirTemp("", "assent-bench-"); err != nil {
-			return nil, err
+			return err
 		}
 		defer os.RemoveAll(dir)
 	}
 	b := &run{cfg: cfg, coord: &coordinator{}, dir: dir, http: newClient(cfg.Concurrency)}
+	b.http.Transport.(*http.Transport).TLSClientConfig = cfg.secrets.tls
 	defer b.http.CloseIdleConnections()
 	if len(cfg.DSNs) > 0 {
 		b.work = &postgresWorkload{cfg: cfg}
@@ -115,15 +130,15 @@ func Run(ctx context.Context, cfg Config, progress io.Writer) (*Report, error) {
 	defer b.work.stop()
 	flags, err := b.work.before(ctx, dir)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	stop, err := b.startCoordinator(ctx, append(flags, cfg.ServeFlags...))
+	stop, err := b.startCoordinator(ctx, slices.Concat(flags, cfg.ServeFlags, cfg.secrets.serveFlags))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer stop()
 	if err := b.work.start(ctx, b); err != nil {
-		return nil, err
+		return err
 	}
 	defer func() {
 		if b.silent != nil {
@@ -131,16 +146,21 @@ func Run(ctx context.Context, cfg Config, progress io.Writer) (*Report, error) {
 		}
 	}()
 	if err := b.background(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	return b.rounds(ctx, progress)
+	return measure(b)
 }
 
 // startCoordinator starts the nodes, unless the coordinator runs already.
 func (b *run) startCoordinator(ctx context.Context, flags []string) (stop func(), err error) {
 	if b.cfg.URL != "" {
 		b.coord.urls = []string{b.cfg.URL}
-		return func() {}, nil
+		nodes, err := discovery.New(discovery.Config{Endpoints: b.coord.urls, Credentials: b.cfg.Credentials, Static: true})
+		if err != nil {
+			return nil, err
+		}
+		b.http = &http.Client{Transport: &running{b.cfg.URL, nodes, b.http.Transport}, Timeout: b.http.Timeout}
+		return nodes.Close, nil
 	}
 	b.coord.shards = max(b.cfg.Shards, 1)
 	// Those that are kept open come on top of what a coordinator admits by default.
@@ -156,6 +176,11 @@ func (b *run) startCoordinator(ctx context.Context, flags []string) (stop func()
 	}
 	if err != nil {
 		return nil, err
+	}
+	if trust := b.cfg.secrets.tls; trust != nil {
+		for _, n := range nodes.Nodes {
+			n.ExpectTLS(trust)
+		}
 	}
 	if err := nodes.Start(ctx); err != nil {
 		nodes.Close()

@@ -23,7 +23,7 @@ type httpWorkload struct {
 func (w *httpWorkload) before(context.Context, string) ([]string, error) { return nil, nil }
 
 func (w *httpWorkload) start(ctx context.Context, b *run) (err error) {
-	if w.parts, err = startParticipants(ctx, w.cfg.Binary); err != nil {
+	if w.parts, err = startParticipants(ctx, &w.cfg); err != nil {
 		return err
 	}
 	if w.log, err = openFloorLog(b.dir + "/floor"); err != nil {
@@ -34,7 +34,7 @@ func (w *httpWorkload) start(ctx context.Context, b *run) (err error) {
 		register = b.registerAction
 	}
 	for i := range w.cfg.Branches { // each a service of its own
-		if err := register(ctx, service(i), w.parts.url+w.path, 1024); err != nil {
+		if err := register(ctx, service(i), w.parts.url+w.path+"?"+service(i), 1024); err != nil {
 			return err
 		}
 	}

@@ -179,7 +179,7 @@ func (b *run) background(ctx context.Context) error {
 	if b.cfg.Services == 0 && b.cfg.Open == 0 {
 		return nil
 	}
-	silent, err := startParticipants(ctx, b.cfg.Binary)
+	silent, err := startParticipants(ctx, &b.cfg)
 	if err != nil {
 		return err
 	}
@@ -231,6 +231,9 @@ func (b *run) submit(ctx context.Context, c *client, id txnid.ID, body string) (
 
 // do sends a request and reads the whole answer into buf.
 func (b *run) do(req *http.Request, buf *bytes.Buffer) (int, []byte, error) {
+	if token := b.cfg.secrets.authorization; token != nil {
+		req.Header["Authorization"] = token
+	}
 	resp, err := b.http.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +17,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/assent-tx/assent/internal/signature"
 )
 
 // Participants serves services that vote yes, acknowledge and act at once, and counts
@@ -27,6 +30,9 @@ import (
 //	POST /reset   forgets all counts
 type Participants struct {
 	stripes [64]stripe
+
+	clusterKeys []signature.ClusterKey // nil: calls are not checked
+	serviceKeys sync.Map               // derived from them, by the names of services
 }
 
 const (
@@ -80,6 +86,10 @@ func (p *Participants) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		buf.Reset()
 		if _, err := buf.ReadFrom(http.MaxBytesReader(w, r.Body, 4<<20)); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		if err := p.verify(r, buf.Bytes()); err != nil {
+			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
 		answer := yes
@@ -168,17 +178,26 @@ func (p *Participants) audit() Audit {
 
 // ServeParticipants serves on a free loopback port, writes its address as one
 // line, and ends when its standard input does.
-func ServeParticipants(out io.Writer, in io.Reader) error {
+func ServeParticipants(out io.Writer, in io.Reader, files ParticipantFiles) error {
+	p := NewParticipants()
+	config, err := files.read(p)
+	if err != nil {
+		return err
+	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	srv := &http.Server{Handler: NewParticipants(), ReadHeaderTimeout: 10 * time.Second}
+	scheme := "http://"
+	if config != nil {
+		scheme, ln = "https://", tls.NewListener(ln, config)
+	}
+	srv := &http.Server{Handler: p, ReadHeaderTimeout: 10 * time.Second}
 	go func() {
 		_, _ = io.Copy(io.Discard, in)
 		_ = srv.Close()
 	}()
-	if _, err := fmt.Fprintln(out, "http://"+ln.Addr().String()); err != nil {
+	if _, err := fmt.Fprintln(out, scheme+ln.Addr().String()); err != nil {
 		return err
 	}
 	if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
@@ -195,8 +214,8 @@ type participants struct {
 	client *http.Client
 }
 
-func startParticipants(ctx context.Context, binary string) (*participants, error) {
-	cmd := exec.Command(binary, "bench-participants")
+func startParticipants(ctx context.Context, cfg *Config) (*participants, error) {
+	cmd := exec.Command(cfg.Binary, append([]string{"bench-participants"}, cfg.secrets.participantFlags...)...)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -209,7 +228,7 @@ func startParticipants(ctx context.Context, binary string) (*participants, error
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start participants: %w", err)
 	}
-	p := &participants{cmd: cmd, stdin: stdin, client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 30 * time.Second}}
+	p := &participants{cmd: cmd, stdin: stdin, client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg.secrets.tls}, Timeout: 30 * time.Second}}
 	line := make(chan string, 1)
 	go func() {
 		text, _ := bufio.NewReader(stdout).ReadString('\n')

@@ -5,6 +5,7 @@ package serveproc
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -112,6 +113,11 @@ func listen(port int) (net.Listener, error) {
 
 // Use has the next start run another binary.
 func (p *Process) Use(binary string) { p.binary = binary }
+
+// ExpectTLS is for a process whose flags give it a certificate.
+func (p *Process) ExpectTLS(trust *tls.Config) {
+	p.URL, p.client.Transport = "https://"+p.http, &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust}
+}
 
 // LogFile is where the process writes what it has to say.
 func (p *Process) LogFile() string { return p.Data + ".log" }
