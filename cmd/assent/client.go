@@ -63,10 +63,7 @@ func (r *refusal) Error() string {
 	if r.Hint != "" {
 		text += "\n  " + r.Hint
 	}
-	switch {
-	case r.Status == http.StatusUnauthorized:
-		text += "\n  commands log in with --token-file (ASSENT_TOKEN_FILE), or with --cert and --cert-key"
-	case r.Reason == discovery.ReasonRateLimited:
+	if r.Reason == discovery.ReasonRateLimited {
 		text += fmt.Sprintf("\n  try again in %v, or wait with --retry-for", r.RetryAfter.Round(time.Millisecond))
 	}
 	return text

@@ -59,7 +59,7 @@ func TestRefusalsOfTheCaller(t *testing.T) {
 		answers []answer
 		code    int
 	}{
-		"--token-file":        {[]answer{refused(401, "UNAUTHENTICATED")}, exitRefused},
+		"UNAUTHENTICATED":     {[]answer{refused(401, "UNAUTHENTICATED")}, exitRefused},
 		"safely with --id":    {[]answer{{http.StatusGatewayTimeout, ""}, refused(403, "PERMISSION_DENIED")}, exitUnknown},
 		"try again in 1h0m0s": {[]answer{refused(429, "RATE_LIMITED"), {http.StatusOK, committedTx}}, exitRefused},
 	} {
