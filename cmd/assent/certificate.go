@@ -1,13 +1,11 @@
 package main
 
 import (
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/pki"
 	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/typed"
 )
 
 // certificates makes the TLS of a node from the files that its settings name. They are read at each
@@ -69,6 +68,7 @@ func (c *certificates) participants(node *member.Config) error {
 		if err != nil {
 			return err
 		}
+		node.Calls.Authorities = func() *x509.CertPool { return services().WithSystem() }
 		if c.Identities != "" { // without logins one authority may serve both: the API is open to services anyway
 			c.outsiders["--participant-ca"] = services
 		}
@@ -100,7 +100,7 @@ func (c *certificates) peers(port *peer.Config) error {
 	c.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_peer_certificate_expires_seconds", Help: "Unix time at which the certificate between nodes expires; 0: it cannot be read.",
 	}, func() float64 {
-		cert, err := pki.ReadPair(c.PeerCert, c.PeerKey)
+		cert, err := typed.AnyKeyPair(c.PeerCert, c.PeerKey)
 		if err != nil {
 			return 0
 		}
@@ -144,17 +144,16 @@ func (c *certificates) nodesAlone(authorities []*x509.Certificate) error {
 // pair follows a certificate and its key. While a renewal has replaced only one of them, the former
 // two count. Unless it is strict, what earlier versions started with is only warned of.
 func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool) (func() *tls.Certificate, error) {
-	var warned sync.Once
-	latest, err := renewed(flags, c.log, func() (*tls.Certificate, error) {
-		flaw := pki.CheckPair(certFile, keyFile)
-		cert, err := pki.ReadPair(certFile, keyFile)
-		if err != nil || strict {
-			return cert, cmp.Or(err, flaw)
+	latest, err := renewed(flags, c.log, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
+		cert, flaw := typed.KeyPair(certFile, keyFile)
+		if flaw == nil || strict {
+			return cert, flaw
 		}
-		if flaw != nil {
-			warned.Do(func() { c.log.Warn("a certificate is used in spite of a flaw", "flag", flags, "error", flaw) })
+		cert, err := typed.AnyKeyPair(certFile, keyFile)
+		if err == nil {
+			c.log.Warn("a certificate is used in spite of a flaw", "flag", flags, "error", flaw)
 		}
-		return cert, nil
+		return cert, err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flags, err)
@@ -165,7 +164,7 @@ func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool) (
 
 // bundle follows a file of authorities.
 func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
-	latest, err := renewed("--"+flag, c.log, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
+	latest, err := renewed("--"+flag, c.log, []string{file}, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}

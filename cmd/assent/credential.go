@@ -23,7 +23,7 @@ func actionCredentials(c *config.Serve, log *slog.Logger) (map[string]rmhttp.Cre
 	credentials := make(map[string]rmhttp.Credential, len(given))
 	for _, g := range given {
 		flag := "--credential " + g.Name
-		header, err := renewed(flag, log, func() (http.Header, error) { return readHeaders(g.File) })
+		header, err := renewed(flag, log, []string{g.File}, func() (http.Header, error) { return readHeaders(g.File) })
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", flag, err)
 		}

@@ -20,10 +20,6 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 	if err != nil {
 		return member.Config{}, err
 	}
-	authorities, err := participantAuthorities(c.ParticipantCA, log)
-	if err != nil {
-		return member.Config{}, err
-	}
 	keys, err := signingKeys(c.SigningKeys, log)
 	if err != nil {
 		return member.Config{}, err
@@ -37,7 +33,7 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Protection: c.protection(), Registry: registry, Logger: log,
 		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version()},
-		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Authorities: authorities, Credentials: credentials, SigningKeys: keys},
+		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys},
 		Cluster: cluster.Config{Replicas: c.Replicas},
 		Node: node.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,

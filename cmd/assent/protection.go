@@ -2,9 +2,9 @@ package main
 
 import (
 	"log/slog"
-	"net"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -24,15 +24,11 @@ func (c *serveCmd) protection() string {
 // exposed describes the unprotected listeners that other machines can reach.
 func (c *serveCmd) exposed() (list []string) {
 	for _, l := range c.Unprotected() {
-		if host, _, _ := net.SplitHostPort(l.Address); !isLoopback(host) {
+		if !config.OnLoopback(l.Address) {
 			list = append(list, l.String())
 		}
 	}
 	return list
-}
-
-func isLoopback(host string) bool {
-	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
 func (c *serveCmd) warnIfOpen(log *slog.Logger) {

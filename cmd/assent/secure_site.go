@@ -149,7 +149,7 @@ func dataSetting(dir string) string {
 // the host may be that of a router in front of it.
 func (s site) addressSettings(clustered bool) string {
 	listen := func(flag, scheme string, offset int) string {
-		if isLoopback(s.hosts[0]) {
+		if config.OnLoopback(s.address(0)) {
 			return fmt.Sprintf("%s: %q\n", flag, s.address(offset))
 		}
 		return fmt.Sprintf("%s: \":%d\"\nadvertise-%[1]s: %[3]q\n", flag, s.port+offset, scheme+s.address(offset))

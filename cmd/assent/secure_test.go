@@ -25,10 +25,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/pki"
 	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/typed"
 )
 
 // secured is what `assent secure init` has made, with a client "shop" that may read at node n1.
@@ -82,7 +84,7 @@ func (s *secured) read(name string) string {
 }
 
 func (s *secured) pair(name string) *tls.Certificate {
-	pair, err := pki.ReadPair(s.file(name+".pem"), s.file(name+".key"))
+	pair, err := typed.KeyPair(s.file(name+".pem"), s.file(name+".key"))
 	s.ok(err)
 	return pair
 }
@@ -350,6 +352,7 @@ func TestSecureChangesNothingForBadInput(t *testing.T) {
 
 func TestProtectionIsThatOfTheWorstListener(t *testing.T) {
 	logins := config.Security{TLSCert: "c", Identities: "i"}
+	signed := config.Security{TLSCert: "c", Identities: "i", SigningKeys: "k"}
 	for _, c := range []struct {
 		config.Serve
 		want string
@@ -360,6 +363,9 @@ func TestProtectionIsThatOfTheWorstListener(t *testing.T) {
 		{config.Serve{HTTP: ":1", Security: config.Security{Identities: "i"}}, "none"},
 		{config.Serve{HTTP: ":1", Pprof: ":4", Security: logins}, "none"},
 		{config.Serve{HTTP: ":1", Security: logins}, "full"},
+		{config.Serve{HTTP: ":1", Security: logins, Agents: []*agent.Settings{{Listen: "127.0.0.1:0"}}}, "loopback"},
+		{config.Serve{HTTP: ":1", Security: signed, Agents: []*agent.Settings{{Listen: "127.0.0.1:0"}}}, "full"},
+		{config.Serve{HTTP: ":1", Security: signed, Agents: []*agent.Settings{{Listen: ":5"}}}, "none"},
 	} {
 		var logged strings.Builder
 		cmd := &serveCmd{Serve: c.Serve}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"strings"
 )
 
@@ -82,5 +83,16 @@ func (s *Serve) Unprotected() (open []Listener) {
 	add(len(lacks) > 0, "--grpc", s.GRPC, "needs "+strings.Join(lacks, ", "))
 	add(s.PeerCert == "", "--peer", s.Peer, "needs --peer-cert, --peer-key, --peer-ca")
 	add(true, "--pprof", s.Pprof, "has no login: leave it out")
+	for _, a := range s.Agents {
+		name := "the agent of " + a.Service + " at"
+		add(s.SigningKeys == "" && a.ServiceKeyFile == "" && a.CallerCA == "", name, a.Listen, "needs --signing-keys")
+		add(a.TLSCert == "" && !OnLoopback(a.Listen), name, a.Listen, "needs a tls-cert and a tls-key among its own settings")
+	}
 	return open
+}
+
+// OnLoopback reports whether host:port is out of the reach of other machines.
+func OnLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }

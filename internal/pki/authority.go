@@ -1,7 +1,7 @@
 // Package pki makes certificates and reads them from files.
 //
 //	authority.go  a certificate authority, and what it issues
-//	files.go      certificates, keys and bundles as operators supply them
+//	files.go      authorities and bundles as operators supply them
 //
 // The nodes of a cluster have an authority of their own for the port between them, which signs
 // nothing else. That is why no certificate of a client or a service is good there.

@@ -2,13 +2,10 @@ package pki
 
 import (
 	"bytes"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 
 	"github.com/assent-tx/assent/internal/typed"
 )
@@ -46,48 +43,22 @@ func (b *Bundle) Has(cert *x509.Certificate) bool {
 	})
 }
 
-// ReadPair reads a certificate and its key.
-func ReadPair(certFile, keyFile string) (*tls.Certificate, error) {
-	chain, err := typed.ReadFile(certFile, maxFileBytes)
+// WithSystem trusts the bundle and the authorities of the system.
+func (b *Bundle) WithSystem() *x509.CertPool {
+	pool, err := x509.SystemCertPool()
 	if err != nil {
-		return nil, err
+		return b.Pool // a machine without any
 	}
-	key, err := typed.ReadFile(keyFile, maxFileBytes)
-	if err != nil {
-		return nil, err
+	for _, cert := range b.Certificates {
+		pool.AddCert(cert)
 	}
-	if bytes.Contains(key, []byte("ENCRYPTED")) {
-		return nil, fmt.Errorf("the key in %s has a password: keep it without one, readable by this user alone (openssl pkey -in FILE)", keyFile)
-	}
-	pair, err := Pair{typed.PEM(chain), typed.PEM(key)}.TLS()
-	if err != nil {
-		return nil, fmt.Errorf("%s and %s are not a certificate and its key (%s): copy both again, in PEM, from where they were issued",
-			certFile, keyFile, strings.TrimPrefix(err.Error(), "tls: "))
-	}
-	return &pair, nil
-}
-
-// CheckPair finds what does not keep ReadPair from working, and is wrong all the same: a broken
-// certificate further up the chain, and a key that is no secret. The file's group may read the key,
-// which is how containers and system services are given theirs.
-func CheckPair(certFile, keyFile string) error {
-	if _, err := ReadBundle(certFile); err != nil {
-		return err
-	}
-	info, err := os.Stat(keyFile)
-	if err == nil && info.Mode().Perm()&0o006 != 0 {
-		return fmt.Errorf("every user of this machine may read or change the key in %s: run chmod o-rwx %[1]s", keyFile)
-	}
-	return err
+	return pool
 }
 
 // ReadAuthority reads one that is to issue certificates: the first of its file.
 func ReadAuthority(certFile, keyFile string) (*Authority, error) {
-	pair, err := ReadPair(certFile, keyFile)
+	pair, err := typed.KeyPair(certFile, keyFile)
 	if err != nil {
-		return nil, err
-	}
-	if err := CheckPair(certFile, keyFile); err != nil {
 		return nil, err
 	}
 	if !pair.Leaf.IsCA {

@@ -2,7 +2,9 @@ package typed
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"runtime"
@@ -40,12 +42,29 @@ func KeyPair(certFile, keyFile string) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := AddAuthorities(x509.NewCertPool(), chain); err != nil { // package tls passes over a broken link
+		return nil, fmt.Errorf("%s: %w", certFile, err)
+	}
+	return pairOf(certFile, keyFile, chain, key)
+}
+
+// AnyKeyPair is KeyPair for a key that may be exposed, and a chain that may be broken above its first certificate.
+func AnyKeyPair(certFile, keyFile string) (*tls.Certificate, error) {
+	chain, err1 := ReadFile(certFile, maxPEMBytes)
+	key, err2 := ReadFile(keyFile, maxPEMBytes)
+	if err := cmp.Or(err1, err2); err != nil {
+		return nil, err
+	}
+	return pairOf(certFile, keyFile, chain, key)
+}
+
+func pairOf(certFile, keyFile string, chain, key []byte) (*tls.Certificate, error) {
 	if bytes.Contains(key, []byte("ENCRYPTED")) {
 		return nil, fmt.Errorf("the key in %s has a password: keep it without one, readable by this user alone (openssl pkey -in FILE)", keyFile)
 	}
 	pair, err := tls.X509KeyPair(PEM(chain), PEM(key))
 	if err != nil {
-		return nil, fmt.Errorf("%s and %s are not a certificate and its key: %w", certFile, keyFile, err)
+		return nil, fmt.Errorf("%s and %s are not a certificate and its key (%w): copy both again from where they were issued", certFile, keyFile, err)
 	}
 	return &pair, nil
 }
