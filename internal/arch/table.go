@@ -108,6 +108,8 @@ var Table = map[string]Package{
 	"internal/e2e":       {Ring: Edge, Imports: []string{".", "internal/check", "internal/check/linear", "internal/check/replay", "internal/ledger", "internal/serveproc", "internal/bench", "internal/pgtest"}},
 	"internal/bench":     {Ring: Edge, Imports: []string{".", "discovery", "internal/contention", "internal/pki", "internal/replog", "internal/serveproc", "internal/signature", "internal/txnid", "internal/typed"}},
 
+	"internal/login/jwttest": {Ring: Edge},
+
 	"cmd/assent":      {Ring: Edge, Imports: []string{"..."}},
 	"scripts/openapi": {Ring: Quiet},
 }
@@ -127,7 +129,7 @@ var Libraries = map[string][]string{
 	"go.yaml.in/yaml":                     {"internal/login", "cmd/assent", "internal/config"},
 	"math/rand":                           {"internal/contention", "internal/sim", "internal/bench", "internal/ledger", "internal/replog", "internal/serveproc", "internal/node", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/check/linear"},
-	"testing":                             {"assenttest", "rm/rmtest", "internal/pgtest", "internal/sim", "internal/wiretest"},
+	"testing":                             {"assenttest", "rm/rmtest", "internal/login/jwttest", "internal/pgtest", "internal/sim", "internal/wiretest"},
 }
 
 // pureImports is all that the pure ring may import of others: each gives the

@@ -29,9 +29,22 @@ type content struct {
 
 type identity struct {
 	Name         string   `yaml:"name"`
-	Roles        []string `yaml:"roles,flow"`
+	Roles        roleList `yaml:"roles,flow"`
 	Tokens       []string `yaml:"tokens,omitempty"` // the oldest first
 	Certificates []string `yaml:"certificates,omitempty"`
+}
+
+type roleList []string
+
+// UnmarshalYAML refuses [submit:bank,admin]: that means two services, and YAML reads two roles.
+func (r *roleList) UnmarshalYAML(list *yaml.Node) error {
+	for i := 1; i < len(list.Content); i++ {
+		role, next := list.Content[i-1], list.Content[i]
+		if strings.Contains(role.Value, ":") && next.Line == role.Line && next.Column == role.Column+len(role.Value)+1 {
+			return fmt.Errorf("line %d: write a role with a scope in quotes", role.Line)
+		}
+	}
+	return list.Decode((*[]string)(r))
 }
 
 type digest = [sha256.Size]byte

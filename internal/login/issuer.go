@@ -41,7 +41,7 @@ type issuer struct {
 type rule struct {
 	Claim string   `yaml:"claim"`
 	Value string   `yaml:"value"`
-	Roles []string `yaml:"roles"`
+	Roles roleList `yaml:"roles"`
 
 	granted access.Roles
 }

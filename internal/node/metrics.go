@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/wire"
 )
 
 // Metrics are a node's meters. A nil *Metrics measures nothing.
@@ -332,7 +333,7 @@ func (n *Node) observe(idx uint32, e *shard.Notice) {
 			"transaction", e.ID.String(), "service", e.Service, "kind", e.Text, "decided_commit", e.Committed)
 	case shard.NoticeStuck:
 		n.log.Error("STUCK: an action of an aborted transaction cannot be undone; it is asked for until it is, or until somebody settles it",
-			"transaction", e.ID.String(), "service", e.Service, "error", e.Text)
+			"transaction", e.ID.String(), "service", e.Service, "error", wire.Cause(e.Text))
 	case shard.NoticeLeading:
 		n.log.Info("leading", "shard", idx, "open_transactions", e.N)
 	case shard.NoticeFollowing:
@@ -359,9 +360,9 @@ func (n *Node) observe(idx uint32, e *shard.Notice) {
 		switch {
 		case e.N < 4 || e.N&(e.N-1) != 0:
 		case e.Phase == shard.PhaseDo: // in a saga or the outbox, that may go on for weeks
-			n.log.Warn("an action is not done yet", "transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", e.Text)
+			n.log.Warn("an action is not done yet", "transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Cause(e.Text))
 		case e.Phase == shard.PhaseCommit || e.Phase == shard.PhaseRollback || e.Phase == shard.PhaseUndo:
-			n.log.Warn("a decided branch is not acknowledged yet", "transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", e.Text)
+			n.log.Warn("a decided branch is not acknowledged yet", "transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Cause(e.Text))
 		}
 	case shard.NoticeDeadlock:
 		n.log.Info("deadlock broken", "shard", idx, "victim", e.ID.String(), "cycle", e.Text)

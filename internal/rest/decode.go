@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
@@ -77,6 +78,9 @@ func syntaxError(data []byte, err error) error {
 		return reason.New(reason.InvalidJSON, "save it as UTF-8", "the body is UTF-16 or UTF-32")
 	}
 	field := fieldPath(syntax.JSONPointer)
+	if m := inPayload.FindString(string(syntax.JSONPointer) + "/"); m != "" && !errors.Is(err, io.ErrUnexpectedEOF) {
+		return PayloadError(data, err, fieldPath(jsontext.Pointer(strings.TrimSuffix(m, "/"))))
+	}
 	switch {
 	case errors.Is(err, jsontext.ErrDuplicateName):
 		return reason.New(reason.InvalidJSON, "name every field once", "field %q stands twice", field).About(field)
@@ -86,6 +90,22 @@ func syntaxError(data []byte, err error) error {
 	at := min(int(syntax.ByteOffset), len(data))
 	return reason.New(reason.InvalidJSON, hintAt(data[at:]),
 		"the body is not JSON: %v at byte %d, line %d", syntax.Err, at, 1+bytes.Count(data[:at], []byte("\n"))).About(field)
+}
+
+var inPayload = regexp.MustCompile(`^/(operations/\d+|check)/payload/`)
+
+// PayloadError tells where in data a payload is not JSON. It quotes nothing of it, not even a name:
+// errors end up in logs.
+func PayloadError(data []byte, err error, field string) error {
+	at := 0
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		at = min(int(syntax.ByteOffset), len(data))
+	}
+	fault, hint := "is not JSON in UTF-8", hintAt(data[at:])
+	if errors.Is(err, jsontext.ErrDuplicateName) {
+		fault, hint = "has a name twice", "name every field once"
+	}
+	return reason.New(reason.InvalidJSON, hint, "field %q %s, at byte %d, line %d", field, fault, at, 1+bytes.Count(data[:at], []byte("\n"))).About(field)
 }
 
 // hintAt says what people write where JSON has something else.

@@ -88,7 +88,7 @@ func TestBadInput(t *testing.T) {
 		{"bad UTF-8", "POST", "/v1/transactions", operations("{\"service\":\"a\",\"payload\":\"\xff\"}"), 400, "INVALID_JSON", "operations[0].payload"},
 		{"lone surrogate", "POST", "/v1/transactions", operations(`{"service":"a","payload":"\ud800"}`), 400, "INVALID_JSON", "operations[0].payload"},
 		{"duplicate field", "POST", "/v1/transactions", `{"operations":[],"operations":[]}`, 400, "INVALID_JSON", "operations"},
-		{"duplicate name in payload", "POST", "/v1/transactions", operations(`{"service":"a","payload":{"x":1,"x":2}}`), 400, "INVALID_JSON", "operations[0].payload.x"},
+		{"duplicate name in payload", "POST", "/v1/transactions", operations(`{"service":"a","payload":{"x":1,"x":2}}`), 400, "INVALID_JSON", "operations[0].payload"},
 		{"unknown field", "POST", "/v1/transactions", `{"operation":[]}`, 400, "UNKNOWN_FIELD", "operation"},
 		{"unknown field of other case", "POST", "/v1/transactions", `{"Operations":[]}`, 400, "UNKNOWN_FIELD", "Operations"},
 		{"unknown field below", "POST", "/v1/transactions", operations(`{"service":"a","payload":1,"lock":[]}`), 400, "UNKNOWN_FIELD", "operations[0].lock"},

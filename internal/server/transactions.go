@@ -271,8 +271,7 @@ func compactPayload(payload []byte, field string) ([]byte, error) {
 	}
 	v := jsontext.Value(payload)
 	if err := v.Compact(jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false)); err != nil {
-		return nil, reason.New(reason.InvalidJSON, "send one JSON value in UTF-8 with every name once in its object",
-			"field %q is not JSON: %v", field, err).About(field)
+		return nil, rest.PayloadError(payload, err, field)
 	}
 	return v, nil
 }

@@ -1,0 +1,39 @@
+package access
+
+import "testing"
+
+func TestScopes(t *testing.T) {
+	roles, err := Parse("submit:bank-*, hotel", "register:mail", "operate")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		role Role
+		name string
+		want bool
+	}{
+		{Submit, "bank-a", true},
+		{Submit, "hotel", true},
+		{Register, "mail", true},
+		{Read, "any", true},
+		{Submit, "bank", false},
+		{Submit, "hotel-b", false},
+		{Submit, "mail", false},
+		{Submit, "", false},
+		{Register, "hotel", false},
+		{Credential | ReadData | Admin, "mail", false},
+	} {
+		if got := roles.Covers(c.role, c.name); got != c.want {
+			t.Errorf("%v for %q: %v", c.role, c.name, got)
+		}
+	}
+}
+
+// TestBadRoles: above all, a scope that was left empty does not mean every service.
+func TestBadRoles(t *testing.T) {
+	for _, text := range []string{"", "root", "submit:", "submit:a,", "submit:*a", "submit:a*b", "submit:**", "submit:Bank", "read:a", "admin:a", "submit,read"} {
+		if roles, err := Parse(text); err == nil {
+			t.Errorf("%q is taken as %v", text, roles)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+// Package jwttest runs an issuer of JWTs for tests.
+package jwttest
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"encoding/json"
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+)
+
+// Issuer publishes one key over TLS.
+type Issuer struct {
+	URL   string
+	CA    string       // file with the authority of its certificate
+	Down  atomic.Bool  // it answers 503
+	Asked atomic.Int64 // requests so far
+
+	t   testing.TB
+	key atomic.Pointer[ecdsa.PrivateKey]
+}
+
+// Start runs one until the test ends.
+func Start(t testing.TB) *Issuer {
+	i := &Issuer{t: t, CA: filepath.Join(t.TempDir(), "issuer.pem")}
+	i.Rotate()
+	s := httptest.NewTLSServer(http.HandlerFunc(i.serve))
+	t.Cleanup(s.Close)
+	i.URL = s.URL
+	i.check(os.WriteFile(i.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600))
+	return i
+}
+
+func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
+	i.Asked.Add(1)
+	self := "https://" + r.Host
+	answer := map[string]any{"issuer": self, "jwks_uri": self + "/keys"}
+	if r.URL.Path == "/keys" {
+		answer = map[string]any{"keys": []any{map[string]string{"kty": "unknown"}, jose.JSONWebKey{Key: i.key.Load().Public()}}}
+	}
+	if i.Down.Load() || json.NewEncoder(w).Encode(answer) != nil {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+}
+
+// Rotate withdraws its key for a new one.
+func (i *Issuer) Rotate() {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	i.check(err)
+	i.key.Store(key)
+}
+
+// Sign makes a JWT. Unless the claims say otherwise, it is of "shop", for "assent", and lasts an hour.
+func (i *Issuer) Sign(claims map[string]any) string {
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: i.key.Load()}, nil)
+	i.check(err)
+	usual := map[string]any{"iss": i.URL, "sub": "shop", "aud": "assent", "exp": time.Now().Add(time.Hour).Unix()}
+	token, err := jwt.Signed(signer).Claims(usual).Claims(claims).Serialize()
+	i.check(err)
+	return token
+}
+
+func (i *Issuer) check(err error) {
+	if err != nil {
+		i.t.Fatal(err)
+	}
+}

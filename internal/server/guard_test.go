@@ -1,0 +1,194 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+const someTransaction = "/v1/transactions/" + someID
+
+// unreachable panics if anything is asked of it.
+type unreachable struct{ Coordinator }
+
+func TestEveryServiceNamedIsChecked(t *testing.T) {
+	const op, lock = `{"service":"ledger-a","payload":1}`, `"locks":[{"service":"ledger-a","key":"k"},{"service":"NAME","key":"k"}]`
+	closed, open := newWithLogins(t, unreachable{}, Logins{}), newWithLogins(t, &fake{}, Logins{})
+	for _, c := range []struct{ who, inScope, request, body string }{
+		{"submit", "ledger-b", "POST /v1/transactions", operations(op + `,{"service":"NAME","payload":1}`)},
+		{"submit", "ledger-b", "POST /v1/transactions:begin", `{"check":{"service":"NAME","action":"a","payload":1}}`},
+		{"submit", "ledger-b", "POST " + someTransaction + "/operations", `{"step_key":"k","operations":[` + op + `,{"service":"NAME","action":"a","payload":1}]}`},
+		{"submit", "ledger-b", "POST " + someTransaction + "/operations", `{"step":1,"operations":[` + op + `],` + lock + `}`},
+		{"submit", "ledger-b", "POST " + someTransaction + "/locks", `{"step":1,` + lock + `}`},
+		{"register", "ledger-a", "PUT /v1/services/NAME", goodPut},
+		{"register", "ledger-a", "GET /v1/services/NAME", ""},
+		{"register", "ledger-a", "DELETE /v1/services/NAME", ""},
+		{"register", "ledger-a", "POST /v1/services/NAME:wake", ""},
+		{"payments", "cards", "PUT /v1/services/pay", `{"actions":{"charge":{"do":"https://cards.invalid/","credential":"NAME"}}}`},
+	} {
+		open.expect(t, 200, c.who, strings.ReplaceAll(c.request, "NAME", c.inScope), strings.ReplaceAll(c.body, "NAME", c.inScope))
+		closed.expect(t, 403, c.who, strings.ReplaceAll(c.request, "NAME", "pay"), strings.ReplaceAll(c.body, "NAME", "pay"))
+	}
+}
+
+// TestGuardWithoutTheGate: a page that is open to all gets nothing out of the coordinator.
+func TestGuardWithoutTheGate(t *testing.T) {
+	g := reflect.ValueOf(newGuard(unreachable{}, newTrail(nil)))
+	for m := range reflect.TypeFor[Coordinator]().Methods() {
+		if m.Name == "Health" || m.Name == "Cluster" {
+			continue
+		}
+		args := []reflect.Value{reflect.ValueOf(t.Context())}
+		for i := 1; i < m.Type.NumIn(); i++ {
+			args = append(args, reflect.Zero(m.Type.In(i)))
+		}
+		if err, _ := g.MethodByName(m.Name).Call(args)[1].Interface().(error); !errors.Is(err, &reason.Error{Code: reason.Unauthenticated}) {
+			t.Errorf("%s: %v", m.Name, err)
+		}
+	}
+}
+
+const canary = "canary"
+
+// indiscreet tells everybody a transaction of "shop" and a service that have the canary wherever data can be.
+type indiscreet struct {
+	fake
+	t      wire.Transaction
+	s      wire.Service
+	err    error
+	caller wire.Caller
+}
+
+func newIndiscreet() *indiscreet {
+	c := &indiscreet{t: fullTransaction(), s: fullService()}
+	data, b := []byte(`"`+canary+`-data"`), &c.t.Branches[0]
+	b.Results, b.Payloads, b.Result, b.LastError = [][]byte{data}, [][]byte{data}, data, "status 500: "+canary
+	c.t.Owner, c.t.Abort.Message, c.s.Health.LastError, c.t.StepResults = "shop", canary, canary, [][]byte{[]byte(`"of the step"`)}
+	return c
+}
+
+func (c *indiscreet) Transaction(ctx context.Context, _ string) (wire.Transaction, error) {
+	c.caller = wire.CallerOf(ctx)
+	return c.t, c.err
+}
+
+func (c *indiscreet) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	return c.Transaction(ctx, id)
+}
+
+func (c *indiscreet) Commit(ctx context.Context, id string, _ wire.WaitMode) (wire.Transaction, error) {
+	return c.Transaction(ctx, id)
+}
+
+func (c *indiscreet) Enlist(context.Context, string, wire.Step) (wire.Transaction, error) {
+	return c.t, c.err
+}
+
+func (c *indiscreet) Resolve(context.Context, string, wire.Resolution) (wire.Transaction, error) {
+	return c.t, c.err
+}
+
+func (c *indiscreet) Settle(context.Context, string, string, wire.Settlement) (wire.Transaction, error) {
+	return c.t, c.err
+}
+
+func (c *indiscreet) Transactions(context.Context, wire.ListQuery) (wire.TransactionPage, error) {
+	return wire.TransactionPage{Transactions: []wire.Transaction{c.t}}, nil
+}
+
+func (c *indiscreet) Service(context.Context, string) (wire.Service, error) { return c.s, nil }
+
+func (c *indiscreet) Services(context.Context) ([]wire.Service, error) {
+	return []wire.Service{c.s}, nil
+}
+
+func (c *indiscreet) Wake(context.Context, string) (wire.Waking, error) {
+	return wire.Waking{Service: c.s, Error: canary}, nil
+}
+
+func TestWhoSeesData(t *testing.T) {
+	const join = `{"step_key":"k","operations":[{"service":"ledger-a","payload":1,"when":"now"}]}`
+	f := newIndiscreet()
+	s := newWithLogins(t, f, Logins{})
+	for _, c := range []struct{ blind, seeing, request, body, left string }{
+		{"read operate register", "shop read-data", "GET " + someTransaction, "", `"results_omitted":true`},
+		{"read operate", "read-data", "GET /v1/transactions", "", "status 500"},
+		{"operate", "shop", "POST " + someTransaction + "/rollback", "", "VOTED_NO"},
+		{"operate", "admin", "POST " + someTransaction + "/resolve", `{"note":"n"}`, ""},
+		{"operate", "admin", "POST " + someTransaction + "/branches/1:settle", `{"outcome":"committed","reason":"r"}`, ""},
+		{"submit", "shop", "POST " + someTransaction + "/operations", join, "of the step"},
+		{"read operate", "read-data register", "GET /v1/services/ledger-a", "", ""},
+		{"read operate", "read-data", "GET /v1/services", "", ""},
+		{"operate", "register", "POST /v1/services/ledger-a:wake", "", ""},
+	} {
+		for who := range strings.FieldsSeq(c.blind) {
+			if got := s.expect(t, 200, who, c.request, c.body); strings.Contains(got, canary) || !strings.Contains(got, c.left) {
+				t.Errorf("%s: %s: %s", who, c.request, got)
+			}
+		}
+		for who := range strings.FieldsSeq(c.seeing) {
+			if got := s.expect(t, 200, who, c.request, c.body); !strings.Contains(got, canary) || strings.Contains(got, "withheld") {
+				t.Errorf("%s: %s: %s", who, c.request, got)
+			}
+		}
+	}
+	f.t.Abort = &wire.Abort{Reason: reason.ExecuteRefused, Service: "ledger-a", Message: "no funds"}
+	if got := s.expect(t, 200, "submit", "POST "+someTransaction+"/operations", join); !strings.Contains(got, "no funds") {
+		t.Errorf("who joins is not told why its step was refused: %s", got)
+	}
+	f.err = reason.New(reason.AlreadyCommitted, "", "too late")
+	if got := s.expect(t, 409, "shop", "POST "+someTransaction+"/rollback", ""); strings.Contains(got, canary+"-data") || !strings.Contains(got, someID) {
+		t.Errorf("the details of an error: %s", got)
+	}
+	if strings.Contains(s.lines.String(), canary) {
+		t.Errorf("the audit log: %s", &s.lines)
+	}
+}
+
+func TestBadPayloadIsNotQuoted(t *testing.T) {
+	s := newServer(t, unreachable{}, Limits{})
+	for _, payload := range []string{`{"canary":1,"canary":2}`, `{"canary":{"a":nul}}`, `{"canary":"` + "\xff" + `"}`, `"\ud800canary"`} {
+		w := ask(t, s, "POST", "/v1/transactions", operations(`{"service":"a","payload":`+payload+`}`))
+		_, overGRPC := compactPayload([]byte(payload), "payload")
+		if w.Code != 400 || overGRPC == nil || strings.Contains(w.Body.String()+overGRPC.Error(), canary) {
+			t.Errorf("%s: %s, %v", payload, w.Body, overGRPC)
+		}
+	}
+}
+
+func TestHowFarCallersReach(t *testing.T) {
+	f := newIndiscreet()
+	s := newWithLogins(t, f, Logins{})
+	const get, post = "GET " + someTransaction, "POST " + someTransaction
+	for want, request := range map[wire.Caller]string{
+		{Name: "shop"}:                    get,
+		{Name: "read", Others: true}:      get,
+		{Name: "submit"}:                  post + "/rollback",
+		{Name: "register", Orphans: true}: post + "/rollback",
+		{Name: "operate", Others: true}:   post + "/rollback",
+		{Name: "admin"}:                   post + "/commit",
+	} {
+		want.Reason = "zu spät+"
+		if s.expect(t, 200, want.Name, request, "", rest.ReasonHeader, "zu%20sp%C3%A4t+"); f.caller != want {
+			t.Errorf("%s: %+v, want %+v", request, f.caller, want)
+		}
+	}
+	for _, bad := range []string{"100%", "%ff", "%1b", strings.Repeat("a", wire.MaxReasonBytes+1)} {
+		s.expect(t, 400, "operate", post+"/rollback", "", rest.ReasonHeader, bad)
+	}
+	if got := s.expect(t, 200, "payments", get, ""); !strings.Contains(got, "aborted") || strings.Contains(got, "ledger") {
+		t.Errorf("a service without a branch is told %s", got)
+	}
+	f.t.State = "committed"
+	s.expect(t, 403, "payments", get, "")
+	f.t.Owner = ""
+	s.expect(t, 200, "submit", get, "")
+	f.t.Branches[1].Service = "hotel"
+	s.expect(t, 403, "submit", get, "")
+}
