@@ -1,7 +1,6 @@
 package signature
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -40,9 +39,8 @@ func (k Key) Text() string { return servicePrefix + base64.StdEncoding.EncodeToS
 
 // Derive is the key of a service. Services keep it, so the way to it never changes.
 func (k ClusterKey) Derive(service string) Key {
-	mac := hmac.New(sha256.New, k)
-	mac.Write([]byte(service))
-	return mac.Sum(nil)
+	sum := macOf(k, []string{service}, nil)
+	return sum[:]
 }
 
 // Derive is the key of a service for each key of the cluster.

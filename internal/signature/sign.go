@@ -2,7 +2,6 @@ package signature
 
 import (
 	"crypto/hmac"
-	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"net/http"
@@ -125,9 +124,6 @@ func fits(list string, keys []Key, id, seconds string, body []byte) bool {
 }
 
 func (k Key) appendSignature(dst []byte, id, seconds string, body []byte) []byte {
-	mac := hmac.New(sha256.New, k)
-	head := []byte(id + "." + seconds + ".")
-	mac.Write(head)
-	mac.Write(body)
-	return base64.StdEncoding.AppendEncode(append(dst, "v1,"...), mac.Sum(head[:0]))
+	sum := macOf(k, []string{id, ".", seconds, "."}, body)
+	return base64.StdEncoding.AppendEncode(append(dst, "v1,"...), sum[:])
 }

@@ -1,0 +1,42 @@
+package signature
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"hash"
+	"sync"
+)
+
+// maxKeyed bounds the keys that one hasher remembers.
+const maxKeyed = 64
+
+// hasher keeps HMACs for their next use: setting one up costs more than hashing a call.
+type hasher struct {
+	keyed   map[string]hash.Hash
+	scratch [256]byte
+}
+
+var hashers = sync.Pool{New: func() any { return &hasher{keyed: map[string]hash.Hash{}} }}
+
+// macOf is the HMAC-SHA256 of the texts of head, and then body.
+func macOf(key []byte, head []string, body []byte) [sha256.Size]byte {
+	h := hashers.Get().(*hasher)
+	defer hashers.Put(h)
+	mac := h.keyed[string(key)]
+	if mac == nil {
+		if len(h.keyed) >= maxKeyed {
+			clear(h.keyed)
+		}
+		mac = hmac.New(sha256.New, key)
+		h.keyed[string(key)] = mac
+	} else {
+		mac.Reset()
+	}
+	joined := h.scratch[:0]
+	for _, text := range head {
+		joined = append(joined, text...)
+	}
+	mac.Write(joined)
+	mac.Write(body)
+	return [sha256.Size]byte(mac.Sum(h.scratch[:0]))
+}

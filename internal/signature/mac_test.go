@@ -1,0 +1,20 @@
+package signature
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"strings"
+	"testing"
+)
+
+func TestKeptHMACIsLikeANewOne(t *testing.T) {
+	for i := range 9 * maxKeyed {
+		key, head := []byte{byte(i / 3)}, strings.Repeat("h", i)
+		want := hmac.New(sha256.New, key)
+		want.Write([]byte(head + ".body"))
+		if got := macOf(key, []string{head, "."}, []byte("body")); !bytes.Equal(got[:], want.Sum(nil)) {
+			t.Fatalf("use %d differs", i)
+		}
+	}
+}
