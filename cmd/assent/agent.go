@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"reflect"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -113,11 +114,16 @@ func (c *serveCmd) startAgents(ctx context.Context, self string, guards []guard,
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	for i, s := range c.Agents {
-		if s.Coordinator == "" {
+		switch {
+		case s.OwnNode != nil && s.OwnNode.TLS != nil: // also while the node accepts both
+			s.OwnNode.Endpoints = []string{strings.Replace(self, "http:", "https:", 1)}
+		case s.OwnNode != nil:
+			s.OwnNode.Endpoints = []string{self}
+		case s.Coordinator == "":
 			s.Coordinator = self
 		}
 		running.Go(func() {
-			a, err := agent.Start(ctx, s, &agent.Process{Registry: registry, Logger: log, Guard: guards[i]})
+			a, err := agent.Start(ctx, s, &agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: guards[i]})
 			switch {
 			case errors.Is(err, context.Canceled):
 				return // told to end before it began

@@ -20,6 +20,8 @@ import (
 type secureCmd struct {
 	Init secureInitCmd `cmd:"" help:"Make the certificates, keys, admin token and configuration of a protected cluster."`
 	Cert secureCertCmd `cmd:"" help:"Issue or renew the certificate of a node, a client or a service."`
+
+	SigningKey secureSigningKeyCmd `cmd:"" help:"Print a new key for the nodes' --signing-keys."`
 }
 
 // issueFlags are those of both commands.

@@ -58,6 +58,9 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err := addTLS(&cfg, &c.Serve); err != nil {
 		return err
 	}
+	if err := c.protectAgents(&cfg); err != nil {
+		return err
+	}
 	logFailed := make(chan error, 1)
 	cfg.Log.OnFatal = func(err error) { logFailed <- err }
 	node, err := member.New(ctx, cfg)

@@ -65,3 +65,21 @@ func (c *serviceKeyCmd) Run(std *streams) error {
 	}
 	return nil
 }
+
+// secureSigningKeyCmd is `assent secure signing-key`.
+type secureSigningKeyCmd struct{}
+
+// Help is shown by --help.
+func (*secureSigningKeyCmd) Help() string {
+	return `To rotate the key without a restart or a failed call:
+
+  1. Add the new line to the --signing-keys file of every node.
+  2. Give each service what 'assent service key' prints now.
+  3. Remove the old line at every node, and the old key at every service.`
+}
+
+// Run prints one.
+func (*secureSigningKeyCmd) Run(std *streams) error {
+	_, err := fmt.Fprintln(std.out, signature.NewClusterKey().Text())
+	return err
+}

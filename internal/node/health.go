@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -24,7 +25,7 @@ func (n *Node) use(u *wire.Use, sh *shard.Shard, at uint32, service string) {
 	u.Failed = unixMs(h.FailedMs)
 	u.Health = wire.ServiceHealth{
 		Answered: unixMs(h.AnsweredMs), Failures: h.Failures, FailingSince: unixMs(h.FailingMs), LastError: h.LastError,
-		InFlight: flying, Waiting: h.Asked - flying + h.Paused, RetryAt: unixMs(h.RetryMs),
+		InFlight: flying, Waiting: h.Asked - flying + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: rm.Cause(h.LastError),
 	}
 	u.Health.Outbox, _ = sh.State().MailAt(service)
 }

@@ -73,6 +73,7 @@ type ServiceHealth struct {
 	RetryAt      Time   `json:"retry_at,omitzero"`
 	Outbox       uint32 `json:"outbox,omitzero"`
 	Stuck        uint32 `json:"stuck,omitzero"`
+	Cause        string `json:"cause,omitzero"`
 }
 
 // Waking is the answer to POST /v1/services/{name}:wake.

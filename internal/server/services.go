@@ -251,7 +251,7 @@ func serviceJSON(s *wire.Service) rest.Service {
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
-			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck),
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause,
 		},
 	}
 }
@@ -270,7 +270,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
-			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck),
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause,
 		},
 	}
 	if !s.Prepares() {

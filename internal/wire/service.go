@@ -49,6 +49,8 @@ type ServiceHealth struct {
 
 	Outbox int `json:"Outbox,omitzero"` // actions that are to follow commits
 	Stuck  int `json:"Stuck,omitzero"`  // undos that have failed for long
+
+	Cause string `json:"Cause,omitzero"` // of LastError, for programs: rm.SignatureRefused, or empty
 }
 
 // Waking is what a service said when it was asked at once for what it owes.
@@ -118,7 +120,7 @@ func (s *Service) Add(parts []Use) {
 			h.FailingSince = since
 		}
 		if !p.Failed.Before(failed) {
-			failed, h.LastError = p.Failed, p.Health.LastError
+			failed, h.LastError, h.Cause = p.Failed, p.Health.LastError, p.Health.Cause
 		}
 	}
 }

@@ -3813,7 +3813,10 @@ type ServiceHealth struct {
 	// Actions that are to follow commits, those of undecided transactions included.
 	Outbox uint32 `protobuf:"varint,8,opt,name=outbox,proto3" json:"outbox,omitempty"`
 	// Undos that have failed for a minute.
-	Stuck         uint32 `protobuf:"varint,9,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	Stuck uint32 `protobuf:"varint,9,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	// Why the last call failed, for programs; empty if that has no name. SIGNATURE_REFUSED: the
+	// service does not accept the coordinator's signature, certificate or credential.
+	Cause         string `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3909,6 +3912,13 @@ func (x *ServiceHealth) GetStuck() uint32 {
 		return x.Stuck
 	}
 	return 0
+}
+
+func (x *ServiceHealth) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
 }
 
 // Names one service.
@@ -5266,7 +5276,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\aactions\x18\x10 \x03(\v2\x1f.assent.v1.Service.ActionsEntryR\aactions\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xe9\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xff\x02\n" +
 	"\rServiceHealth\x12<\n" +
 	"\vanswered_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\vanswered_at\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12@\n" +
@@ -5278,7 +5288,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\awaiting\x18\x06 \x01(\rR\awaiting\x126\n" +
 	"\bretry_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bretry_at\x12\x16\n" +
 	"\x06outbox\x18\b \x01(\rR\x06outbox\x12\x14\n" +
-	"\x05stuck\x18\t \x01(\rR\x05stuck\"'\n" +
+	"\x05stuck\x18\t \x01(\rR\x05stuck\x12\x14\n" +
+	"\x05cause\x18\n" +
+	" \x01(\tR\x05cause\"'\n" +
 	"\x11GetServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"5\n" +
 	"\x13ListServicesRequest\x12\x1e\n" +

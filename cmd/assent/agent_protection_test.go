@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/serveproc"
+)
+
+// One agent is in a secure node's process and needs no settings. Another runs by itself, at first with
+// a wrong key.
+func TestAgentsOfASecureNode(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	succeed := func(args ...string) string {
+		t.Helper()
+		code, out, errText := assent(t, "", args...)
+		if code != exitOK {
+			t.Fatalf("%v: exit code %d\n%s%s", args, code, out, errText)
+		}
+		return out
+	}
+	kind, tallies := tallyKind("fruit", "nuts")
+	await := func(want string, text func() string) {
+		t.Helper()
+		for end := time.Now().Add(time.Minute); !strings.Contains(text(), want); time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("no %s in:\n%s", want, text())
+			}
+		}
+	}
+	start := func(args ...string) (agentURL string) {
+		ctx, cancel := context.WithCancel(context.Background())
+		done, logged := make(chan int, 1), &logBuffer{}
+		go func() {
+			done <- runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, logged}, append(slices.Clone(databases), kind))
+		}()
+		t.Cleanup(func() { cancel(); <-done })
+		await("msg=registered", logged.String)
+		return regexp.MustCompile(` at=(\S+)/assent`).FindStringSubmatch(logged.String())[1]
+	}
+	dir := t.TempDir()
+	address, err := serveproc.FreeAddress()
+	check(err)
+	var made struct{ Token string }
+	check(json.Unmarshal([]byte(succeed("secure", "init", dir, "--nodes", "n1="+address, "--json")), &made))
+	settings, signing, ca := filepath.Join(dir, "n1", settingsFile), filepath.Join(dir, "n1", signingKeysFile), filepath.Join(dir, "ca.pem")
+	text, err := os.ReadFile(settings)
+	check(err)
+	check(os.WriteFile(settings, append(text, "agents:\n- tally: {service: fruit, dsn: fruit}\n"...), 0o600))
+	inside := start("serve", "--config", settings, "--grpc", "")
+
+	authorities, err := discovery.Authorities(ca)
+	check(err)
+	get := func(path, headers string) string {
+		r, err := http.NewRequest("GET", inside+path, nil)
+		check(err)
+		for line := range strings.Lines(headers) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+			r.Header.Set(name, value)
+		}
+		resp, err := (&http.Transport{TLSClientConfig: &tls.Config{RootCAs: authorities}, DisableKeepAlives: true}).RoundTrip(r)
+		check(err)
+		defer resp.Body.Close()
+		return r.URL.Scheme + " " + resp.Status[:3]
+	}
+	if list, metrics := get("/assent/in-doubt", ""), get("/metrics", ""); list != "https 401" || metrics != "https 404" {
+		t.Errorf("a stranger gets %s and %s", list, metrics)
+	}
+
+	token, key, next := filepath.Join(dir, "token"), filepath.Join(dir, "nuts.key"), filepath.Join(dir, "next.keys")
+	check(os.WriteFile(token, []byte(made.Token), 0o600))
+	check(os.WriteFile(next, []byte(succeed("secure", "signing-key")), 0o600))
+	check(os.WriteFile(key, []byte(succeed("service", "key", "nuts", "--signing-keys", next)), 0o600))
+	t.Setenv("ASSENT_URL", "https://"+address)
+	start("agent", "tally", "--service", "nuts", "--dsn", "nuts", "--token-file", token, "--ca", ca, "--service-key-file", key,
+		"--tls-cert", filepath.Join(dir, "n1", "api.pem"), "--tls-key", filepath.Join(dir, "n1", "api.key"),
+		"--caller-ca", filepath.Join(dir, "peer-ca.pem"), "--caller-name", "*")
+	t.Setenv("ASSENT_TOKEN_FILE", token)
+	t.Setenv("ASSENT_ENDPOINTS_CA", ca)
+	const op = `={"count":"all","by":1}`
+	succeed("txn", "submit", "--op", "fruit"+op, "--op", "nuts"+op, "--wait", "none", "--timeout", "1m")
+	nuts := func() string { return strings.ReplaceAll(succeed("service", "get", "nuts", "-o", "json"), " ", "") }
+	await(`"cause":"SIGNATURE_REFUSED"`, nuts)
+
+	check(os.Rename(next, signing))
+	await(`"open_transactions":0`, nuts)
+	if n := tallies["nuts"].count("all"); n != 1 || strings.Contains(nuts(), "SIGNATURE_REFUSED") {
+		t.Errorf("%d are counted: %s", n, nuts())
+	}
+	if got := get("/assent/in-doubt", succeed("service", "key", "fruit", "--signing-keys", signing, "--in-doubt")); got != "https 200" {
+		t.Errorf("with the new key: %s", got)
+	}
+}
