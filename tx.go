@@ -437,7 +437,8 @@ func (tx *Tx) enlist(ctx context.Context, body any, n int) ([]json.RawMessage, e
 // COMMIT_ASKED or ALREADY_DECIDED if it is too late. If nobody can say whether the operations
 // were added, since the deadline of ctx has passed, say, the transaction is rolled back, as
 // far as the coordinator is reached within a second: who says that it has not joined must not
-// be in it. A ctx that was cancelled is that of a request whose caller has gone and may ask
+// be in it. (With logins only the owner can roll back, and must do so when its call fails.)
+// A ctx that was cancelled is that of a request whose caller has gone and may ask
 // again with the same key: then nothing is rolled back.
 func (c *Client) Enlist(ctx context.Context, id, key string, ops ...StepOperation) ([]json.RawMessage, error) {
 	if len(ops) == 0 {

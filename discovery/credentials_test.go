@@ -139,7 +139,7 @@ func TestMembersAreLearnedFromSeveralGuardedSeeds(t *testing.T) {
 func TestNoDowngradeToAnAdvertisedAddress(t *testing.T) {
 	ca := value(pki.NewAuthority("test", time.Now()))
 	seed, other, plain := newGuarded(t, "a", ca), newGuarded(t, "a", ca), newGuarded(t, "a", nil)
-	seed.advertise("upgrading", plain.URL, other.URL)
+	seed.advertise("none", plain.URL, other.URL)
 	n := loggedIn(t, discovery.Credentials{Token: "first", CAFile: saved(t, "", string(ca.Cert), 0o644)}, seed.URL)
 	wantStatus(t, n, 200)
 	if !slices.Equal(n.URLs(), []string{other.URL}) || plain.asked.Load() != 0 {
@@ -147,16 +147,22 @@ func TestNoDowngradeToAnAdvertisedAddress(t *testing.T) {
 	}
 }
 
-func TestPlainClientFailsOverDuringAnUpgrade(t *testing.T) {
-	seed, other := newGuarded(t, "a", nil), newGuarded(t, "a", nil)
-	for _, g := range []*guarded{seed, other} {
-		g.wants.Store("")
-		g.advertise("upgrading", strings.Replace(other.URL, "http", "https", 1))
+func TestClientsKeepTheirSchemeDuringAnUpgrade(t *testing.T) {
+	for advertised, ca := range map[string]*pki.Authority{"https://": nil, "http://": value(pki.NewAuthority("test", time.Now()))} {
+		seed, other := newGuarded(t, "a", ca), newGuarded(t, "a", ca)
+		for _, g := range []*guarded{seed, other} {
+			g.wants.Store("")
+			g.advertise("upgrading", advertised+other.Listener.Addr().String())
+		}
+		var c discovery.Credentials
+		if ca != nil {
+			c.CAFile = saved(t, "", string(ca.Cert), 0o644)
+		}
+		n := loggedIn(t, c, seed.URL)
+		wantStatus(t, n, 200)
+		seed.Close()
+		wantStatus(t, n, 200)
 	}
-	n := loggedIn(t, discovery.Credentials{}, seed.URL)
-	wantStatus(t, n, 200)
-	seed.Close()
-	wantStatus(t, n, 200)
 }
 
 func TestRenewedCredentialsFailNoRequest(t *testing.T) {
@@ -199,7 +205,7 @@ func TestCredentialsThatAreRefused(t *testing.T) {
 		"looks like a token": {TokenFile: secret},
 		"give one":           {Token: secret, TokenFile: file(secret, 0o600)},
 		"give both":          {CertFile: file("", 0o600)},
-		"has a password":     {CertFile: file("", 0o600), KeyFile: file("Proc-Type: 4,ENCRYPTED", 0o600)},
+		"has a password":     {CertFile: file(string(value(pki.NewAuthority("test", time.Now())).Cert), 0o600), KeyFile: file("Proc-Type: 4,ENCRYPTED", 0o600)},
 	} {
 		if _, err := discovery.New(discovery.Config{Credentials: c}); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
 			t.Errorf("%v, want %q", err, want)

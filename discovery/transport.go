@@ -88,14 +88,18 @@ func exposed(u *url.URL) bool {
 }
 
 // reachLocked is the URL to use for one that a node advertises, or nil: what is learned never
-// protects less than what is configured. A node that is upgrading takes plain requests at the same
-// port, which is how it is reached by those who know nothing of its authority yet.
+// protects less than what is configured. A node that is upgrading takes both TLS and plain requests at
+// its port, whichever it advertises: the latter from those who know nothing of its authority yet.
 func (n *Nodes) reachLocked(advertised *url.URL, upgrading bool) *url.URL {
 	plain := *advertised
 	plain.Scheme = "http"
 	allowed := slices.ContainsFunc(n.seeds, func(e *endpoint) bool { return strings.HasPrefix(e.base, "http:") }) &&
 		!(n.cfg.Credentials.hasToken() && exposed(&plain))
 	switch {
+	case advertised.Scheme == "http" && !allowed && upgrading:
+		secured := *advertised
+		secured.Scheme, secured.Host = "https", hostPort(advertised)
+		return &secured
 	case advertised.Scheme == "http" && !allowed:
 		return nil
 	case upgrading && allowed && n.cfg.Credentials.CAFile == "" && n.cfg.Credentials.CertFile == "" && n.cfg.TLS == nil:

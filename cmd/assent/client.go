@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -107,6 +108,11 @@ func (c *client) do(ctx context.Context, method, path string, body any) ([]byte,
 	if err != nil {
 		return nil, err
 	}
+	if path == clusterPath { // which is not refused without a login, but tells only its id
+		if v, err := read[rest.Cluster](answer.Body); err == nil && v.Node == "" && len(v.Nodes) == 0 {
+			return nil, &exitError{exitRefused, errors.New("this coordinator shows its nodes only to an identity with a role\n  log in with --token-file or ASSENT_TOKEN_FILE, or with --cert and --cert-key")}
+		}
+	}
 	return answer.Body, nil
 }
 
@@ -163,6 +169,9 @@ func once(ctx context.Context, nodes *discovery.Nodes, r *discovery.Request) (*d
 		return answer, nil
 	}
 	refused := answer.Refusal()
+	if refused.Reason == "" && refused.Status == http.StatusBadRequest && strings.Contains(strings.ToLower(refused.Message), "https") {
+		return nil, &exitError{exitUnknown, fmt.Errorf("%s takes only TLS: write https://, and name its authority with --ca", answer.Node)}
+	}
 	if refused.Reason == "" {
 		return nil, &unreachable{fmt.Errorf("HTTP status %d %w", refused.Status, errNoReason)}
 	}

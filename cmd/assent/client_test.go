@@ -69,3 +69,15 @@ func TestRefusalsOfTheCaller(t *testing.T) {
 		}
 	}
 }
+
+func TestHintsAtAProtectedCoordinator(t *testing.T) {
+	for want, a := range map[string]answer{
+		"--token-file":   {http.StatusOK, `{"cluster":"a","incarnation":1}`},
+		"write https://": {http.StatusBadRequest, "Client sent an HTTP request to an HTTPS server."},
+	} {
+		_, url := startFake(t, a)
+		if code, _, text := assent(t, "", "cluster", "status", "--retry-for", "0s", "--url", url); code == exitOK || !strings.Contains(text, want) {
+			t.Errorf("exit code %d, %s\nwant %q", code, text, want)
+		}
+	}
+}
