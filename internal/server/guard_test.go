@@ -143,7 +143,7 @@ func TestWhoSeesData(t *testing.T) {
 		t.Errorf("who joins is not told why its step was refused: %s", got)
 	}
 	f.err = reason.New(reason.AlreadyCommitted, "", "too late")
-	if got := s.expect(t, 409, "shop", "POST "+someTransaction+"/rollback", ""); strings.Contains(got, canary+"-data") || !strings.Contains(got, someID) {
+	if got := s.expect(t, 409, "shop", "POST "+someTransaction+"/rollback", ""); strings.Contains(got, canary) || !strings.Contains(got, someID) {
 		t.Errorf("the details of an error: %s", got)
 	}
 	if strings.Contains(s.lines.String(), canary) {

@@ -26,20 +26,19 @@ func (c *caller) redacted(t wire.Transaction) wire.Transaction {
 		return t
 	}
 	t = withoutData(t)
-	for i := range t.Branches {
-		t.Branches[i].LastError = wire.Cause(t.Branches[i].LastError)
-	}
 	if a := t.Abort; a != nil && !slices.Contains(ownWords, a.Reason) {
 		t.Abort = &wire.Abort{Reason: a.Reason, Service: a.Service, Message: wire.Cause(a.Message)}
 	}
 	return t
 }
 
-// withoutData has branches of its own, without payloads and results.
+// withoutData has branches of its own, without payloads, results and what participants answered instead.
 func withoutData(t wire.Transaction) wire.Transaction {
 	t.Branches, t.StepResults = slices.Clone(t.Branches), nil
 	for i := range t.Branches {
-		if b := &t.Branches[i]; len(b.Results)+len(b.Result)+len(b.Payloads) > 0 {
+		b := &t.Branches[i]
+		b.LastError = wire.Cause(b.LastError)
+		if len(b.Results)+len(b.Result)+len(b.Payloads) > 0 {
 			b.Results, b.Result, b.Payloads, b.Withheld = nil, nil, nil, true
 		}
 	}

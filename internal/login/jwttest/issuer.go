@@ -48,9 +48,12 @@ func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/keys" {
 		answer = map[string]any{"keys": []any{map[string]string{"kty": "unknown"}, jose.JSONWebKey{Key: i.key.Load().Public()}}}
 	}
-	if i.Down.Load() || json.NewEncoder(w).Encode(answer) != nil {
+	text, err := json.Marshal(answer)
+	if err != nil || i.Down.Load() {
 		w.WriteHeader(http.StatusServiceUnavailable)
+		return
 	}
+	_, _ = w.Write(text)
 }
 
 // Rotate withdraws its key for a new one.
