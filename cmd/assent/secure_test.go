@@ -353,6 +353,8 @@ func TestSecureChangesNothingForBadInput(t *testing.T) {
 func TestProtectionIsThatOfTheWorstListener(t *testing.T) {
 	logins := config.Security{TLSCert: "c", Identities: "i"}
 	signed := config.Security{TLSCert: "c", Identities: "i", SigningKeys: "k"}
+	secure := signed
+	secure.Secure = true
 	for _, c := range []struct {
 		config.Serve
 		want string
@@ -366,6 +368,7 @@ func TestProtectionIsThatOfTheWorstListener(t *testing.T) {
 		{config.Serve{HTTP: ":1", Security: logins, Agents: []*agent.Settings{{Listen: "127.0.0.1:0"}}}, "loopback"},
 		{config.Serve{HTTP: ":1", Security: signed, Agents: []*agent.Settings{{Listen: "127.0.0.1:0"}}}, "full"},
 		{config.Serve{HTTP: ":1", Security: signed, Agents: []*agent.Settings{{Listen: ":5"}}}, "none"},
+		{config.Serve{HTTP: ":1", Security: secure, Agents: []*agent.Settings{{Listen: ":5"}}}, "full"},
 	} {
 		var logged strings.Builder
 		cmd := &serveCmd{Serve: c.Serve}

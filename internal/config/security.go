@@ -86,7 +86,7 @@ func (s *Serve) Unprotected() (open []Listener) {
 	for _, a := range s.Agents {
 		name := "the agent of " + a.Service + " at"
 		add(s.SigningKeys == "" && a.ServiceKeyFile == "" && a.CallerCA == "", name, a.Listen, "needs --signing-keys")
-		add(a.TLSCert == "" && !OnLoopback(a.Listen), name, a.Listen, "needs a tls-cert and a tls-key among its own settings")
+		add(a.TLSCert == "" && !s.Secure && !OnLoopback(a.Listen), name, a.Listen, "needs a tls-cert of its own, or --secure, which gives it that of the node")
 	}
 	return open
 }
