@@ -34,6 +34,8 @@ type Load struct {
 	Operations func(id string) []any
 	// Why is told the reason of each abort, by several clients at once; may be nil.
 	Why func(reason, message string)
+	// Transport carries the requests, and adds credentials to them; nil: plain HTTP.
+	Transport http.RoundTripper
 
 	Committed, Aborted, Retried atomic.Int64
 	Unknown                     atomic.Int64 // transfers whose outcome was forgotten before anybody was told
@@ -56,6 +58,9 @@ func (l *Load) Told() map[string]string {
 func (l *Load) Run(ctx context.Context, finish time.Duration) error {
 	l.told = map[string]string{}
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: l.Clients, MaxConnsPerHost: l.Clients}, Timeout: 15 * time.Second}
+	if l.Transport != nil {
+		client.Transport = l.Transport
+	}
 	defer client.CloseIdleConnections()
 	hard, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

@@ -3,6 +3,7 @@ package serveproc
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -23,6 +24,7 @@ type Links struct {
 	listeners []net.Listener
 	conns     map[*proxied]struct{}
 	closed    bool
+	standIn   func(node string) (*tls.Config, error) // nil: the nodes speak without TLS
 	wg        sync.WaitGroup
 }
 
@@ -75,6 +77,29 @@ func (l *Links) Listen(node, address string) (string, error) {
 		}
 	})
 	return listener.Addr().String(), nil
+}
+
+// protect is for nodes that speak TLS. To read the greeting, a proxy shows each of two nodes
+// the certificate of the other.
+func (l *Links) protect(standIn func(node string) (*tls.Config, error)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.standIn = standIn
+}
+
+// as is a connection on which the proxy speaks for a node; side is tls.Server or tls.Client.
+func (l *Links) as(node string, c net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (net.Conn, error) {
+	l.mu.Lock()
+	standIn := l.standIn
+	l.mu.Unlock()
+	if standIn == nil {
+		return c, nil
+	}
+	config, err := standIn(node)
+	if err != nil {
+		return nil, err
+	}
+	return side(c, config), nil
 }
 
 // Set changes the direction from one node to another.
@@ -146,6 +171,10 @@ func (l *Links) carry(c net.Conn, to, address string) {
 	if !l.add(p, c) || c.SetReadDeadline(time.Now().Add(greetingTime)) != nil {
 		return
 	}
+	c, err := l.as(to, c, tls.Server)
+	if err != nil {
+		return
+	}
 	greeting, from, err := readGreeting(c)
 	if err != nil || c.SetReadDeadline(time.Time{}) != nil {
 		return
@@ -160,6 +189,9 @@ func (l *Links) carry(c net.Conn, to, address string) {
 	backend, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	cancel()
 	if err != nil || !l.add(p, backend) {
+		return
+	}
+	if backend, err = l.as(from, backend, tls.Client); err != nil {
 		return
 	}
 	if _, err := backend.Write(greeting); err != nil {

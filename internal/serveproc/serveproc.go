@@ -33,6 +33,7 @@ type Process struct {
 	http   string
 	grpc   string
 	extra  []string
+	config string // the file of a protected node
 	cmd    *exec.Cmd
 	ended  bool          // by Kill or Terminate
 	exited chan struct{} // closed when the process is gone
@@ -150,6 +151,9 @@ func (p *Process) Launch(env ...string) error {
 	}
 	defer logFile.Close() // the child has its own
 	args := append(slices.Clone(p.within), p.binary, "serve", "--data", p.Data, "--http", p.http, "--grpc", p.grpc)
+	if p.config != "" {
+		args = append(args, "--config", p.config)
+	}
 	args = append(args, p.extra...)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = logFile, logFile
