@@ -96,8 +96,13 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 		a := answer{err: errors.New("the service ended the goroutine of its work")}
 		defer func() {
 			if a.panic = recover(); a.panic != nil {
+				said := fmt.Errorf("%v", a.panic)
+				redacted := c.Redact(said)
+				if redacted != said.Error() {
+					a.panic = redacted // the caller's server logs it, too
+				}
 				p.log.Error("the service panicked", "service", p.cfg.Service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch,
-					"panic", c.Redact(fmt.Errorf("%v", a.panic)), "stack", string(debug.Stack()))
+					"panic", redacted, "stack", string(debug.Stack()))
 			}
 			p.works.end(t, j, a.err)
 			answered <- a

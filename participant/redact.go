@@ -3,6 +3,8 @@ package participant
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,7 +24,7 @@ var quotesData = []string{"22", "23", "42601", "P0"}
 // without a message of the database that may quote data. The call may be nil.
 func (c *Call) Redact(err error) string {
 	text, state := err.Error(), sqlState(err)
-	if slices.ContainsFunc(quotesData, func(class string) bool { return strings.HasPrefix(state, class) }) {
+	if raised(err) || slices.ContainsFunc(quotesData, func(class string) bool { return strings.HasPrefix(state, class) }) {
 		text = strings.ReplaceAll(text, serverMessage(err), hidden+" (SQLSTATE "+state+")")
 	}
 	if c == nil {
@@ -48,6 +50,17 @@ func (c *Call) Redact(err error) string {
 		pairs = append(pairs, value, hidden)
 	}
 	return strings.NewReplacer(pairs...).Replace(text)
+}
+
+// raised reports whether a PL/pgSQL function wrote the message: it may choose any SQLSTATE. The driver is the
+// user's choice; pgx and pq tell this in a field of the same name.
+func raised(err error) bool {
+	var coded interface{ SQLState() string }
+	if !errors.As(err, &coded) {
+		return false
+	}
+	fields := reflect.Indirect(reflect.ValueOf(coded))
+	return fields.Kind() == reflect.Struct && fields.FieldByName("Routine").String() == "exec_stmt_raise"
 }
 
 func hide(text, payload string) string {
