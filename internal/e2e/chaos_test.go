@@ -22,6 +22,7 @@ import (
 var (
 	chaosMinutes = flag.Float64("chaos.minutes", 1, "how long TestChaos breaks things")
 	chaosSeed    = flag.Uint64("chaos.seed", 1, "which faults, in which order; 0: others each time")
+	chaosPlain   = flag.Bool("chaos.plain", false, "run TestChaos without TLS, logins and signed calls")
 )
 
 // postgresPlace are accounts in a database behind an agent.
@@ -82,7 +83,8 @@ type fault struct {
 // order of its seed, while clients move money and append to lists. Then everything is
 // mended, and must be as if nothing had happened: each transfer everywhere or nowhere, as
 // its client was told; what clients have read and appended strictly serializable; nothing
-// open, prepared or locked; replicas the same; and work goes on.
+// open, prepared or locked; replicas the same; and work goes on. The cluster is protected, and
+// the least roles are enough for all of that.
 func TestChaos(t *testing.T) {
 	length := time.Duration(*chaosMinutes * float64(time.Minute))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*length+6*time.Minute)
@@ -94,6 +96,9 @@ func TestChaos(t *testing.T) {
 	t.Logf("-chaos.seed %d", seed)
 	c := &chaos{cluster: newCluster(t, 3, "--min-free-space", "16MiB"), random: rand.New(rand.NewPCG(seed, 0)), children: map[string]*child{}}
 	c.smallDisk()
+	if !*chaosPlain {
+		c.protect(ctx, "submit:book-*,pg-*")
+	}
 	c.start(ctx)
 	c.participants(ctx)
 	faults := c.faults()
@@ -191,7 +196,7 @@ func (c *chaos) round(ctx context.Context, round int, until time.Time, next func
 		c.t.Errorf("%s: %s", a.Kind, a.Text)
 	}
 	for _, n := range c.Nodes {
-		for _, word := range []string{"panic", "STATE DIVERGED"} {
+		for _, word := range []string{"panic", "STATE DIVERGED", "UNAUTHENTICATED", "PERMISSION_DENIED"} {
 			if strings.Contains(n.LogText(), word) {
 				c.t.Errorf("the log of %s speaks of %q", n.Name, word)
 			}
@@ -234,7 +239,10 @@ func (c *chaos) participants(ctx context.Context) {
 		c.bank.places = append(c.bank.places, &postgresPlace{name, server})
 		c.history.names, c.history.services[name] = append(c.history.names, name), onPostgres{}
 	}
-	for _, child := range c.children {
+	for name, child := range c.children {
+		if c.secrets != nil {
+			c.protectService(ctx, name, child)
+		}
 		child.start(c.t, c.binary)
 		c.t.Cleanup(child.kill)
 	}

@@ -40,14 +40,23 @@ type cluster struct {
 	caller  *caller
 	client  *assent.Client
 	balance string // a load balancer before all nodes
+
+	secrets *serveproc.Secrets // nil: it is not protected
+	shop    string             // the token of caller and client
+	issued  []string           // every token and key
 }
 
-// newCluster starts three nodes.
+// newCluster prepares three nodes, and a network between them that can break.
 func newCluster(t *testing.T, shards int, flags ...string) *cluster {
+	t.Helper()
+	return clusterOf(t, serveproc.NewCluster, shards, flags...)
+}
+
+func clusterOf(t *testing.T, prepare func(binary, dir string, nodes int, flags ...string) (*serveproc.Cluster, error), shards int, flags ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, dir: t.TempDir(), binary: build(t), bank: &bank{legs: map[string][]leg{}, told: map[string]string{}}}
 	var err error
-	if c.Cluster, err = serveproc.NewCluster(c.binary, c.dir, 3, append([]string{"--shards", fmt.Sprint(shards)}, flags...)...); err != nil {
+	if c.Cluster, err = prepare(c.binary, c.dir, 3, append([]string{"--shards", fmt.Sprint(shards)}, flags...)...); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -67,16 +76,37 @@ func (c *cluster) start(ctx context.Context) {
 	if err := c.Start(ctx, hashChecks); err != nil {
 		c.t.Fatal(err)
 	}
+	c.connect()
+}
+
+// connect makes those who call the nodes, as these are now.
+func (c *cluster) connect() {
+	c.t.Helper()
 	c.balance = loadBalancer(c.t, c.URLs())
 	c.caller = newCaller(c.URLs(), 4*time.Second)
-	c.t.Cleanup(c.caller.client.CloseIdleConnections)
-	transport := &http.Transport{MaxIdleConnsPerHost: 64}
-	client, err := assent.New(assent.Config{Endpoints: c.URLs(), HTTPClient: &http.Client{Transport: &impatient{transport, 4 * time.Second}}})
+	c.caller.client.Transport = c.transport(c.shop)
+	client, err := assent.New(assent.Config{
+		Endpoints: c.URLs(), Credentials: assent.Credentials{Token: c.shop},
+		HTTPClient: &http.Client{Transport: &impatient{c.transport(""), 4 * time.Second}},
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.client = client
 	c.t.Cleanup(client.Close)
+}
+
+type addresses struct{ HTTP, GRPC, Peer string }
+
+// members are the nodes as the cluster tells them.
+func (c *cluster) members(ctx context.Context) []addresses {
+	c.t.Helper()
+	var view struct{ Nodes []addresses }
+	body, err := c.Nodes[0].Get(ctx, "/v1/cluster")
+	if err := errors.Join(err, json.Unmarshal(body, &view)); err != nil || len(view.Nodes) != len(c.Nodes) {
+		c.t.Fatalf("%v: %s", err, body)
+	}
+	return view.Nodes
 }
 
 // keepLogs leaves the logs of a failed test where they can be read.
@@ -182,7 +212,8 @@ func loadBalancer(t *testing.T, urls []string) string {
 		stop()
 		all.Wait()
 	})
-	return "http://" + l.Addr().String()
+	scheme, _, _ := strings.Cut(urls[0], "://")
+	return scheme + "://" + l.Addr().String()
 }
 
 // leg is what a transfer does at one place.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -95,6 +96,9 @@ func (c *child) start(t *testing.T, binary string) {
 		close(gone)
 	}()
 }
+
+// listens is the address that it serves at.
+func (c *child) listens() string { return c.args[slices.Index(c.args, "--listen")+1] }
 
 // died reports whether it ended without being killed.
 func (c *child) died() bool {

@@ -443,13 +443,18 @@ func must200(ctx context.Context, t *testing.T, method, url, body string) string
 
 func request(ctx context.Context, t *testing.T, method, url, body string) (status int, answer string) {
 	t.Helper()
+	return requestBy(ctx, t, &http.Transport{}, method, url, body)
+}
+
+func requestBy(ctx context.Context, t *testing.T, transport http.RoundTripper, method, url, body string) (status int, answer string) {
+	t.Helper()
 	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
 	req.Header.Set("Content-Type", "application/json")
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := client.Do(req)
+	req.Close = true
+	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
