@@ -47,7 +47,12 @@ func TestProtectedListener(t *testing.T) {
 	}))
 	ended := make(chan error)
 	go func() { ended <- a.Run(ctx) }()
-	defer func() { cancel(); <-ended }()
+	defer func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}()
 
 	trusted := first
 	expect := func(want int, at string, by *pki.Authority, name string, keys ...signature.Key) {

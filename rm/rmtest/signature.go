@@ -35,12 +35,12 @@ var signatureCases = []conformance{
 		b.effects(1)
 	}},
 	{name: "a clock that is off leaves nothing in doubt", needs: signs, run: func(e *env) {
-		for _, direction := range []time.Duration{-1, 1} {
+		for _, hour := range []time.Duration{-time.Hour, time.Hour} {
 			for effects, phase := range []string{"rollback", "commit"} {
 				b := e.branch(e.suite.target.Succeed)
-				b.signed(signing(direction*2*time.Hour, e.key())).denied("prepare")
-				b.signed(signing(direction*50*time.Minute, e.key())).expect("prepare", "yes")
-				late := b.signed(signing(direction*365*24*time.Hour, e.key()))
+				b.signed(signing(2*hour, e.key())).denied("prepare")
+				b.signed(signing(hour*5/6, e.key())).expect("prepare", "yes")
+				late := b.signed(signing(365*24*hour, e.key()))
 				late.status("prepared")
 				late.expect(phase, "done")
 				b.effects(effects)

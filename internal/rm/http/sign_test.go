@@ -69,7 +69,7 @@ func TestDenialIsNoAnswer(t *testing.T) {
 				w.Header().Set("WWW-Authenticate", signature.Challenge)
 			}
 			w.WriteHeader(status)
-			io.WriteString(w, `{"vote":"no","outcome":"rolled_back","executed":false,"refused":true}`)
+			_, _ = io.WriteString(w, `{"vote":"no","outcome":"rolled_back","executed":false,"refused":true}`)
 		})
 		signed, unsigned := newClient(t, signingWith(signature.NewClusterKey())), newClient(t, Config{})
 		results := []rm.Result{askIn(t, unsigned, rm.Do, s.URL+"/sdk")}
