@@ -65,6 +65,7 @@ func TestProtectRunningCluster(t *testing.T) {
 // restartInTurn restarts the nodes. Work goes on without each, and with it.
 func (c *cluster) restartInTurn(ctx context.Context, env ...string) {
 	c.t.Helper()
+	start := time.Now()
 	for _, n := range c.Nodes {
 		if code := n.Terminate(); code != 0 {
 			c.t.Errorf("%s ended with exit code %d", n.Name, code)
@@ -75,6 +76,8 @@ func (c *cluster) restartInTurn(ctx context.Context, env ...string) {
 		}
 		c.goesOn(ctx)
 	}
+	c.t.Logf("restarts took %v, with at most %v between commits; %s",
+		time.Since(start).Round(time.Millisecond), c.bank.gap(start, time.Now()).Round(time.Millisecond), c.caller.seen())
 }
 
 // shows waits until each node says that all have a protection.
