@@ -106,6 +106,8 @@ acting-gives-way             |internal/shard|^TestActionsGiveWayOnlyWhileTheyWai
 action-before-its-record     |$actions
 action-before-its-record     |$search
 action-in-one-phase          |internal/shard|^TestActionsAreNeverOnePhase$|
+answer-ignores-owner         |internal/shard|^TestScenarios$/^owners$|
+owner-only-once-applied      |internal/shard|^TestScenarios$/^owners$|
 action-payload-dropped       |$actions
 action-payload-dropped       |$search
 actions-forgotten-early      |$actions

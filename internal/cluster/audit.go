@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node"
@@ -13,8 +12,6 @@ import (
 
 // auditWithin bounds the recording of what has been done already.
 const auditWithin = 5 * time.Second
-
-const notAudited = "what an operator did is not in the audit trail"
 
 // AuditAt implements node.Parts.
 func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
@@ -39,18 +36,7 @@ func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, 
 	}
 	if _, err := at(ctx, c, 0, "transferred", q, doTransferred); err != nil {
 		by := wire.CallerOf(ctx)
-		c.log.Warn(notAudited, "request", "transfer", "shard", shard, "by", by.Name, "reason", by.Reason, "error", err)
-	}
-}
-
-// sayUnaudited logs who has made a change, and why, while the log has no trail to keep that.
-func (c *Cluster) sayUnaudited(ctx context.Context, name string) {
-	by := wire.CallerOf(ctx)
-	switch name = strings.TrimSuffix(name, withActions); name {
-	case "settle", "resolve", "rollback", "put-service", "delete-service", "treat-member", "set-replicas":
-		if by != (wire.Caller{}) {
-			c.log.Warn(notAudited, "request", name, "by", by.Name, "reason", by.Reason, "hint", "upgrade every node of the cluster")
-		}
+		c.log.Warn("a transfer is not in the audit trail", "shard", shard, "by", by.Name, "reason", by.Reason, "error", err)
 	}
 }
 

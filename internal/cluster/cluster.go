@@ -52,6 +52,9 @@ type Config struct {
 	Hint     string     // where some node of the cluster may be (--join); may be empty
 	Replicas int        // voters of a shard in a cluster that has no number yet; 0: this node was not told
 
+	// VerifiedPeers: requests, and the callers that they name, are taken only from nodes with a certificate.
+	VerifiedPeers bool
+
 	LeaderPatience time.Duration // how long a request waits for a leader; default 3 s
 	StatusEvery    time.Duration // how often nodes tell each other how they are; default 300 ms
 	DownAfter      time.Duration // of silence, until a node counts as down; default 2 s

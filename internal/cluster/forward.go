@@ -149,12 +149,22 @@ func withLogin(name string) string {
 	return name
 }
 
+var errUnverified = errors.New("a node that has shown no certificate may not ask this")
+
+// believes reports whether the node that calls may say who a request is from, or that it needs no login.
+func (c *Cluster) believes(ctx context.Context) bool {
+	return !c.cfg.VerifiedPeers || peer.Authenticated(ctx)
+}
+
 // serve answers a call by executing it here.
 func serve[Q, A any](c *Cluster, do func(context.Context, *node.Node, Q) (A, error)) peer.Handler {
 	return func(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
 		var q question[Q]
 		if from.Stranger {
 			return nil, errors.New("a node of another cluster may not ask this")
+		}
+		if !c.believes(ctx) {
+			return nil, errUnverified
 		}
 		if err := decode(body, &q); err != nil {
 			return nil, err

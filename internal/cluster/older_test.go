@@ -16,7 +16,7 @@ func TestOlderLeader(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		w.add(name).lacks = []string{
-			"settle", "held", "wake",
+			"settle", "held", "wake", "submit-as", "begin-as", "rollback-as",
 			"submit-actions", "begin-actions", "enlist-actions", "resolve-actions", "put-service-actions", "transactions-actions",
 		}
 	}
@@ -31,6 +31,14 @@ func TestOlderLeader(t *testing.T) {
 		},
 		"action": func(ctx context.Context) error {
 			_, err := at.Submit(ctx, wire.Submission{Operations: []wire.Operation{action}})
+			return err
+		},
+		"owner": func(ctx context.Context) error {
+			_, err := at.Begin(as(ctx, "shop"), wire.Beginning{})
+			return err
+		},
+		"orphan": func(ctx context.Context) error {
+			_, err := at.Rollback(wire.WithCaller(ctx, wire.Caller{Name: "agent", Orphans: true}), node.NewID().String())
 			return err
 		},
 		"order": func(ctx context.Context) error {

@@ -72,6 +72,9 @@ func (c *Cluster) send(ctx context.Context, to, name string, body []byte) ([]byt
 
 // takeRelay hands a call on.
 func (c *Cluster) takeRelay(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
+	if !c.believes(ctx) { // it would go on with this node's certificate
+		return nil, errUnverified
+	}
 	r := c.running.Load()
 	if r == nil || from.Stranger {
 		return nil, errNotStarted

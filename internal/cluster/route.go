@@ -11,7 +11,6 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -80,9 +79,6 @@ func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, re
 			answer, err = local(ctx, r.node, request)
 		default:
 			answer, err = remote[Q, A](ctx, c, shard, leader, name, request)
-		}
-		if err == nil && r.node.Level() < txn.LevelOwners {
-			c.sayUnaudited(ctx, name)
 		}
 		again, unsure := mayHelp(err)
 		if !again && taken {

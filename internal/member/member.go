@@ -161,7 +161,7 @@ func (m *Member) introduce() error {
 	pc.Self, pc.Logger = m.identity.Member, c.Logger
 	pc.Cluster, pc.Addresses = func() string { return m.ClusterID() }, func(member string) []string { return m.Addresses(member) }
 	m.Port = peer.New(m.listeners.peer, pc)
-	cc.Port = m.Port
+	cc.Port, cc.VerifiedPeers = m.Port, pc.TLS != nil && !pc.AcceptPlain
 	m.coordinator = cluster.New(cc)
 	m.metrics.CountMembers(m.CountMembers)
 	if err := m.OpenBook(c.Data, c.Founders); err != nil {

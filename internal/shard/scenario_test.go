@@ -30,7 +30,9 @@ const epochMs = 1_750_000_000_000
 //	lose                          all proposals are lost
 //	submit tN a b [X|S key]... [one-phase] [wait=completed|none] [body=N] [timeout=MS]
 //	       [undoable=SERVICE|tombstone=SERVICE|follows=SERVICE [after=(BRANCH, ...)] [delay=MS] [attempts=N]]...
-//	open tN [check=SERVICE]       seal tN
+//	as [name=N] [others] [orphans] [reason=R]
+//	                              who makes the requests from here on
+//	open tN [check=SERVICE] [retry=tM]     seal tN         heartbeat tN
 //	enlist tN STEP ...            likewise, with [now] behind an action
 //	rollback tN                   get tN                   resolve tN [run|drop]
 //	settle tN BRANCH committed|rolled_back [force] [dry]
@@ -75,6 +77,8 @@ type scenario struct {
 	proposed [][]byte
 	calls    map[string]Call // the last one of each branch
 	token    Token
+	caller   Caller
+	asking   bool // the next event is a request
 	out      strings.Builder
 }
 
@@ -107,6 +111,10 @@ func (s *scenario) time() Time {
 }
 
 func (s *scenario) step(ev Event) {
+	if s.asking && s.caller != (Caller{}) {
+		ev = &As{Token: s.token, Caller: s.caller, Request: ev}
+	}
+	s.asking = false
 	s.sh.Step(s.time(), ev)
 	s.act()
 }
@@ -258,7 +266,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		}
 		return testID(n)
 	}
-	next := func() Token { s.token++; return s.token }
+	next := func() Token { s.token++; s.asking = true; return s.token }
 	switch d.Cmd {
 	case "config":
 		cfg := scenarioDefaults()
@@ -277,6 +285,12 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		var level uint32
 		d.MaybeScanArgs(t, "level", &level)
 		s.step(&Lead{Term: s.term, Level: level})
+	case "as":
+		s.caller = Caller{Others: d.HasArg("others"), Orphans: d.HasArg("orphans")}
+		d.MaybeScanArgs(t, "name", &s.caller.Name)
+		d.MaybeScanArgs(t, "reason", &s.caller.Reason)
+	case "heartbeat":
+		s.step(&Heartbeat{Token: next(), ID: id(arg(0))})
 	case "space":
 		s.step(&Space{Low: arg(0) == "low"})
 	case "raise":
@@ -306,7 +320,10 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 			c.Check = &txn.CheckBack{Generation: 1, Action: "ask", Payload: []byte(`{}`)}
 			d.ScanArgs(t, "check", &c.Check.Service)
 		}
-		s.step(&Submit{Token: next(), ID: c.ID, Begin: txn.AppendOpen(nil, &c), Wait: WaitNone})
+		var retry string
+		d.MaybeScanArgs(t, "retry", &retry)
+		c.RetryOf = id(retry)
+		s.step(&Submit{Token: next(), ID: c.ID, RetryOf: c.RetryOf, Begin: txn.AppendOpen(nil, &c), Wait: WaitNone})
 	case "enlist":
 		s.enlist(t, d, id(arg(0)), next())
 	case "seal":

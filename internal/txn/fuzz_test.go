@@ -106,7 +106,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(oneOfEach(), nil))
-	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach()) {
+	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach()) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(newerOfEach(), nil))
@@ -133,6 +133,7 @@ func FuzzApply(f *testing.F) {
 	f.Fuzz(func(t *testing.T, commands []byte) {
 		check(t, busyState(t), commands)
 		check(t, actingState(t), commands)
+		check(t, ownedState(t), commands)
 	})
 }
 
@@ -140,6 +141,7 @@ func FuzzApply(f *testing.F) {
 func FuzzDescribe(f *testing.F) {
 	f.Add(entryOf(oneOfEach()...))
 	f.Add(entryOf(actionsOfEach()...))
+	f.Add(entryOf(ownedOfEach()...))
 	f.Fuzz(func(t *testing.T, entry []byte) {
 		if _, err := Describe(entry); err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatal(err)
@@ -153,6 +155,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add(snapshotOf(busyState(f)))
 	f.Add(snapshotOf(New(0, 1)))
 	f.Add(snapshotOf(actingState(f)))
+	f.Add(snapshotOf(ownedState(f)))
 	f.Fuzz(func(t *testing.T, snapshot []byte) {
 		s, err := Restore(0, 1, snapshot)
 		if err != nil {
@@ -345,7 +348,7 @@ func TestRestoreRefusesStrayLocks(t *testing.T) {
 // Every cut of an entry halts the replica; none is taken for a shorter entry, but
 // at the end of a command.
 func TestCutEntriesHalt(t *testing.T) {
-	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach()) {
+	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach()) {
 		for n := 1; n < len(c); n++ {
 			s := New(0, 3)
 			s.level = Level

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+func TestReasonIsSent(t *testing.T) {
+	var got atomic.Value
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			got.Store(r.Header.Get(rest.ReasonHeader))
+		}
+		_, _ = w.Write([]byte("{}"))
+	}))
+	defer s.Close()
+	for _, command := range []string{
+		"cluster drain n2", "cluster undrain n2", "cluster remove n2", "cluster replicas 3", "cluster transfer 0",
+		"service put a --base " + s.URL, "service delete a", "txn rollback 01990000-0000-7000-8000-000000000001",
+	} {
+		got.Store("nothing")
+		args := append(strings.Fields(command), "--url", s.URL, "--reason")
+		if code, _, text := assent(t, "", append(args, strings.Repeat("x", wire.MaxReasonBytes+1))...); code != exitUsage || got.Load() != "nothing" {
+			t.Errorf("%s with too long a reason: %d, %s", command, code, text)
+		}
+		if _, _, text := assent(t, "", append(args, "café 1")...); got.Load() != "caf%C3%A9%201" {
+			t.Errorf("%s: sent %q: %s", command, got.Load(), text)
+		}
+	}
+}
+
+func TestAudit(t *testing.T) {
+	_, url := startFake(t, answer{200, `{"entries":[{"at":"2026-03-02T09:14:07Z","action":"delete","subject":"hotel","by":"ops","reason":"closed\nfor good"}],"next_page_token":"1-0-1"}`})
+	code, out, text := assent(t, "", "audit", "--url", url)
+	if words := strings.Join(strings.Fields(out), " "); code != 0 || !strings.Contains(words, "ops delete hotel") || !strings.HasSuffix(words, "--page-token 1-0-1") || strings.Contains(out, "\nfor good") {
+		t.Errorf("%d: %s%s", code, out, text)
+	}
+}
