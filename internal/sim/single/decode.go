@@ -58,6 +58,8 @@ const (
 	cmdVerify = 28
 	cmdHash   = 29
 	cmdSettle = 32
+
+	cmdAudited = 41
 )
 
 type cursor struct{ b []byte }
@@ -161,6 +163,12 @@ func (c *cursor) command() (v command) {
 			c.uint()
 		}
 		c.take(1)
+	case cmdAudited: // the deed and four texts, around the command
+		c.byte()
+		for range 4 {
+			c.text()
+		}
+		return c.command()
 	case cmdLevel:
 		c.uint()
 	case cmdVerify:
