@@ -12,6 +12,7 @@
 //	wire.go     what nodes say to each other
 //	forming.go  how nodes become a cluster, and how one joins
 //	status.go   what nodes tell each other: who is up, who leads what
+//	vitals.go   how every member is
 //	witness.go  what nodes know of each other's data directories
 //	relay.go    the way to a node that only another one reaches
 //	route.go    to which node a request goes, and for how long it is tried

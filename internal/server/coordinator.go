@@ -30,6 +30,7 @@ type Coordinator interface { //nolint:interfacebloat // one method for each meth
 	Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error)
 	Deadlocks(ctx context.Context) ([]wire.Deadlock, error)
 	Cluster(ctx context.Context) (wire.Cluster, error)
+	Vitals(ctx context.Context) ([]wire.Vitals, error)
 	DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error)
 	RemoveMember(ctx context.Context, name string) (wire.Cluster, error)
 	SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error)

@@ -235,6 +235,8 @@ func (f *fake) Locks(_ context.Context, q wire.LockQuery) (wire.LockPage, error)
 	}}}, nil
 }
 
+func (f *fake) Vitals(context.Context) ([]wire.Vitals, error) { return nil, nil }
+
 func (f *fake) Deadlocks(context.Context) ([]wire.Deadlock, error) {
 	return []wire.Deadlock{{At: someTime, Shard: 1, Victim: otherID, Restarted: true, Cycle: []wire.CycleWait{
 		{Transaction: someID, Service: "ledger-a", Key: "k", Mode: "X", WaitsFor: otherID},

@@ -291,6 +291,15 @@ func (g *guard) Cluster(ctx context.Context) (wire.Cluster, error) {
 	return cluster, err
 }
 
+// Vitals name services, so they are for those who may see the waits at all of them.
+func (g *guard) Vitals(ctx context.Context) ([]wire.Vitals, error) {
+	c, err := g.allow(ctx, "ListDeadlocks")
+	if err != nil {
+		return nil, err
+	}
+	return g.next.Vitals(c.all(ctx))
+}
+
 // operate guards an operator's action whose answer needs no redaction.
 func operate[T any](ctx context.Context, g *guard, method, target string, do func(context.Context) (T, error)) (answer T, err error) {
 	c, err := g.allow(ctx, method)

@@ -11,6 +11,7 @@
 //   - action.go: operations that cannot be prepared
 //   - lock.go: keys, who has them, and deadlocks
 //   - cluster.go: nodes and shards
+//   - vitals.go: how each node is
 //   - backup.go: the state of every shard
 //   - caller.go, audit.go: who makes a request, and what operators did
 //   - page.go, forwarding.go: where a list goes on, and where a request went

@@ -50,6 +50,9 @@ type ServiceHealth struct {
 	Outbox int `json:"Outbox,omitzero"` // actions that are to follow commits
 	Stuck  int `json:"Stuck,omitzero"`  // undos that have failed for long
 
+	InDoubt      int       `json:"InDoubt,omitzero"`      // decided transactions that it has not acknowledged
+	InDoubtSince time.Time `json:"InDoubtSince,omitzero"` // the oldest of those decisions
+
 	Cause string `json:"Cause,omitzero"` // of LastError, for programs: rm.SignatureRefused, or empty
 }
 
@@ -103,6 +106,10 @@ func (s *Service) Add(parts []Use) {
 		h.Waiting += p.Health.Waiting
 		h.Outbox += p.Health.Outbox
 		h.Stuck += p.Health.Stuck
+		h.InDoubt += p.Health.InDoubt
+		if since := p.Health.InDoubtSince; !since.IsZero() && (h.InDoubtSince.IsZero() || since.Before(h.InDoubtSince)) {
+			h.InDoubtSince = since
+		}
 		if !p.Health.Answered.Before(s.Registered) {
 			h.Answered = latest(h.Answered, p.Health.Answered)
 		}

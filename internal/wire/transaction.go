@@ -169,6 +169,9 @@ type ListQuery struct {
 	PageSize  int    `json:"PageSize"`  // 1..1000; zero: 100
 	PageToken string `json:"PageToken"` // from the previous page
 	Newest    bool   `json:"Newest"`    // the latest ids first
+
+	OlderThan time.Duration `json:"OlderThan,omitzero"` // only those that began at least so long ago
+	Reason    string        `json:"Reason,omitzero"`    // only those that were aborted for it
 }
 
 // TransactionPage is one page, ordered by id.
