@@ -27,7 +27,7 @@ help: ## this list
 	@echo
 	@echo "  make sim SEEDS=$(SEEDS) CLUSTERS=$(CLUSTERS)   make fuzz FUZZTIME=$(FUZZTIME)   make kill ROUNDS=$(ROUNDS)   make mutants MUTANTS='name name'"
 
-deps: ## install what the tests need and this machine lacks (a C compiler for the race detector, PostgreSQL)
+deps: ## install what the tests need and this machine lacks (a C compiler for the race detector, PostgreSQL, Prometheus, a browser)
 	@scripts/install-test-deps.sh
 
 build: ## bin/assent, static

@@ -18,6 +18,14 @@ command -v pgbouncer >/dev/null || [ -x /usr/sbin/pgbouncer ] || missing+=(pgbou
 command -v ip >/dev/null || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || missing+=(iproute2)
 # The examples of the manual are run as they are written.
 command -v curl >/dev/null || missing+=(curl)
+# The alerts are tested with the programs that run them.
+{ command -v prometheus && command -v promtool; } >/dev/null || missing+=(prometheus)
+{ command -v prometheus-alertmanager alertmanager && command -v amtool; } >/dev/null || missing+=(prometheus-alertmanager)
+# The console is tested in a browser, which needs a font. npm fetches the accessibility checker.
+command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
+[ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
+command -v node >/dev/null || missing+=(nodejs)
+command -v npm >/dev/null || missing+=(npm)
 # Modules are fetched over TLS.
 [ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki ] || [ -n "${SSL_CERT_FILE:-}" ] || missing+=(ca-certificates)
 
@@ -59,6 +67,14 @@ case " ${missing[*]} " in *" pgbouncer "*)
 	fi
 	;;
 esac
+for service in prometheus prometheus-alertmanager; do
+	# Likewise. Their init scripts have no such switch, but begin by running this file.
+	if [[ " ${missing[*]} " == *" $service "* && ! -e /etc/default/$service && ! -e /etc/systemd/system/$service.service ]]; then
+		"${as_root[@]}" mkdir -p /etc/systemd/system
+		"${as_root[@]}" ln -s /dev/null "/etc/systemd/system/$service.service"
+		echo "exit 0" | "${as_root[@]}" tee "/etc/default/$service" >/dev/null
+	fi
+done
 "${as_root[@]}" apt-get update -qq
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
 	-o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null
