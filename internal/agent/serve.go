@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/assent-tx/assent/internal/listen"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -84,6 +85,7 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 			ErrorLog: slog.NewLogLogger(p.Logger.Handler(), slog.LevelWarn),
 		},
 	}
+	listen.CloseUnusedAtShutdown(a.server)
 	go func() { a.failed <- a.server.Serve(l) }()
 	return a, nil
 }

@@ -97,7 +97,7 @@ var Table = map[string]Package{
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // what users can import
 
-	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/typed"}},
+	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed"}},
 
 	// Test beds and the demo.

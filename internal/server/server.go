@@ -95,6 +95,7 @@ func New(cfg Config) (*Server, error) {
 		ConnState:         followState,
 		BaseContext:       func(net.Listener) context.Context { return s.ended },
 	}
+	listen.CloseUnusedAtShutdown(s.http)
 	s.grpc = s.newGRPC()
 	return s, nil
 }
