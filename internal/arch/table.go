@@ -77,11 +77,13 @@ var Table = map[string]Package{
 	"internal/cluster": {Ring: Edge, Imports: []string{
 		"internal/node", "internal/peer", "internal/replog", "internal/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
 	}},
+	"internal/findings": {Ring: Edge, Imports: []string{"internal/wire"}},
+
 	"internal/access": {Ring: Quiet, Imports: []string{"internal/wire"}},
 	"internal/login":  {Ring: Edge, Imports: []string{"internal/access", "internal/reason", "internal/typed", "internal/wire"}},
 	"internal/server": {Ring: Edge, Imports: []string{
 		"internal/rest", "internal/wire", "internal/reason", "internal/trace", "internal/txnid", "api/assent/v1",
-		"internal/access", "internal/login",
+		"internal/access", "internal/login", "internal/findings",
 		"internal/backup", // the file that it answers
 		"internal/listen",
 		"internal/lock", // what a key may be

@@ -23,7 +23,7 @@ func (discard) Submit(_ context.Context, s wire.Submission) (wire.Transaction, e
 // BenchmarkSubmit is the API's own work for one submission: decode, check, answer.
 func BenchmarkSubmit(b *testing.B) {
 	s := newServer(b, &fake{}, Limits{})
-	s.coordinator = discard{s.coordinator}
+	s.coordinator.next = discard{s.coordinator}
 	body := `{"id":"` + someID + `","operations":[{"service":"bank-a","payload":{"transfer":"t1","account":1,"amount":-30},"locks":[{"key":"accounts/1"}]},` +
 		`{"service":"bank-b","payload":{"transfer":"t1","account":7,"amount":30},"locks":[{"key":"accounts/7"}]}],"timeout":"5s"}`
 	h := s.Handler()

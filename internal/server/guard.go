@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/access"
+	"github.com/assent-tx/assent/internal/findings"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -19,10 +20,12 @@ type guard struct {
 	next  Coordinator
 	trail *trail
 	rules map[string]rule // by the names of methods
+
+	snapshots *findings.Cache
 }
 
 func newGuard(next Coordinator, t *trail) *guard {
-	g := &guard{next: next, trail: t, rules: map[string]rule{}}
+	g := &guard{next: next, trail: t, rules: map[string]rule{}, snapshots: findings.NewCache(next)}
 	for _, m := range methods {
 		g.rules[m.name] = m.rule
 	}

@@ -34,7 +34,7 @@ type Config struct {
 
 // Server is the API of one node.
 type Server struct {
-	coordinator Coordinator
+	coordinator *guard
 	cluster     func() string
 	limits      Limits
 	gatherer    prometheus.Gatherer
