@@ -84,11 +84,14 @@ var Table = map[string]Package{
 	"internal/server": {Ring: Edge, Imports: []string{
 		"internal/rest", "internal/wire", "internal/reason", "internal/trace", "internal/txnid", "api/assent/v1",
 		"internal/access", "internal/login", "internal/findings",
+		"internal/console",
 		"internal/backup", // the file that it answers
 		"internal/listen",
 		"internal/lock", // what a key may be
 		"internal/typed",
 	}},
+
+	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/reason", "internal/wire"}},
 
 	"internal/member": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/node", "internal/peer", "internal/pki", "internal/replog", "internal/server",

@@ -27,6 +27,7 @@ type Config struct {
 	Gatherer    prometheus.Gatherer   // what /metrics shows
 	Logger      *slog.Logger          // nil: slog.Default()
 	Version     string                // of the program; named in backups
+	NoConsole   bool
 
 	Logins Logins
 	Trail  io.Writer // gets a JSON line for each login, refusal and operator's action; may be nil
@@ -84,8 +85,12 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("register the meters of the API: %w", err)
 	}
 	s.ended, s.end = context.WithCancel(context.Background())
+	routes := s.newMux()
+	if !cfg.NoConsole {
+		routes = s.withConsole(routes)
+	}
 	s.http = &http.Server{
-		Handler:           s.hosts.Guard(s.signed(s.newMux())),
+		Handler:           s.hosts.Guard(s.signed(routes)),
 		ReadHeaderTimeout: s.limits.ReadHeaderTimeout,
 		ReadTimeout:       s.limits.ReadTimeout,
 		WriteTimeout:      s.limits.WriteTimeout, // begins anew when an answer is written

@@ -1,0 +1,101 @@
+package console
+
+import (
+	"fmt"
+	"html/template"
+	"net/url"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+// functions are those of all templates. What depends on the time or the viewer is a method of visit.
+var functions = template.FuncMap{
+	"capital": capital,
+	"clock":   clock,
+	"count":   count,
+	"id":      idLink,
+	"link":    link,
+	"number":  number,
+	"plural":  plural,
+	"span":    span,
+}
+
+// link is the address of a page, with names and values in turn. Empty values are left out.
+func link(name string, pairs ...any) string {
+	query := url.Values{}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if value := fmt.Sprint(pairs[i+1]); value != "" {
+			query.Set(fmt.Sprint(pairs[i]), value)
+		}
+	}
+	return (&url.URL{Path: name, RawQuery: query.Encode()}).String()
+}
+
+// markup escapes the texts that it fills in.
+func markup(format string, texts ...string) template.HTML {
+	escaped := make([]any, len(texts))
+	for i, text := range texts {
+		escaped[i] = template.HTMLEscapeString(text)
+	}
+	return template.HTML(fmt.Sprintf(format, escaped...))
+}
+
+// idLink shows the end of a transaction's id, since those of one minute begin alike. Copying gives all of it.
+func idLink(id string) template.HTML {
+	cut := max(len(id)-8, 0)
+	return markup(`<a class="id" href="%s" title="%s"><i>%s</i>%s</a>`, link("transaction", "id", id), id, id[:cut], id[cut:])
+}
+
+// timeTag has the exact time as its title. The zero time is a dash.
+func timeTag(t time.Time, text string) template.HTML {
+	if t.IsZero() {
+		return "-"
+	}
+	return markup(`<time datetime="%s" title="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("Mon 2 Jan 15:04:05 MST"), text)
+}
+
+// clock is like "03:12:41 UTC".
+func clock(t time.Time) template.HTML { return timeTag(t, t.UTC().Format("15:04:05 MST")) }
+
+// span has one unit, and two between an hour and two days.
+func span(d time.Duration) string {
+	switch {
+	case d < time.Second:
+		return fmt.Sprintf("%d\u00a0ms", max(d.Milliseconds(), 0))
+	case d < time.Minute:
+		return fmt.Sprintf("%d\u00a0s", d/time.Second)
+	case d < time.Hour:
+		return fmt.Sprintf("%d\u00a0min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d\u00a0h %d\u00a0min", d/time.Hour, d%time.Hour/time.Minute)
+	}
+	return fmt.Sprintf("%d\u00a0days", d/(24*time.Hour))
+}
+
+// number writes any integer like "1,204".
+func number(n any) string {
+	text := fmt.Sprint(n)
+	for at := len(text) - 3; at > 0 && text[at-1] != '-'; at -= 3 {
+		text = text[:at] + "," + text[at:]
+	}
+	return text
+}
+
+// count is like "1 branch" and "1,204 branches".
+func count(n any, one, many string) string { return number(n) + " " + plural(n, one, many) }
+
+func plural(n any, one, many string) string {
+	if number(n) == "1" {
+		return one
+	}
+	return many
+}
+
+func capital(text string) string {
+	if text == "" {
+		return ""
+	}
+	first, size := utf8.DecodeRuneInString(text)
+	return string(unicode.ToUpper(first)) + text[size:]
+}

@@ -1,0 +1,95 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/console"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// withConsole serves the console beside the API, and leads browsers there.
+func (s *Server) withConsole(api http.Handler) http.Handler {
+	pages := console.New(consoleAPI{s.coordinator, s}, consoleGate{s}, s.log)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch path := r.URL.Path; {
+		case strings.HasPrefix(path, console.Path):
+			pages.ServeHTTP(w, r)
+		case path == strings.TrimSuffix(console.Path, "/"), path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html"):
+			console.Redirect(w, "."+console.Path)
+		default:
+			api.ServeHTTP(w, r)
+		}
+	})
+}
+
+// consoleGate treats a request for a page like one for a method of the API.
+type consoleGate struct{ s *Server }
+
+// methodNamed lets nobody in if there is no such method.
+func methodNamed(name string) *method {
+	for i := range methods {
+		if methods[i].name == name {
+			return &methods[i]
+		}
+	}
+	return &method{name: name}
+}
+
+func (g consoleGate) Enter(r *http.Request, name string) (context.Context, console.Viewer, func(), error) {
+	m := methodNamed(name)
+	ctx, err := g.s.gate(r.Context(), m, visit{header: r.Header.Values, tls: r.TLS, address: r.RemoteAddr})
+	if err != nil {
+		return nil, console.Viewer{}, nil, err
+	}
+	leave, err := g.s.admit(m, arrival{header: r.Header.Values, connections: 1})
+	if err != nil {
+		return nil, console.Viewer{}, nil, err
+	}
+	ctx, cancel := g.s.limits.deadline(ctx, 0)
+	c := callerOf(ctx)
+	return ctx, console.Viewer{Name: c.Name, Allowed: c.allowed}, func() { cancel(); leave() }, nil
+}
+
+func (c *caller) allowed(method string, services ...string) bool {
+	roles := methodNamed(method).rule.roles
+	return c.Has(roles) && !slices.ContainsFunc(services, func(name string) bool { return !c.Covers(roles, name) })
+}
+
+func (consoleGate) Because(ctx context.Context, why string) (_ context.Context, err error) {
+	c := *callerOf(ctx)
+	c.reason, err = operatorReason([]string{url.PathEscape(why)})
+	return context.WithValue(ctx, callerKey{}, &c), err
+}
+
+func (g consoleGate) Explain(err error) (*reason.Error, int) {
+	p := problemOf(err)
+	if p.err.Code == reason.Internal {
+		g.s.log.Error("internal error", "path", console.Path, "error", p.err.Message)
+	}
+	return p.err, p.code.http
+}
+
+// consoleAPI checks what people type into forms as the routes do.
+type consoleAPI struct {
+	*guard
+	s *Server
+}
+
+func (a consoleAPI) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Service, error) {
+	if err := spec.Check(); err != nil {
+		return wire.Service{}, err
+	}
+	return a.guard.PutService(ctx, spec)
+}
+
+func (a consoleAPI) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
+	if err := a.s.limits.checkResolution(r); err != nil {
+		return wire.Transaction{}, err
+	}
+	return a.guard.Resolve(ctx, id, r)
+}
