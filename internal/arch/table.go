@@ -77,7 +77,7 @@ var Table = map[string]Package{
 	"internal/cluster": {Ring: Edge, Imports: []string{
 		"internal/node", "internal/peer", "internal/replog", "internal/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
 	}},
-	"internal/findings": {Ring: Edge, Imports: []string{"internal/wire"}},
+	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
 
 	"internal/access": {Ring: Quiet, Imports: []string{"internal/wire"}},
 	"internal/login":  {Ring: Edge, Imports: []string{"internal/access", "internal/reason", "internal/typed", "internal/wire"}},

@@ -28,47 +28,91 @@ type Snapshot struct {
 	Missing  []string      // the parts that could not be read
 	Findings []Finding     // the worst first
 
-	hazards wire.TransactionPage // not exported, since they have payloads
+	// These have payloads, and are dropped once the findings are made.
+	hazards wire.TransactionPage
+	samples map[string]wire.TransactionPage // what services in trouble hold up
 }
 
 // What a snapshot reads of long lists.
 const (
 	maxWaits   = 1000
-	maxHazards = 100
+	maxHazards = 500
+	maxSampled = 8 // services
+	sampleSize = 100
 )
 
-// take reads all parts at once, so that one that hangs costs no other.
+// take reads the parts side by side, so that one that hangs costs no other.
 func take(ctx context.Context, from Source) *Snapshot {
 	s := &Snapshot{}
-	parts := []struct {
-		name string
-		read func() error
-	}{
-		{"cluster", func() (err error) { s.Cluster, err = from.Cluster(ctx); return err }},
-		{"vitals", func() (err error) { s.Vitals, err = from.Vitals(ctx); return err }},
-		{"services", func() (err error) { s.Services, err = from.Services(ctx); return err }},
-		{"waits", func() (err error) {
-			s.Waits, err = from.Locks(ctx, wire.LockQuery{Waited: true, PageSize: maxWaits})
-			return err
-		}},
-		{"hazards", func() (err error) {
-			s.hazards, err = from.Transactions(ctx, wire.ListQuery{State: "hazard", PageSize: maxHazards})
-			return err
-		}},
+	var err error
+	if s.Cluster, err = from.Cluster(ctx); err != nil {
+		s.Missing = append(s.Missing, "cluster")
 	}
-	errs := make([]error, len(parts))
+	led := err == nil && !slices.ContainsFunc(s.Cluster.Shards, leaderless) // else lists would only wait
+	parts := []struct {
+		name     string
+		possible bool
+		read     func(context.Context, Source) bool
+	}{{"vitals", true, s.readVitals}, {"services", led, s.readServices}, {"waits", led, s.readWaits}, {"hazards", led, s.readHazards}}
+	whole := make([]bool, len(parts))
 	var wg sync.WaitGroup
 	for i, p := range parts {
-		wg.Go(func() { errs[i] = p.read() })
+		wg.Go(func() { whole[i] = p.possible && p.read(ctx, from) })
 	}
 	wg.Wait()
 	for i, p := range parts {
-		if errs[i] != nil {
+		if !whole[i] {
 			s.Missing = append(s.Missing, p.name)
 		}
 	}
 	s.At = time.Now()
+	s.Findings = s.find()
+	s.hazards, s.samples = wire.TransactionPage{}, nil
 	return s
+}
+
+func (s *Snapshot) readVitals(ctx context.Context, from Source) bool {
+	var err error
+	s.Vitals, err = from.Vitals(ctx)
+	return err == nil && !slices.ContainsFunc(s.Cluster.Members, func(m wire.Member) bool { return m.State == "up" && !s.vitalsOf(m.ID).Answered })
+}
+
+func (s *Snapshot) readWaits(ctx context.Context, from Source) bool {
+	var err error
+	s.Waits, err = from.Locks(ctx, wire.LockQuery{Waited: true, PageSize: maxWaits})
+	return err == nil
+}
+
+func (s *Snapshot) readHazards(ctx context.Context, from Source) bool {
+	var err error
+	s.hazards, err = from.Transactions(ctx, wire.ListQuery{State: "hazard", PageSize: maxHazards})
+	return err == nil
+}
+
+func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
+	var err error
+	if s.Services, err = from.Services(ctx); err != nil {
+		return false
+	}
+	s.samples = map[string]wire.TransactionPage{}
+	for i := range s.Services {
+		v := &s.Services[i]
+		kind := trouble(&v.Health, time.Now())
+		if kind == "" || v.OpenTransactions == 0 || len(s.samples) == maxSampled {
+			continue
+		}
+		q := wire.ListQuery{Service: v.Name, PageSize: sampleSize}
+		switch kind {
+		case UndoStuck:
+			q.State = "stuck"
+		case NotDelivered:
+			q.State, q.OlderThan = "in_doubt", overdue
+		default:
+			q.State = "preparing"
+		}
+		s.samples[v.Name], _ = from.Transactions(ctx, q) // without it, the finding has less detail
+	}
+	return true
 }
 
 // Redacted is a copy in which all that services have said has gone through redact.

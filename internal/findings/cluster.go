@@ -1,0 +1,156 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+func leaderless(s wire.ShardReplicas) bool { return s.Leader == "" }
+
+func showCluster(when, advice string) Way {
+	return Way{Case: when, Advice: advice, Command: "assent cluster status", Action: ShowCluster}
+}
+
+func (s *Snapshot) vitalsOf(member string) wire.Vitals {
+	if i := slices.IndexFunc(s.Vitals, func(v wire.Vitals) bool { return v.Member == member }); i >= 0 {
+		return s.Vitals[i]
+	}
+	return wire.Vitals{}
+}
+
+// ofCluster tells of leaders and members. Nodes whose absence stops a shard are part of that finding.
+func (s *Snapshot) ofCluster() (all []Finding) {
+	var lacking []string
+	for _, m := range s.Cluster.Members {
+		needed := m.State == "down" && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool { return leaderless(r) && slices.Contains(r.Voters, m.ID) })
+		if needed {
+			lacking = append(lacking, m.Name)
+		}
+		switch {
+		case s.vitalsOf(m.ID).Diverged:
+			all = append(all, diverged(m.Name))
+		case m.State == "down" && !needed:
+			all = append(all, s.nodeDown(&m))
+		}
+	}
+	switch {
+	case slices.ContainsFunc(s.Cluster.Shards, leaderless):
+		all = append(all, s.noLeader(lacking))
+	case len(s.Missing) > 0:
+		all = append(all, s.incomplete())
+	}
+	return append(all, s.unprotected()...)
+}
+
+func (s *Snapshot) noLeader(down []string) Finding {
+	var shards []string
+	for _, r := range s.Cluster.Shards {
+		if leaderless(r) {
+			shards = append(shards, strconv.Itoa(int(r.Shard)))
+		}
+	}
+	n := len(shards)
+	f := Finding{
+		Kind: NoLeader, Severity: Critical, Cause: fmt.Sprintf("%s %s %s no leader", plural(n, "Shard", "Shards"), listed(shards), plural(n, "has", "have")),
+		Affected: []Affected{
+			{Text: "Transactions there can neither begin nor end, and their keys stay locked."},
+			{Text: "Services, waits and hazards cannot be read, so more may be wrong."},
+		},
+		NotAffected: "No decision is lost as long as the nodes keep their data.",
+		Outlook:     "A leader is elected within seconds once most voters reach each other.",
+	}
+	if n := len(down); n > 0 {
+		f.Cause += ": " + listed(down) + plural(n, " is down", " are down")
+	}
+	f.Ways = []Way{
+		showCluster("Nodes are down", "Start them with their data directories."),
+		{Case: "They are running", Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so ask another node too."},
+		{Case: "Most are gone for good", Advice: "Restore the cluster from a backup.", Command: "assent restore --help"},
+	}
+	return f
+}
+
+func (s *Snapshot) nodeDown(m *wire.Member) Finding {
+	target := m.Name
+	if slices.ContainsFunc(s.Cluster.Members, func(o wire.Member) bool { return o.Name == m.Name && o.ID != m.ID }) {
+		target = m.ID // not its successor
+	}
+	f := Finding{
+		Kind: NodeDown, Severity: Warning, Subject: target, Cause: "Node " + target + " is down", Since: s.vitalsOf(m.ID).Heard,
+		NotAffected: "No decision is lost.", Outlook: "It catches up by itself when it is back.",
+		Ways: []Way{
+			showCluster("It is down", "Start it. If it runs, check the network to it."),
+			{Case: "It is gone for good", Advice: "Add a new node, then remove " + target + ".", Command: "assent cluster remove " + target, Action: RemoveNode, Target: target},
+		},
+	}
+	if !f.Since.IsZero() {
+		f.Cause = "Node " + target + " has been down for " + s.age(f.Since)
+	}
+	shards, atEdge := 0, false
+	for _, r := range s.Cluster.Shards {
+		if !slices.Contains(r.Voters, m.ID) {
+			continue
+		}
+		up := 0
+		for _, o := range s.Cluster.Members {
+			if o.State != "down" && slices.Contains(r.Voters, o.ID) {
+				up++
+			}
+		}
+		shards, atEdge = shards+1, atEdge || up-1 <= len(r.Voters)/2
+	}
+	if shards > 0 {
+		f.Affected = []Affected{{Text: count(shards, "shard") + plural(shards, " lacks", " lack") + " a copy."}}
+	}
+	if atEdge {
+		f.Affected = append(f.Affected, Affected{Text: "If one more node stops, transactions may stop too."})
+	}
+	return f
+}
+
+func diverged(node string) Finding {
+	return Finding{
+		Kind: NodeDiverged, Severity: Critical, Subject: node, Cause: "The state of node " + node + " differed from the leader's", Outlook: stays,
+		Affected: []Affected{{Text: "It halted, and its copies cannot be trusted."}},
+		Ways: []Way{
+			{Case: "It is the only one", Advice: "Keep its data directory and log for a bug report. Remove it, and add a node with an empty directory.", Command: "assent cluster remove " + node, Action: RemoveNode, Target: node},
+			showCluster("Several nodes differ", "The leader may be the one that is wrong. Copy all data directories before you change anything."),
+		},
+	}
+}
+
+func (s *Snapshot) incomplete() Finding {
+	f := Finding{
+		Kind: Incomplete, Severity: Warning, Cause: "Not everything could be checked",
+		Affected: []Affected{{Text: "There is no full answer about " + listed(s.Missing) + ", so more may be wrong."}},
+		Outlook:  "This passes if a node is starting or busy, or an upgrade is under way.",
+		Ways:     []Way{showCluster("It lasts", "Ask another node, and look at the nodes' logs.")},
+	}
+	if slices.Contains(s.Missing, "cluster") {
+		f.Severity, f.Cause = Critical, "This node has not started yet"
+	}
+	return f
+}
+
+func (s *Snapshot) unprotected() []Finding {
+	var open []string
+	for _, m := range s.Cluster.Members {
+		if m.Protection == wire.ProtectionNone || m.Protection == wire.ProtectionUpgrading {
+			open = append(open, m.Name)
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return []Finding{{
+		Kind: Unprotected, Severity: Warning, Cause: listed(open) + " can be reached without TLS or a login", Outlook: stays,
+		Affected: []Affected{{Text: "Others on the network may be able to read and end transactions."}},
+		Ways: []Way{
+			{Case: "It was never protected", Advice: "Set up certificates and logins.", Command: "assent secure init --help"},
+			{Case: "It is being protected", Advice: "When all clients log in, restart the nodes without --accept-plain."},
+		},
+	}}
+}

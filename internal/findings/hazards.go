@@ -1,0 +1,57 @@
+package findings
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// ofHazards has one finding for each service with branches that wait to be resolved.
+func (s *Snapshot) ofHazards() (all []Finding) {
+	byService := map[string][]*wire.Transaction{}
+	for i := range s.hazards.Transactions {
+		t := &s.hazards.Transactions[i]
+		for _, b := range t.Branches {
+			if (b.Hazard != "" || b.Settlement != nil) && !slices.Contains(byService[b.Service], t) {
+				byService[b.Service] = append(byService[b.Service], t)
+			}
+		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(byService)) {
+		all = append(all, s.hazard(service, byService[service]))
+	}
+	return all
+}
+
+func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
+	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "What was settled by hand at " + service + " is not resolved yet", Outlook: stays}
+	way := Way{Case: "Nothing is left to do", Advice: "Close each transaction with a note.", Action: Resolve}
+	first, differ, held := list[0], 0, false
+	for _, t := range list {
+		held = held || slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == "held" })
+		at := slices.IndexFunc(t.Branches, func(b wire.Branch) bool { return b.Service == service && b.Hazard != "" })
+		if at < 0 {
+			continue
+		}
+		if differ++; differ == 1 {
+			first, f.Said = t, t.Branches[at].LastError
+		}
+	}
+	filter, next := Filter{List: Transactions, Service: service, State: "hazard"}, s.hazards.NextPageToken
+	if differ > 0 {
+		f.Severity, f.Cause = Critical, service+" did not end "+plural(differ, "a transaction", "transactions")+" as decided"
+		f.Affected = []Affected{transactions(differ, "may", "may", "have left its data at odds with that of other services.", filter).ofPage(next)}
+		way.Case, way.Advice = "Compare the data", "Put right what differs, then write down what you did."
+	}
+	if n := len(list) - differ; n > 0 {
+		f.Affected = append(f.Affected, transactions(n, "was", "were", "settled by an operator.", filter).ofPage(next))
+	}
+	if held {
+		f.Affected = append(f.Affected, Affected{Text: "Actions that were to follow the commit are held back."})
+	}
+	f.NotAffected = "These branches hold no keys any more."
+	way.Target, way.Command = first.ID, "assent txn resolve "+first.ID+" --note TEXT"
+	f.Since, f.Ways = first.Decided, []Way{way}
+	return f
+}

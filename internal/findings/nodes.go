@@ -1,0 +1,143 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+const (
+	slowLog     = 100 * time.Millisecond
+	minWrites   = 100 // with fewer, the slowest 1 % is one accident
+	diskReserve = 2   // times the free space at which a node refuses work
+	renewSoon   = 14 * day
+	renewNow    = 2 * day
+	oldBackup   = 2 * day
+)
+
+// ofNodes tells what follows from the vitals.
+func (s *Snapshot) ofNodes() (all []Finding) {
+	for i := range s.Vitals {
+		v := &s.Vitals[i]
+		all = slices.Concat(all, s.logSlow(v), diskLow(v), s.certificates(v))
+	}
+	return slices.Concat(all, s.backupOld(), s.overload())
+}
+
+func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
+	// A disk that takes seconds does not get many writes done.
+	if v.LogLatency <= slowLog || v.LogWrites < minWrites && v.LogLatency <= 10*slowLog {
+		return nil
+	}
+	f := Finding{
+		Kind: LogSlow, Severity: Warning, Subject: v.Name, Cause: fmt.Sprintf("Node %s takes up to %d ms to write its log", v.Name, v.LogLatency.Milliseconds()),
+		Affected: []Affected{{Text: "Transactions that wait for its disk take longer, and keep their keys longer."}}, NotAffected: "No decision is lost.",
+		Outlook: "It passes when the disk keeps up again.",
+		Ways:    []Way{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
+	}
+	if len(s.Cluster.Members) > 1 {
+		f.Ways = append(f.Ways, Way{Case: "Other nodes are faster", Advice: "Let them lead.", Command: "assent cluster drain " + v.Name, Action: Drain, Target: v.Name})
+	}
+	return []Finding{f}
+}
+
+func diskLow(v *wire.Vitals) []Finding {
+	d := v.Disk
+	if !v.DiskLow && (d.Size == 0 || d.Free >= diskReserve*d.MinFree) {
+		return nil
+	}
+	f := Finding{
+		Kind: DiskLow, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " is running out of disk space", Outlook: stays,
+		Affected: []Affected{{Text: "Below " + size(d.MinFree) + " it will refuse new transactions."}}, NotAffected: "Transactions that have begun, while there is any space.",
+		Ways: []Way{{Case: "The disk is filling up", Advice: "Enlarge it, or delete other files. Delete nothing in the data directory."}},
+	}
+	if d.Size > 0 {
+		f.Cause = "Node " + v.Name + " has " + size(d.Free) + " of disk space left"
+	}
+	if v.DiskLow {
+		f.Severity, f.Affected[0].Text = Critical, "It refuses new transactions."
+	}
+	return []Finding{f}
+}
+
+// certificates tells of the first to expire.
+func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
+	if len(v.Certificates) == 0 {
+		return nil
+	}
+	c := slices.MinFunc(v.Certificates, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
+	left, which := c.Expires.Sub(s.At), "The "+c.Use+" certificate of node "+v.Name
+	if left >= renewSoon {
+		return nil
+	}
+	f := Finding{
+		Kind: CertificateExpires, Severity: Warning, Subject: v.Name, Cause: which + " expires in " + Span(left), Outlook: stays,
+		Affected: []Affected{{Text: "From then on, new connections that depend on it fail."}},
+		Ways: []Way{
+			{Case: "Assent issued it", Advice: "Renew it, and copy the files to the node. It needs no restart.", Command: "assent secure cert FOLDER --node " + v.Name},
+			{Case: "It is an authority's own, or from elsewhere", Advice: "Get a new one, and replace the file."},
+		},
+	}
+	if left < renewNow {
+		f.Severity = Critical
+	}
+	if left <= 0 {
+		f.Since, f.Cause, f.Affected[0].Text = c.Expires, which+" expired "+Span(-left)+" ago", "New connections that depend on it fail."
+	}
+	return []Finding{f}
+}
+
+func (s *Snapshot) backupOld() []Finding {
+	var last time.Time
+	longRunning := false
+	for _, v := range s.Vitals {
+		if v.Backup.After(last) {
+			last = v.Backup
+		}
+		longRunning = longRunning || v.Answered && s.At.Sub(v.Started) > oldBackup
+	}
+	f := Finding{
+		Kind: BackupOld, Outlook: stays, NotAffected: "Transactions go on as usual.",
+		Affected: []Affected{{Text: "If most nodes lose their disks, what is in no backup is gone."}},
+		Ways:     []Way{{Case: "No job makes backups, or it fails", Advice: "Make one now, and one every day.", Command: "assent backup --out FILE"}},
+	}
+	switch {
+	case last.IsZero() && longRunning:
+		f.Severity, f.Cause = Notice, "No backup is known"
+	case !last.IsZero() && s.At.Sub(last) > oldBackup:
+		f.Severity, f.Cause, f.Since = Warning, "The last backup is "+s.age(last)+" old", last
+	default:
+		return nil
+	}
+	return []Finding{f}
+}
+
+func (s *Snapshot) overload() []Finding {
+	total, byReason := 0, map[string]int{}
+	for _, v := range s.Vitals {
+		for why, n := range v.Refusals {
+			if n > 0 {
+				total, byReason[why] = total+n, byReason[why]+n
+			}
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	f := Finding{
+		Kind: Overload, Severity: Warning, Cause: count(total, "request") + " hit a limit in the last minute",
+		NotAffected: "What was refused can be sent again.", Outlook: "It passes when the load falls.",
+		Ways: []Way{
+			{Case: "Work piles up behind a service or key", Advice: "Deal with that finding first."},
+			{Case: "There is more work than before", Advice: "Slow the clients down, or raise the limit that their errors name."},
+		},
+	}
+	for _, why := range slices.Sorted(maps.Keys(byReason)) {
+		n := byReason[why]
+		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("%d %s refused with %s.", n, plural(n, "was", "were"), why)})
+	}
+	return []Finding{f}
+}

@@ -1,0 +1,144 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// A queue is long by either.
+const (
+	longQueue = 100
+	longWait  = 30 * time.Second
+)
+
+// waits are the queues, and which of them a finding explains already.
+type waits struct {
+	at        map[string][]*wire.Lock // by service
+	heldBy    map[string][]*wire.Lock // by transaction
+	explained map[*wire.Lock]bool
+	next      string // page token
+}
+
+func newWaits(page wire.LockPage) *waits {
+	w := &waits{at: map[string][]*wire.Lock{}, heldBy: map[string][]*wire.Lock{}, explained: map[*wire.Lock]bool{}, next: page.NextPageToken}
+	for i := range page.Locks {
+		l := &page.Locks[i]
+		w.at[l.Service] = append(w.at[l.Service], l)
+		for _, h := range l.Holders {
+			w.heldBy[h.Transaction] = append(w.heldBy[h.Transaction], l)
+		}
+	}
+	return w
+}
+
+// behind counts who waits at the locks or for the holders, and who waits for those in turn.
+func (w *waits) behind(service string, locks []*wire.Lock, holders []string) []Affected {
+	locks = slices.Clone(locks)
+	for _, id := range holders {
+		locks = append(locks, w.heldBy[id]...)
+	}
+	filter, waiting, seen := Filter{List: Waits, Service: service}, map[string]bool{}, map[*wire.Lock]bool{}
+	for ; len(locks) > 0; locks = locks[1:] {
+		l := locks[0]
+		if seen[l] {
+			continue
+		}
+		seen[l], w.explained[l] = true, true
+		if l.Service != service {
+			filter.Service = ""
+		}
+		for _, t := range l.Waiters {
+			waiting[t.Transaction] = true
+			locks = append(locks, w.heldBy[t.Transaction]...)
+		}
+	}
+	if len(waiting) == 0 {
+		return nil
+	}
+	return []Affected{transactions(len(waiting), "waits", "wait", "behind the locked keys.", filter).ofPage(w.next)}
+}
+
+// ofQueues has at most one finding of each kind for a service.
+func (s *Snapshot) ofQueues(w *waits) (all []Finding) {
+	for i := range s.Services {
+		name := s.Services[i].Name
+		keyless := slices.ContainsFunc(s.Vitals, func(v wire.Vitals) bool { return v.NoKeys[name] > 0 })
+		var long, whole []*wire.Lock
+		for _, l := range w.at[name] {
+			switch {
+			case w.explained[l]:
+			case keyless && l.Key == "":
+				whole = append(whole, l)
+			case s.isLong(l):
+				long = append(long, l)
+			}
+		}
+		if keyless {
+			all = append(all, s.noKeys(name, whole))
+		}
+		if len(long) > 0 {
+			all = append(all, keyQueue(long))
+		}
+	}
+	return all
+}
+
+func (s *Snapshot) isLong(l *wire.Lock) bool {
+	since := waitedSince(l)
+	return len(l.Waiters) >= longQueue || !since.IsZero() && s.At.Sub(since) >= longWait
+}
+
+func waitedSince(l *wire.Lock) (since time.Time) {
+	for _, t := range l.Waiters {
+		if !t.Since.IsZero() && (since.IsZero() || t.Since.Before(since)) {
+			since = t.Since
+		}
+	}
+	return since
+}
+
+func waiters(locks []*wire.Lock) (n int) {
+	for _, l := range locks {
+		n += len(l.Waiters)
+	}
+	return n
+}
+
+func keyQueue(long []*wire.Lock) Finding {
+	l := slices.MaxFunc(long, func(a, b *wire.Lock) int { return len(a.Waiters) - len(b.Waiters) })
+	f := Finding{
+		Kind: KeyQueue, Severity: Warning, Subject: l.Service, Since: waitedSince(l),
+		Cause:    fmt.Sprintf("Transactions queue for %s of %s", cmp.Or(l.Key, "the whole"), l.Service),
+		Affected: []Affected{transactions(len(l.Waiters), "waits", "wait", "for it.", Filter{List: Waits, Service: l.Service, Key: cmp.Or(l.Key, wire.WholeService)})},
+		Outlook:  "Each gets its turn, or aborts when its time is up.",
+	}
+	if len(long) > 1 {
+		f.Affected = append(f.Affected, transactions(waiters(long)-len(l.Waiters), "waits", "wait", "in "+count(len(long)-1, "other long queue")+".", Filter{List: Waits, Service: l.Service}))
+	}
+	if len(l.Holders) > 0 {
+		id := l.Holders[0].Transaction
+		f.Ways = []Way{{Case: "One transaction keeps it", Advice: "See what that one waits for. If it is not decided, you can roll it back.", Command: "assent txn get " + id, Action: ShowTransaction, Target: id}}
+	}
+	f.Ways = append(f.Ways, Way{Case: "Many want it", Advice: "Have clients lock narrower keys, and share those that they only read."})
+	return f
+}
+
+func (s *Snapshot) noKeys(service string, whole []*wire.Lock) Finding {
+	f := Finding{
+		Kind: NoKeys, Severity: Notice, Subject: service, Cause: service + " is used without keys", Outlook: stays,
+		Affected:    []Affected{{Text: "Such transactions lock the whole service, so they run one after the other."}},
+		NotAffected: "Their results are correct.",
+		Ways:        []Way{{Case: "It is too slow", Advice: "Have its clients name the keys that they use."}},
+	}
+	if n := waiters(whole); n > 0 {
+		f.Affected = append(f.Affected, transactions(n, "waits", "wait", "now.", Filter{List: Waits, Service: service}))
+	}
+	if slices.ContainsFunc(whole, s.isLong) {
+		f.Severity = Warning
+	}
+	return f
+}

@@ -1,0 +1,70 @@
+package findings
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+const day = 24 * time.Hour
+
+// Span is a time as findings write it: in one unit, and in two between an hour and two days.
+func Span(d time.Duration) string {
+	switch {
+	case d < time.Minute:
+		return fmt.Sprintf("%d s", max(d/time.Second, 1))
+	case d < time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d >= 2*day:
+		return fmt.Sprintf("%d days", d/day)
+	case d%time.Hour < time.Minute:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d h %d min", d/time.Hour, d%time.Hour/time.Minute)
+}
+
+func (s *Snapshot) age(since time.Time) string { return Span(s.At.Sub(since)) }
+
+func plural(n int, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
+
+func count(n int, thing string) string { return fmt.Sprintf("%d %s", n, plural(n, thing, thing+"s")) }
+
+// listed names a few: "a, b and c".
+func listed(names []string) string {
+	const most = 5
+	switch n := len(names); {
+	case n < 2:
+		return strings.Join(names, "")
+	case n > most:
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), n-most)
+	default:
+		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+	}
+}
+
+func size(bytes uint64) string {
+	if bytes < 1<<30 {
+		return fmt.Sprintf("%d MiB", bytes>>20)
+	}
+	return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30))
+}
+
+// transactions is a consequence for n of them, with its verb for one and for many.
+func transactions(n int, one, many, rest string, f Filter) Affected {
+	return Affected{Count: n, What: count(n, "transaction"), Text: plural(n, one, many) + " " + rest, Filter: f}
+}
+
+// ofPage admits that the count is of one page, if there is a next.
+func (a Affected) ofPage(next string) Affected {
+	if next != "" {
+		a.What = "At least " + a.What
+	}
+	return a
+}
+
+const stays = "This does not mend itself."
