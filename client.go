@@ -39,6 +39,9 @@ type Config struct {
 	// dialling and TLS are its business. Its Timeout must be zero: contexts bound them.
 	HTTPClient *http.Client
 	Logger     *slog.Logger // of repeated requests and failing nodes, at debug level, and warnings of endpoints of another cluster; default: none
+	// Trace puts the W3C trace context of ctx into h, as OpenTelemetry's propagators do. The
+	// transaction then becomes part of that trace. Only traceparent and tracestate are sent.
+	Trace func(ctx context.Context, h http.Header)
 }
 
 // Credentials are a token or a certificate, and the authorities of the coordinator.
@@ -49,6 +52,7 @@ type Client struct {
 	clock *clock
 	nodes *discovery.Nodes
 	log   *slog.Logger
+	trace *tracer
 }
 
 // New returns a client. It connects to nobody yet. Close it.
@@ -60,7 +64,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("assent: %w", err)
 	}
-	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger}
+	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
@@ -138,6 +142,7 @@ func (c *Client) call(ctx context.Context, id, method, path string, body, answer
 	taken := false // an earlier try may have been
 	last := ""     // what was told, and says more than that the time is over
 	r := &discovery.Request{Key: id, Method: method, Path: path, Body: encoded, Wait: answerWithin, MaxBytes: maxAnswerBytes}
+	r.TraceParent, r.TraceState = c.trace.of(ctx)
 	pause := firstPause
 	for {
 		after, err := c.try(ctx, r, answer)

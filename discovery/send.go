@@ -32,6 +32,8 @@ type Request struct {
 	Cluster string
 	// Reason is why an operator asks for it, for the audit trail; may be empty.
 	Reason string
+	// TraceParent and TraceState are the headers of W3C Trace Context; may be empty.
+	TraceParent, TraceState string
 
 	anonymous  bool // it goes without the token
 	maybeTaken bool
@@ -267,6 +269,12 @@ func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, meant string,
 	}
 	if r.Reason != "" {
 		req.Header.Set("Assent-Reason", url.PathEscape(r.Reason))
+	}
+	if r.TraceParent != "" {
+		req.Header.Set("Traceparent", r.TraceParent)
+	}
+	if r.TraceState != "" {
+		req.Header.Set("Tracestate", r.TraceState)
 	}
 	if token := n.login.token.Get(); token != "" && !r.anonymous {
 		req.Header.Set("Authorization", "Bearer "+token)

@@ -69,7 +69,9 @@ func (c *agentDatabaseCmd) Run(ctx context.Context, std *streams) error {
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	a, err := agent.Start(ctx, &c.Settings, &agent.Process{Registry: registry, Logger: log, Guard: guard})
+	tracer := newTracer(ctx, "assent-agent", c.Service, log)
+	defer tracer.Close()
+	a, err := agent.Start(ctx, &c.Settings, &agent.Process{Registry: registry, Logger: log, Guard: traced(guard, c.Service, tracer)})
 	switch {
 	case errors.Is(err, context.Canceled):
 		return nil // told to end before it began
@@ -123,7 +125,7 @@ func (c *serveCmd) startAgents(ctx context.Context, self string, guards []guard,
 			s.Coordinator = self
 		}
 		running.Go(func() {
-			a, err := agent.Start(ctx, s, &agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: guards[i]})
+			a, err := agent.Start(ctx, s, &agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: traced(guards[i], s.Service, here.Tracer)})
 			switch {
 			case errors.Is(err, context.Canceled):
 				return // told to end before it began

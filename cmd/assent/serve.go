@@ -61,6 +61,8 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err := c.protectAgents(&cfg); err != nil {
 		return err
 	}
+	cfg.Node.Tracer = newTracer(ctx, "assent", c.Node, log)
+	defer cfg.Node.Tracer.Close()
 	logFailed := make(chan error, 1)
 	cfg.Log.OnFatal = func(err error) { logFailed <- err }
 	node, err := member.New(ctx, cfg)

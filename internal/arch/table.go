@@ -64,11 +64,12 @@ var Table = map[string]Package{
 	"internal/rm/queue": {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
 	"internal/rm/http":  {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/signature"}},
 	"rm/rmtest":         {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/signature"}}, // tests of participants compile it, no service
-	"internal/rm/local": {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant"}},
+	"internal/rm/local": {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant", "internal/telemetry"}},
 	"internal/node": {Ring: Edge, Imports: []string{
 		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
-		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire",
+		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry",
 	}},
+	"internal/telemetry": {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid"}},
 	"internal/placement": {Ring: Pure},
 	"internal/listen":    {Ring: Edge},
 	"internal/pki":       {Ring: Quiet, Imports: []string{"internal/typed"}},
@@ -129,6 +130,7 @@ var Libraries = map[string][]string{
 	"modernc.org/sqlite":                  {"internal/ledger", "cmd/assent", "examples/patterns"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/peer", "cmd/assent"},
 	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/member", "internal/node", "internal/server", "cmd/assent"},
+	"go.opentelemetry.io":                 {"internal/telemetry", "internal/node"},
 	"github.com/tidwall/btree":            {"internal/node"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
 	"go.yaml.in/yaml":                     {"internal/login", "cmd/assent", "internal/config"},

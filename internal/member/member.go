@@ -127,6 +127,7 @@ func (m *Member) assemble() error {
 	}
 	m.metrics = node.NewMetrics(c.Registry)
 	m.Agents = local.NewTransport()
+	m.Agents.Tracer, c.API.Exemplars = c.Node.Tracer, c.Node.Tracer != nil
 	m.caller = queue.New(c.Queue, m.Agents, rmhttp.New(c.Calls)) // the first that reaches a service is asked
 	if err := m.introduce(); err != nil {
 		return err

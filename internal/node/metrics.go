@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/telemetry"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -135,9 +136,9 @@ func (m *Metrics) sent(to uint32) {
 // CountMembers sets what tells how many members of the cluster are up and down.
 func (m *Metrics) CountMembers(count func() (up, down int)) { m.members.Store(&count) }
 
-func (m *Metrics) called(c *rm.Call, res *rm.Result) {
+func (m *Metrics) called(c *rm.Call, res *rm.Result, span *telemetry.Span) {
 	if m != nil {
-		m.calls.WithLabelValues(c.Service, c.Phase.String(), res.Kind.String()).Observe(res.Took.Seconds())
+		measure(m.calls.WithLabelValues(c.Service, c.Phase.String(), res.Kind.String()), res.Took.Seconds(), span)
 	}
 }
 
@@ -161,11 +162,11 @@ func (m *Metrics) forgetService(name string) {
 	m.noKeys.DeletePartialMatch(label)
 }
 
-func (m *Metrics) observe(e *shard.Notice) {
+func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 	seconds := float64(e.DurUs) / 1e6
 	switch e.Kind {
 	case shard.NoticeDecided:
-		m.prepare.Observe(seconds)
+		measure(m.prepare, seconds, span)
 		switch {
 		case e.Committed:
 			m.committed.Inc()
@@ -177,12 +178,12 @@ func (m *Metrics) observe(e *shard.Notice) {
 			m.transactions.WithLabelValues("aborted", string(e.Reason)).Inc()
 		}
 	case shard.NoticeGranted:
-		m.lockWait.Observe(seconds)
+		measure(m.lockWait, seconds, span)
 		m.grants.Inc()
 	case shard.NoticeBlocked:
 		m.blocked.Inc()
 	case shard.NoticeEnded:
-		m.finish.Observe(seconds)
+		measure(m.finish, seconds, span)
 	case shard.NoticeProposed:
 		m.batch.Observe(float64(e.N))
 		m.batchBytes.Observe(float64(e.Bytes))
@@ -201,7 +202,7 @@ func (m *Metrics) observe(e *shard.Notice) {
 	case shard.NoticeLeading:
 		m.leads.Inc()
 	case shard.NoticeStep:
-		m.stepWait.Observe(seconds)
+		measure(m.stepWait, seconds, span)
 		m.grants.Inc()
 	case shard.NoticeDeadlock:
 		m.deadlocks.Inc()
@@ -323,16 +324,16 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 }
 
 // observe passes a shard's notice on to meters and the log.
-func (n *Node) observe(idx uint32, e *shard.Notice) {
+func (n *Node) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 	if n.metrics != nil {
-		n.metrics.observe(e)
+		n.metrics.observe(e, span)
 	}
 	switch e.Kind {
 	case shard.NoticeHazard:
-		n.log.Error("HEURISTIC HAZARD: a participant ended a branch otherwise than decided; compare its data, then resolve the transaction",
+		n.logOf(span).Error("HEURISTIC HAZARD: a participant ended a branch otherwise than decided; compare its data, then resolve the transaction",
 			"transaction", e.ID.String(), "service", e.Service, "kind", e.Text, "decided_commit", e.Committed)
 	case shard.NoticeStuck:
-		n.log.Error("STUCK: an action of an aborted transaction cannot be undone; it is asked for until it is, or until somebody settles it",
+		n.logOf(span).Error("STUCK: an action of an aborted transaction cannot be undone; it is asked for until it is, or until somebody settles it",
 			"transaction", e.ID.String(), "service", e.Service, "error", wire.Cause(e.Text))
 	case shard.NoticeLeading:
 		n.log.Info("leading", "shard", idx, "open_transactions", e.N)
@@ -351,18 +352,18 @@ func (n *Node) observe(idx uint32, e *shard.Notice) {
 	case shard.NoticeLevel:
 		n.log.Info("the log has reached a feature level", "shard", idx, "level", e.N)
 	case shard.NoticeResolved:
-		n.log.Info("hazard resolved", "transaction", e.ID.String())
+		n.logOf(span).Info("hazard resolved", "transaction", e.ID.String())
 	case shard.NoticeSettled:
-		n.log.Warn("an operator ended a branch", "transaction", e.ID.String(), "service", e.Service, "outcome", e.Text)
+		n.logOf(span).Warn("an operator ended a branch", "transaction", e.ID.String(), "service", e.Service, "outcome", e.Text)
 	case shard.NoticeRetry:
 		// Each doubling of the failures in a row is worth a line, not each failure.
 		// The calls of what is not decided end with its timeout.
 		switch {
 		case e.N < 4 || e.N&(e.N-1) != 0:
 		case e.Phase == shard.PhaseDo: // in a saga or the outbox, that may go on for weeks
-			n.log.Warn("an action is not done yet", "transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Cause(e.Text))
+			n.logOf(span).Warn("an action is not done yet", "transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Cause(e.Text))
 		case e.Phase == shard.PhaseCommit || e.Phase == shard.PhaseRollback || e.Phase == shard.PhaseUndo:
-			n.log.Warn("a decided branch is not acknowledged yet", "transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Cause(e.Text))
+			n.logOf(span).Warn("a decided branch is not acknowledged yet", "transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Cause(e.Text))
 		}
 	case shard.NoticeDeadlock:
 		n.log.Info("deadlock broken", "shard", idx, "victim", e.ID.String(), "cycle", e.Text)

@@ -27,6 +27,7 @@ import (
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/telemetry"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -52,6 +53,7 @@ type Config struct {
 	Peers Peers
 
 	Logger *slog.Logger
+	Tracer *telemetry.Tracer // nil: nothing is traced
 }
 
 // Peers are what a node asks of the other nodes of its cluster.

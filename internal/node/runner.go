@@ -196,7 +196,7 @@ func (r *runner) act() {
 			r.hash(c)
 		}
 		for i := range rd.Notices {
-			r.n.observe(r.idx, &rd.Notices[i])
+			r.n.observe(r.idx, &rd.Notices[i], r.traceNotice(&rd.Notices[i]))
 		}
 		r.sh.Advance()
 		if len(r.lost) == 0 {
@@ -272,9 +272,10 @@ func (r *runner) call(c *shard.Call) {
 		Operations: c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit,
 	}
+	traced := r.traceCall(out)
 	r.n.caller.Call(out, e.endpoint, func(res rm.Result) {
 		failpointCall("after-call", done.Phase) // c is the shard's again by now
-		r.n.metrics.called(out, &res)
+		r.n.metrics.called(out, &res, traced.answered(out, &res))
 		done.Answer, done.Reason, done.Results, done.Execution = translate(out.Phase, &res), res.Reason, res.Results, res.Execution
 		done.Undelivered = res.Undelivered
 		if res.Kind == rm.Refused && res.Message != "" {

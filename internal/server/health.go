@@ -53,7 +53,7 @@ func healthJSON(h *wire.Health) *rest.HealthAnswer {
 }
 
 func metricsPage(s *Server, _ *method) http.Handler {
-	return promhttp.HandlerFor(s.gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second})
+	return promhttp.HandlerFor(s.gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second, EnableOpenMetrics: s.exemplars})
 }
 
 // grpcHealth is grpc.health.v1.Health: the empty service and all of ours are

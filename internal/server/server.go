@@ -25,6 +25,7 @@ type Config struct {
 	Limits      Limits                // zero fields mean the defaults
 	Registerer  prometheus.Registerer // for the requests' meters
 	Gatherer    prometheus.Gatherer   // what /metrics shows
+	Exemplars   bool                  // it also offers OpenMetrics, the text format that has them
 	Logger      *slog.Logger          // nil: slog.Default()
 	Version     string                // of the program; named in backups
 	NoConsole   bool
@@ -39,6 +40,7 @@ type Server struct {
 	cluster     func() string
 	limits      Limits
 	gatherer    prometheus.Gatherer
+	exemplars   bool
 	log         *slog.Logger
 	version     string
 	meters      *meters
@@ -69,7 +71,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.ClusterID = func() string { return "" }
 	}
 	s := &Server{
-		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, log: cfg.Logger, version: cfg.Version,
+		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS,
 	}
 	if s.hosts == nil {

@@ -10,12 +10,15 @@ import (
 
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/rm/queue"
+	"github.com/assent-tx/assent/internal/telemetry"
 )
 
 // Transport implements queue.Transport for the participants of this process. They are
 // registered with the URLs at which other nodes reach them: a service is here as long as its
 // URLs name the host and port of one that is served. It is safe for concurrent use.
 type Transport struct {
+	Tracer *telemetry.Tracer // of the participants' spans; set before the first call. Nil: none
+
 	ctx    context.Context //nolint:containedctx // ends every call at Close
 	cancel context.CancelFunc
 
@@ -52,6 +55,7 @@ func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	if p == nil || c.Phase.Acts() {
 		return r, false
 	}
+	defer t.Tracer.Answering(c.Service, c.Phase.String(), c.TraceParent)()
 	ctx, cancel := a.Context(t.ctx)
 	defer cancel()
 	defer func() {

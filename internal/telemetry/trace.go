@@ -1,0 +1,114 @@
+package telemetry
+
+import (
+	"context"
+	"crypto/sha256"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	otel "go.opentelemetry.io/otel/trace"
+
+	"github.com/assent-tx/assent/internal/trace"
+	"github.com/assent-tx/assent/internal/txnid"
+)
+
+// Span is one of a sampled transaction, which may not have begun yet. It is immutable.
+type Span struct {
+	tracer       *Tracer
+	self, parent otel.SpanContext
+	links        []otel.Link
+	state        string // the client's tracestate
+}
+
+// Facts are what a span tells.
+type Facts struct {
+	Name       string
+	Kind       otel.SpanKind // zero: internal
+	From, To   time.Time
+	Failure    string // empty: none
+	Attributes []attribute.KeyValue
+}
+
+// Transaction is the span of a whole transaction, below the trace context that its record keeps, if
+// any. It is nil if the transaction is not sampled.
+func (t *Tracer) Transaction(id txnid.ID, kept string) *Span {
+	return t.below(kept, id[:])
+}
+
+// below is the span whose ids follow from seed; nil if it is not sampled.
+func (t *Tracer) below(kept string, seed []byte) *Span {
+	if t == nil {
+		return nil
+	}
+	ctx := context.Background()
+	header, state := trace.Split(kept)
+	if header != "" {
+		ctx = propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": header, "tracestate": state})
+	}
+	parent := otel.SpanContextFromContext(ctx)
+	self := derive(parent, seed)
+	if t.sampler.ShouldSample(sdk.SamplingParameters{ParentContext: ctx, TraceID: self.TraceID()}).Decision != sdk.RecordAndSample {
+		return nil
+	}
+	return &Span{tracer: t, self: self, parent: parent, state: state}
+}
+
+// derive makes the ids of a span. Nodes of all versions must agree on them.
+func derive(parent otel.SpanContext, seed []byte) otel.SpanContext {
+	sum := sha256.Sum256(seed)
+	if !parent.IsValid() {
+		parent = parent.WithTraceID(otel.TraceID(sum[:16]))
+	}
+	return parent.WithSpanID(otel.SpanID(sum[16:24])).WithTraceFlags(parent.TraceFlags().WithSampled(true)).WithRemote(false)
+}
+
+func (s *Span) seed(which string) []byte {
+	id := s.self.SpanID()
+	return append(id[:], which...)
+}
+
+// Child is a span below s: the same one for the same text.
+func (s *Span) Child(which string) *Span {
+	return &Span{tracer: s.tracer, self: derive(s.self, s.seed(which)), parent: s.self, state: s.state}
+}
+
+// Sequel is like Child, but begins a trace of its own, with a link to s.
+func (s *Span) Sequel(which string) *Span {
+	return &Span{tracer: s.tracer, self: derive(otel.SpanContext{}, s.seed(which)), links: []otel.Link{{SpanContext: s.self}}}
+}
+
+// TraceID is that of the span's trace, in hexadecimal digits.
+func (s *Span) TraceID() string { return s.self.TraceID().String() }
+
+// Context is the trace context for what happens below s, as trace.Of keeps it.
+func (s *Span) Context() string {
+	parent := "00-" + s.TraceID() + "-" + s.self.SpanID().String() + "-" + s.self.TraceFlags().String()
+	return trace.Of([]string{parent}, []string{s.state})
+}
+
+// Send queues the span for the collector.
+func (s *Span) Send(f Facts) {
+	ctx := context.WithValue(otel.ContextWithSpanContext(context.Background(), s.parent), givenIDs{}, s)
+	_, span := s.tracer.tracer.Start(ctx, f.Name,
+		otel.WithSpanKind(f.Kind), otel.WithTimestamp(f.From), otel.WithAttributes(f.Attributes...), otel.WithLinks(s.links...))
+	if f.Failure != "" {
+		span.SetStatus(codes.Error, f.Failure)
+	}
+	span.End(otel.WithTimestamp(f.To))
+}
+
+// givenIDs has the SDK use the ids of the Span in the context, whose key it also is.
+type givenIDs struct{}
+
+func (g givenIDs) NewIDs(ctx context.Context) (otel.TraceID, otel.SpanID) {
+	s := ctx.Value(g).(*Span)
+	return s.self.TraceID(), s.self.SpanID()
+}
+
+func (g givenIDs) NewSpanID(ctx context.Context, _ otel.TraceID) otel.SpanID {
+	_, id := g.NewIDs(ctx)
+	return id
+}
