@@ -1,0 +1,168 @@
+package console_test
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/login"
+	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// hostile is a text that pages must show as it is. It is also a valid key.
+const hostile = `'"><img data-hostile src=x onerror=alert(1)>{{.}}&amp;`
+
+// longName is as long as a service's name may be.
+const longName = "invoicing-and-tax-reporting-emea-central-legacy-gateway.v2-prod"
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for end := time.Now().Add(patience); !holds(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("never true: %s", what)
+		}
+	}
+}
+
+// world is a real cluster in the test's process. Make it before the tabs that look at it.
+type world struct {
+	*member.Member // the first node; its methods need no login
+
+	t       *testing.T
+	nodes   []*member.Member  // n1, n2, ...
+	console string            // URL at the first node, with a slash at its end
+	tokens  map[string]string // by role, which is also the identity's name
+}
+
+// newWorld starts nodes, and as many shards. With roles they ask for a login.
+func newWorld(t *testing.T, nodes int, roles ...string) *world {
+	t.Helper()
+	w := &world{t: t, tokens: map[string]string{}}
+	cfg := member.Config{
+		HTTP: "127.0.0.1:0", Shards: uint32(nodes), Founders: map[string]string{},
+		Cluster: cluster.Config{LeaderPatience: 15 * time.Second},
+		Node:    node.Config{LowSpace: func() bool { return false }},
+		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
+	}
+	var err error
+	if len(roles) > 0 {
+		file := filepath.Join(t.TempDir(), "identities.yaml")
+		for _, role := range roles {
+			token, hash := login.NewToken()
+			must(t, login.AddToken(file, role, []string{role}, hash))
+			w.tokens[role] = token
+		}
+		cfg.API.Logins.Identities, err = login.Open(file, slog.New(slog.DiscardHandler))
+		must(t, err)
+	}
+	for i := 1; nodes > 1 && i <= nodes; i++ {
+		cfg.Founders[fmt.Sprint("n", i)], err = serveproc.FreeAddress()
+		must(t, err)
+	}
+	var opening errgroup.Group
+	for i := range nodes {
+		cfg.Name, cfg.Data = fmt.Sprint("n", i+1), t.TempDir()
+		cfg.Peer = cfg.Founders[cfg.Name]
+		m, err := member.New(t.Context(), cfg)
+		must(t, err)
+		t.Cleanup(func() { must(t, m.Close()) })
+		w.nodes = append(w.nodes, m)
+		opening.Go(func() error { return m.Open(t.Context()) })
+	}
+	must(t, opening.Wait())
+	w.Member, w.console = w.nodes[0], w.nodes[0].URL()+"/console/"
+	eventually(t, "the cluster is ready", func() bool { return w.Health().Ready })
+	return w
+}
+
+// behindPrefix returns the console's URL at a proxy that serves the node below a path, and nothing else.
+func (w *world) behindPrefix() string {
+	target, err := url.Parse(w.URL())
+	must(w.t, err)
+	proxy := httptest.NewServer(http.StripPrefix("/tools/assent", httputil.NewSingleHostReverseProxy(target)))
+	w.t.Cleanup(proxy.Close)
+	return proxy.URL + "/tools/assent/console/"
+}
+
+// service is a participant with the action "book". Close kills it.
+type service struct {
+	*httptest.Server
+	answers sync.Map // by path
+}
+
+// service registers one that agrees to everything.
+func (w *world) service(name string) *service {
+	w.t.Helper()
+	s := &service{}
+	s.answer("prepare", 200, `{"vote":"yes","results":[{"balance":"secret-result"}]}`)
+	s.answer("commit", 200, `{"outcome":"committed"}`)
+	s.answer("rollback", 200, `{"outcome":"rolled_back"}`)
+	s.answer("do", 200, `{"booking":"secret-result"}`)
+	s.answer("undo", 200, `{}`)
+	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		answer, _ := s.answers.Load(r.URL.Path)
+		answer.(func(http.ResponseWriter))(w)
+	}))
+	w.t.Cleanup(s.Close)
+	_, err := w.PutService(w.t.Context(), wire.ServiceSpec{
+		Name: name, PrepareURL: s.URL + "/prepare", CommitURL: s.URL + "/commit", RollbackURL: s.URL + "/rollback",
+		Actions: []wire.Action{{Name: "book", DoURL: s.URL + "/do", UndoURL: s.URL + "/undo"}},
+	})
+	must(w.t, err)
+	return s
+}
+
+// answer sets what a call gets from now on. To a commit, 503 leaves the transaction in doubt, and
+// 409 {"outcome":"rolled_back"} makes it a hazard.
+func (s *service) answer(call string, status int, body string) {
+	s.answers.Store("/"+call, func(w http.ResponseWriter) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, body)
+	})
+}
+
+// op is an operation that locks a key.
+func op(service, key string) wire.Operation {
+	return wire.Operation{Service: service, Payload: []byte(`{"card":"secret-payload"}`), Locks: []wire.DeclaredLock{{Key: key}}}
+}
+
+// submit returns the id of a new transaction once it is in a state, or is a "hazard".
+func (w *world) submit(state string, ops ...wire.Operation) string {
+	w.t.Helper()
+	tx, err := w.Submit(w.t.Context(), wire.Submission{Operations: ops, Wait: wire.WaitNone, Timeout: wire.MaxTimeout})
+	must(w.t, err)
+	w.reach(tx.ID, state)
+	return tx.ID
+}
+
+func (w *world) reach(id, state string) {
+	w.t.Helper()
+	eventually(w.t, id+" is "+state, func() bool {
+		tx, err := w.Transaction(w.t.Context(), id)
+		return err == nil && (tx.State == state || tx.Hazard && state == "hazard")
+	})
+}
