@@ -32,7 +32,7 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: founders, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Protection: c.protection(), Registry: registry, Logger: log,
-		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version()},
+		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), NoConsole: c.NoConsole},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys},
 		Cluster: cluster.Config{Replicas: c.Replicas},
 		Node: node.Config{

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/console"
 	"github.com/assent-tx/assent/internal/member"
 )
 
@@ -78,6 +80,9 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	log.Info("serving", "http", node.HTTP.String(), "grpc", addressOf(node.GRPC), "data", c.Data, "node", c.Node, "version", version(), "protection", cfg.Protection)
+	if !c.NoConsole {
+		log.Info("console", "url", strings.TrimSuffix(cmp.Or(c.AdvertiseHTTP, node.URL()), "/")+console.Path)
+	}
 	defer c.startAgents(ctx, node.URL(), guards, node.Agents, registry, log)()
 
 	select {

@@ -59,6 +59,7 @@ type Serve struct {
 	GRPC   string `name:"grpc" default:"127.0.0.1:7071" placeholder:"ADDR" help:"Address of the gRPC API (default ${default}); empty: none."`
 
 	AllowHost []string `placeholder:"NAME" help:"Name that a proxy on this machine, or /etc/hosts, leads to the APIs on loopback by; repeatable. Others than localhost are refused there: they may be those of web pages. *.NAME: all below it; *: any."`
+	NoConsole bool     `help:"Do not serve the web console at /console/."`
 
 	Peer            string        `group:"cluster" placeholder:"ADDR" help:"Address for the other nodes of the cluster; without it the node is alone."`
 	Cluster         []string      `group:"cluster" placeholder:"NAME=HOST:PORT" help:"All nodes of a new cluster, this one among them, by their --node and --peer; the same at each. Only the first start needs it."`

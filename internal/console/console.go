@@ -1,6 +1,8 @@
 package console
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -17,10 +19,11 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 
 // Console serves everything below Path.
 type Console struct {
-	api   Coordinator
-	gate  Gate
-	log   *slog.Logger
-	pages map[string]*page
+	api     Coordinator
+	gate    Gate
+	log     *slog.Logger
+	pages   map[string]*page
+	origins http.CrossOriginProtection
 }
 
 // New makes the console of a node.
@@ -43,27 +46,65 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	v := &visit{Console: c, w: w, r: r, page: c.pages[name], Query: r.URL.Query(), Now: time.Now()}
-	if err := v.serve(); err != nil {
+	if err := v.serve(name); err != nil {
 		v.fail(err)
 	}
 }
 
-func (v *visit) serve() error {
-	if v.page == nil {
-		return reason.New(reason.NotFound, "start from the first page", "the console has no such page")
+func (v *visit) serve(name string) error {
+	posted := v.r.Method == http.MethodPost
+	if v.origins.Check(v.r) != nil {
+		return reason.New(reason.CrossOrigin, "use the console's own form; a proxy must pass the Host header on", "a page of another origin sent this request")
 	}
-	ctx, who, leave, err := v.gate.Enter(v.r, v.page.method)
-	if err != nil {
+	switch {
+	case name == "login":
+		return v.login()
+	case name == "logout" && posted:
+		v.logout("")
+		return nil
+	case v.page == nil:
+		return reason.New(reason.NotFound, "", "the console has no such page")
+	case v.r.Method != http.MethodGet && v.r.Method != http.MethodHead && (!posted || v.page.act == nil):
+		return reason.New(reason.MethodNotAllowed, "", "this page does not take %.20s", v.r.Method)
+	}
+	ctx, who, leave, err := v.gate.Enter(credentialed(v.r, v.cookie(tokenCookie)), v.page.method)
+	if refusedAs(err, reason.Unauthenticated) {
+		v.logout(v.Here())
+		return nil
+	} else if err != nil {
 		return err
 	}
 	defer leave()
 	v.Viewer = who
+	if v.May(pages[0].method) {
+		if v.snapshot, err = v.api.Snapshot(ctx); err != nil {
+			return err
+		}
+	}
+	switch {
+	case posted:
+		return v.submit(ctx)
+	case v.page.read == nil:
+		Redirect(v.w, v.Back())
+		return nil
+	}
+	v.Told = v.takeTold()
+	return v.show(ctx, http.StatusOK)
+}
+
+func (v *visit) show(ctx context.Context, status int) (err error) {
 	if v.view, err = v.page.read(ctx, v); err != nil {
 		return err
 	}
-	v.render(http.StatusOK, v.page.name)
+	if v.page.act != nil {
+		v.render(status, "form")
+	} else {
+		v.render(status, v.page.name)
+	}
 	return nil
 }
+
+func refusedAs(err error, code reason.Code) bool { return errors.Is(err, &reason.Error{Code: code}) }
 
 func (v *visit) fail(err error) {
 	problem, status := v.gate.Explain(err)

@@ -1,8 +1,93 @@
 package console
 
-import "context"
+import (
+	"context"
+	"slices"
 
-func readFindings(ctx context.Context, v *visit) (view, error) {
-	s, err := v.api.Snapshot(ctx)
-	return view{Title: "Findings", Data: s}, err
+	"github.com/assent-tx/assent/internal/findings"
+)
+
+// firstPage has the critical findings open, and the others folded.
+type firstPage struct {
+	Urgent, Later []shownFinding
+	Checks        []check
+}
+
+type shownFinding struct {
+	findings.Finding
+	Visit *visit
+	Ways  []shownWay
+}
+
+// shownWay has a button if the console can do it and the viewer may.
+type shownWay struct {
+	findings.Way
+	Label, To string
+	AtOnce    bool // no form follows
+	Denied    bool
+}
+
+// buttons lead to a page, whose parameter gets the target.
+var buttons = map[findings.Action]struct{ label, page, parameter string }{
+	findings.Wake:            {"Ask now", "ask", "service"},
+	findings.ChangeAddress:   {"Change address…", "address", "service"},
+	findings.Settle:          {"Settle by hand…", "settle", "service"},
+	findings.Resolve:         {"Resolve…", "resolve", "id"},
+	findings.Rollback:        {"Roll back…", "rollback", "id"},
+	findings.Drain:           {"Drain…", "drain", "node"},
+	findings.ShowTransaction: {"See transaction", "transaction", "id"},
+	findings.ShowCluster:     {"See cluster", "cluster", "node"},
+}
+
+func readFindings(_ context.Context, v *visit) (view, error) {
+	p := firstPage{Checks: checksOf(v.snapshot)}
+	for _, f := range v.snapshot.Findings {
+		shown := shownFinding{Finding: f, Visit: v}
+		for _, w := range f.Ways {
+			shown.Ways = append(shown.Ways, v.offer(&f, w))
+		}
+		if f.Severity == findings.Critical {
+			p.Urgent = append(p.Urgent, shown)
+		} else {
+			p.Later = append(p.Later, shown)
+		}
+	}
+	title := "Nothing needs you"
+	if len(p.Urgent) > 0 {
+		title = count(len(p.Urgent), "finding needs you", "findings need you")
+	} else if p.Warns() {
+		title = count(len(p.Later), "finding", "findings") + " to look at"
+	}
+	return view{Title: title, Data: p}, nil
+}
+
+// Warns reports whether something is broken that is not urgent.
+func (p firstPage) Warns() bool {
+	return slices.ContainsFunc(p.Later, func(f shownFinding) bool { return f.Severity == findings.Warning })
+}
+
+func (v *visit) offer(f *findings.Finding, w findings.Way) shownWay {
+	b, ok := buttons[w.Action]
+	p := v.pages[b.page]
+	if !ok || p == nil {
+		return shownWay{Way: w}
+	}
+	var services []string
+	if b.parameter == "service" {
+		services = []string{w.Target}
+	}
+	switch {
+	case !v.May(p.method, services...):
+		return shownWay{Way: w, Denied: true}
+	case w.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered): // the rest of its work is well
+		return shownWay{Way: w, Label: "Choose a branch…", To: listOf(f.Affected[0].Filter)}
+	case w.Action == findings.Resolve && f.Kind == findings.Hazard && f.HeldUp() > 1:
+		return shownWay{Way: w, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
+	}
+	return shownWay{Way: w, Label: b.label, To: link(p.name, b.parameter, w.Target), AtOnce: p.read == nil}
+}
+
+// listOf is the page that shows what is affected.
+func listOf(f findings.Filter) string {
+	return link(string(f.List), "state", f.State, "service", f.Service, "key", f.Key)
 }

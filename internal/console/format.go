@@ -16,6 +16,7 @@ var functions = template.FuncMap{
 	"count":   count,
 	"id":      idLink,
 	"link":    link,
+	"listOf":  listOf,
 	"number":  number,
 	"plural":  plural,
 	"span":    span,

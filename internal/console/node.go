@@ -31,6 +31,8 @@ type Reader interface {
 
 // Operator is what forms do.
 type Operator interface {
+	// Changed has the next snapshot show what was done.
+	Changed()
 	Wake(ctx context.Context, service string) (wire.Waking, error)
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)

@@ -10,6 +10,8 @@ type page struct {
 	under  string // else the page whose tab is marked
 
 	read func(ctx context.Context, v *visit) (view, error)
+	// act makes the page a form, which read fills. Without read it takes one click and no reason.
+	act func(ctx context.Context, v *visit) (told, error)
 }
 
 // view is what a page shows.
@@ -21,4 +23,13 @@ type view struct {
 // pages are all that the console serves, tabs in their order. Their functions are in the file of their name.
 var pages = []page{
 	{name: "findings", method: "ListServices", tab: "Findings", read: readFindings},
+
+	{name: "ask", method: "WakeService", act: ask},
+	{name: "address", method: "PutService", under: "services", read: previewAddress, act: changeAddress},
+	{name: "settle", method: "SettleBranch", under: "transactions", read: previewSettle, act: settle},
+	{name: "rollback", method: "RollbackTransaction", under: "transactions", read: previewRollback, act: rollback},
+	{name: "resolve", method: "ResolveTransaction", under: "transactions", read: previewResolve, act: resolve},
+	{name: "drain", method: "DrainNode", under: "cluster", read: previewDrain, act: drain},
+	{name: "undrain", method: "UndrainNode", under: "cluster", read: previewUndrain, act: undrain},
+	{name: "transfer", method: "TransferShard", under: "cluster", read: previewTransfer, act: transfer},
 }

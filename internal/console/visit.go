@@ -1,23 +1,31 @@
 package console
 
 import (
+	"cmp"
 	"html/template"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
+
+	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/reason"
 )
 
 // visit is one request for a page. It is the dot of the page's template.
 type visit struct {
 	*Console
 	view
-	w    http.ResponseWriter
-	r    *http.Request
-	page *page
+	w        http.ResponseWriter
+	r        *http.Request
+	page     *page
+	snapshot *findings.Snapshot // nil unless the viewer may read
 
-	Query  url.Values
-	Now    time.Time
-	Viewer Viewer
+	Query   url.Values
+	Now     time.Time
+	Viewer  Viewer
+	Told    *told         // what came of the action that led here
+	Problem *reason.Error // why the form was refused
 }
 
 // May reports whether to offer what needs this method of the API: {{if $.May "WakeService" .Name}}.
@@ -58,17 +66,15 @@ func (v *visit) In(t time.Time) template.HTML {
 	return timeTag(t, "in "+span(t.Sub(v.Now)))
 }
 
-type tab struct {
-	Name, Label string
-	Current     bool
-}
+// Back is where a form or the login leads afterwards.
+func (v *visit) Back() string { return cmp.Or(v.ownPage(v.Query.Get("back")), "./") }
 
-// Tabs are those of the top bar.
-func (v *visit) Tabs() (tabs []tab) {
-	for i := range pages {
-		if p := &pages[i]; p.tab != "" {
-			tabs = append(tabs, tab{p.name, p.tab, v.page != nil && (v.page == p || v.page.under == p.name)})
-		}
+// ownPage is the address if it is that of a page of this console, and else empty.
+func (v *visit) ownPage(address string) string {
+	name, query, _ := strings.Cut(address, "?")
+	values, err := url.ParseQuery(query)
+	if err != nil || name == "" || v.pages[name] == nil {
+		return ""
 	}
-	return tabs
+	return (&url.URL{Path: name, RawQuery: values.Encode()}).String()
 }

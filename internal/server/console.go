@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/console"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -62,8 +64,10 @@ func (c *caller) allowed(method string, services ...string) bool {
 
 func (consoleGate) Because(ctx context.Context, why string) (_ context.Context, err error) {
 	c := *callerOf(ctx)
-	c.reason, err = operatorReason([]string{url.PathEscape(why)})
-	return context.WithValue(ctx, callerKey{}, &c), err
+	if c.reason, err = operatorReason([]string{url.PathEscape(why)}); err != nil {
+		return nil, reason.New(reason.InvalidField, "shorten it, and leave out control characters", "the reason is not a text of at most %d bytes", wire.MaxReasonBytes)
+	}
+	return context.WithValue(ctx, callerKey{}, &c), nil
 }
 
 func (g consoleGate) Explain(err error) (*reason.Error, int) {
@@ -80,6 +84,33 @@ type consoleAPI struct {
 	s *Server
 }
 
+func (a consoleAPI) Changed() { a.snapshots.Expire() }
+
+// Rollback is audited by its own name, also where it is a step of settling.
+func (a consoleAPI) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	if err := checkID(id); err != nil {
+		return wire.Transaction{}, err
+	}
+	c := *callerOf(ctx)
+	c.method = "RollbackTransaction"
+	return a.guard.Rollback(context.WithValue(ctx, callerKey{}, &c), id)
+}
+
+func (a consoleAPI) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
+	_, err := a.s.limits.settlement(branch, &rest.SettleBody{Outcome: s.Outcome, Reason: s.Reason})
+	if err := cmp.Or(checkID(id), err); err != nil {
+		return wire.Transaction{}, err
+	}
+	return a.guard.Settle(ctx, id, branch, s)
+}
+
+func (a consoleAPI) Wake(ctx context.Context, service string) (wire.Waking, error) {
+	if err := wire.CheckServiceName(service); err != nil {
+		return wire.Waking{}, err
+	}
+	return a.guard.Wake(ctx, service)
+}
+
 func (a consoleAPI) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Service, error) {
 	if err := spec.Check(); err != nil {
 		return wire.Service{}, err
@@ -88,7 +119,7 @@ func (a consoleAPI) PutService(ctx context.Context, spec wire.ServiceSpec) (wire
 }
 
 func (a consoleAPI) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
-	if err := a.s.limits.checkResolution(r); err != nil {
+	if err := cmp.Or(checkID(id), a.s.limits.checkResolution(r)); err != nil {
 		return wire.Transaction{}, err
 	}
 	return a.guard.Resolve(ctx, id, r)

@@ -1,0 +1,84 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// urlsOf points to the URLs that a registration has.
+func urlsOf(s *wire.ServiceSpec) []*string {
+	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL}
+	s.Actions = slices.Clone(s.Actions) // they may be shared
+	for i := range s.Actions {
+		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL)
+	}
+	return slices.DeleteFunc(urls, func(u *string) bool { return originOf(*u) == "" })
+}
+
+// originOf is like http://10.0.0.9:7081; empty if the URL is none of HTTP.
+func originOf(text string) string {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+		return ""
+	}
+	scheme, rest, _ := strings.Cut(text, "://")
+	return scheme + "://" + rest[:strings.IndexAny(rest+"/", "/?#")]
+}
+
+func previewAddress(ctx context.Context, v *visit) (view, error) {
+	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	if err != nil {
+		return view{}, err
+	}
+	title := "Change the address of " + s.Name
+	f := &form{Lead: "For a service that has moved with its data. One that starts empty cannot finish what the old one has prepared.", Button: "Change address"}
+	var urls []string
+	for _, u := range urlsOf(&s.ServiceSpec) {
+		urls = append(urls, *u)
+		origin := originOf(*u)
+		if next := (field{Name: origin, Label: "New address instead of " + origin, Value: origin}); !slices.Contains(f.Fields, next) {
+			f.Fields = append(f.Fields, next)
+		}
+	}
+	if len(urls) == 0 {
+		return nothingToDo(title, "%s runs inside the nodes, so it has no address.", s.Name)
+	}
+	if to := v.Query.Get("to"); to != "" && len(f.Fields) == 1 {
+		f.Fields[0].Value = to
+	}
+	f.add(counted(len(urls), "URL gets", "URLs get", "the new address. The paths stay.").listing(urls, asCode))
+	f.add(counted(s.OpenTransactions, "open transaction continues", "open transactions continue", "there."))
+	return view{Title: title, Data: f}, nil
+}
+
+func changeAddress(ctx context.Context, v *visit) (told, error) {
+	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	if err != nil {
+		return told{}, err
+	}
+	var t told
+	for _, u := range urlsOf(&s.ServiceSpec) {
+		from := originOf(*u)
+		if !v.r.PostForm.Has(from) {
+			return t, reason.New(reason.InvalidField, "check whether that is right already", "the address has meanwhile changed to %s", from)
+		}
+		to := strings.TrimSuffix(v.Typed(from), "/")
+		if to == "" || originOf(to) != to {
+			return t, reason.New(reason.InvalidURL, "write it like "+from+", without a path", "%.100q is not an address", to)
+		}
+		if to != from {
+			*u = to + strings.TrimPrefix(*u, from)
+			t = told{Text: s.Name + " is now called at " + to + ".", Undo: link("address", "service", s.Name, "to", from, "back", v.Back())}
+		}
+	}
+	if t.Text == "" {
+		return t, reason.New(reason.InvalidURL, "enter the new one", "the service already has this address")
+	}
+	_, err = v.api.PutService(ctx, s.ServiceSpec)
+	return t, err
+}

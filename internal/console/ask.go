@@ -1,0 +1,23 @@
+package console
+
+import (
+	"context"
+	"fmt"
+)
+
+func ask(ctx context.Context, v *visit) (told, error) {
+	name := v.Query.Get("service")
+	w, err := v.api.Wake(ctx, name)
+	switch {
+	case err != nil:
+		return told{}, err
+	case w.Asked == 0:
+		return told{Text: "There is nothing to ask " + name + " right now."}, nil
+	case w.Answered == 0:
+		return told{Text: name + " still does not answer.", Said: w.Error, Grave: true}, nil
+	}
+	return told{
+		Text: fmt.Sprintf("%s has answered for %s of %s.", name, number(w.Answered), count(w.Asked, "branch", "branches")),
+		Said: w.Error, Grave: w.Answered < w.Asked,
+	}, nil
+}

@@ -1,0 +1,86 @@
+package console
+
+import (
+	"context"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// successors are the members that can take the lead of a shard.
+func successors(c *wire.Cluster, s *wire.ShardReplicas) []wire.Member {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m wire.Member) bool {
+		return m.State != "up" || m.Draining || m.ID == s.Leader || !slices.Contains(s.Voters, m.ID)
+	})
+}
+
+// nodeLoad is a member with its share of the shards.
+type nodeLoad struct {
+	wire.Member
+	replicas, movable, pinned int // it leads the last two; no other can lead the pinned ones
+}
+
+func (v *visit) namedNode(ctx context.Context) (nodeLoad, error) {
+	c, err := v.api.Cluster(ctx)
+	if err != nil {
+		return nodeLoad{}, err
+	}
+	name := v.Query.Get("node")
+	at := slices.IndexFunc(c.Members, func(m wire.Member) bool { return m.Name == name || m.ID == name })
+	if at < 0 {
+		return nodeLoad{}, reason.New(reason.UnknownMember, "choose one on the cluster's page", "the cluster has no node %.80q", name)
+	}
+	n := nodeLoad{Member: c.Members[at]}
+	for _, s := range c.Shards {
+		if slices.Contains(s.Voters, n.ID) {
+			n.replicas++
+		}
+		switch {
+		case s.Leader != n.ID:
+		case len(successors(&c, &s)) > 0:
+			n.movable++
+		default:
+			n.pinned++
+		}
+	}
+	return n, nil
+}
+
+func previewDrain(ctx context.Context, v *visit) (view, error) {
+	n, err := v.namedNode(ctx)
+	if n.Draining {
+		return nothingToDo("Drain "+n.Name, "It is already drained.")
+	}
+	f := &form{Lead: "A drained node leads no shard, so you can stop it without a pause in service.", Button: "Drain " + n.Name}
+	f.Effects = []effect{counted(n.movable, "shard gets", "shards get", "another leader. Open transactions continue.")}
+	f.add(counted(n.pinned, "shard has", "shards have", "no other node that could lead now.").withCare())
+	f.add(counted(n.replicas, "replica stays", "replicas stay", "on the node. It gets no new ones."))
+	return view{Title: f.Button, Data: f}, err
+}
+
+func previewUndrain(ctx context.Context, v *visit) (view, error) {
+	n, err := v.namedNode(ctx)
+	if err == nil && !n.Draining && n.State != "leaving" {
+		return nothingToDo("Undrain "+n.Name, "It is not drained.")
+	}
+	f := &form{Lead: "The node takes its share of the work again. If it is being removed, that stops.", Button: "Undrain " + n.Name}
+	f.Effects = []effect{counted(n.replicas, "shard", "shards", "may be led by it again.")}
+	return view{Title: f.Button, Data: f}, err
+}
+
+func drain(ctx context.Context, v *visit) (told, error) {
+	return v.setDraining(ctx, true, "You drained ", "undrain")
+}
+
+func undrain(ctx context.Context, v *visit) (told, error) {
+	return v.setDraining(ctx, false, "You undrained ", "drain")
+}
+
+func (v *visit) setDraining(ctx context.Context, draining bool, did, undo string) (told, error) {
+	n, err := v.namedNode(ctx)
+	if err == nil {
+		_, err = v.api.DrainMember(ctx, v.Query.Get("node"), draining)
+	}
+	return told{Text: did + n.Name + ".", Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back())}, err
+}

@@ -1,0 +1,46 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// check is something that is known to be well.
+type check struct{ Name, Value string }
+
+// checksOf leaves out what is unknown, and what a finding is about.
+func checksOf(s *findings.Snapshot) (checks []check) {
+	add := func(known bool, name, value string, unless findings.Kind) {
+		if known && !slices.ContainsFunc(s.Findings, func(f findings.Finding) bool { return f.Kind == unless }) {
+			checks = append(checks, check{name, value})
+		}
+	}
+	all := func(n int, butSome bool, name string, unless findings.Kind) {
+		add(n > 0 && !butSome, name, number(n)+" of "+number(n), unless)
+	}
+	c := &s.Cluster
+	all(len(s.Services), slices.ContainsFunc(s.Services, func(v wire.Service) bool { return v.Health.Failures > 0 }), "Services without failures", findings.ServiceSilent)
+	all(len(c.Members), slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == "down" }), "Nodes up", findings.NodeDown)
+	all(len(c.Shards), slices.ContainsFunc(c.Shards, func(r wire.ShardReplicas) bool { return r.Leader == "" }), "Shards with a leader", findings.NoLeader)
+
+	var latency time.Duration
+	var backup time.Time
+	var free []uint64
+	for _, v := range s.Vitals {
+		latency = max(latency, v.LogLatency)
+		if v.Backup.After(backup) {
+			backup = v.Backup
+		}
+		if v.Disk.Size > 0 {
+			free = append(free, 100*v.Disk.Free/v.Disk.Size)
+		}
+	}
+	add(latency > 0, "Log write, slowest 1\u00a0%", span(max(latency, time.Millisecond)), findings.LogSlow)
+	add(len(free) > 0, "Least free disk", fmt.Sprintf("%d\u00a0%%", slices.Min(append(free, 100))), findings.DiskLow)
+	add(!backup.IsZero(), "Last backup", span(s.At.Sub(backup))+" ago", findings.BackupOld)
+	return checks
+}

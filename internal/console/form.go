@@ -1,0 +1,130 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"html/template"
+	"net/http"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/reason"
+)
+
+// form is an action before it is taken: its effects, and what the operator has to say.
+type form struct {
+	Lead      string
+	Effects   []effect
+	Questions []question
+	Fields    []field
+	Hidden    map[string]string
+	Button    string // empty: there is nothing to do, and Lead says why
+	Final     bool   // it cannot be undone
+}
+
+// effect is a line of the preview.
+type effect struct {
+	N     int
+	Text  string
+	Link  string
+	Items []template.HTML // the first few of the N
+	Care  bool
+}
+
+type question struct {
+	Name, Text string
+	Answers    []answer
+}
+
+type answer struct{ Value, Label, Help string }
+
+type field struct{ Name, Label, Value string }
+
+// add leaves out an effect on nothing.
+func (f *form) add(e effect) {
+	if e.N > 0 {
+		f.Effects = append(f.Effects, e)
+	}
+}
+
+// counted is an effect on n things. The text follows their name.
+func counted(n int, one, many, text string) effect {
+	return effect{N: n, Text: plural(n, one, many) + " " + text}
+}
+
+func (e effect) listing(items []string, show func(string) template.HTML) effect {
+	const shown = 6
+	for _, item := range items[:min(len(items), shown)] {
+		e.Items = append(e.Items, show(item))
+	}
+	return e
+}
+
+func (e effect) withCare() effect {
+	e.Care = true
+	return e
+}
+
+func asCode(text string) template.HTML { return markup("<code>%s</code>", text) }
+
+func nothingToDo(title, format string, args ...any) (view, error) {
+	return view{Title: title, Data: &form{Lead: fmt.Sprintf(format, args...)}}, nil
+}
+
+func (v *visit) readForm(limit int64) error {
+	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
+	if v.r.ParseForm() != nil { // its error may quote a token
+		return reason.New(reason.InvalidField, "open it again", "the form is damaged, or larger than %d bytes", limit)
+	}
+	return nil
+}
+
+// Typed is what the operator has entered, so that a refused form loses nothing.
+func (v *visit) Typed(name string) string {
+	return strings.TrimSpace(strings.ReplaceAll(v.r.PostForm.Get(name), "\r\n", "\n"))
+}
+
+// answerTo is the operator's, which must be one of those offered.
+func (v *visit) answerTo(q question) (string, error) {
+	for _, a := range q.Answers {
+		if a.Value == v.Typed(q.Name) {
+			return a.Value, nil
+		}
+	}
+	return "", reason.New(reason.InvalidField, "choose an answer", "the question %q is still open", q.Text)
+}
+
+// submit takes the page's action. If that is refused, it shows the form again.
+func (v *visit) submit(ctx context.Context) error {
+	if err := v.readForm(maxFormBytes); err != nil {
+		return err
+	}
+	t, err := v.act(ctx)
+	switch {
+	case err != nil && v.page.read == nil:
+		return err
+	case err != nil:
+		var status int
+		v.Problem, status = v.gate.Explain(err)
+		if v.show(ctx, status) != nil {
+			return err
+		}
+	case len(t.Failures) > 0:
+		v.view = view{Title: count(len(t.Failures), "step", "steps") + " failed", Data: t}
+		v.render(http.StatusConflict, "failures")
+	default:
+		return v.tell(t)
+	}
+	return nil
+}
+
+func (v *visit) act(ctx context.Context) (told, error) {
+	if v.page.read != nil && v.Typed("reason") == "" {
+		return told{}, reason.New(reason.InvalidField, "say why, for whoever looks at this later", "the reason is missing")
+	}
+	ctx, err := v.gate.Because(ctx, v.Typed("reason"))
+	if err != nil {
+		return told{}, err
+	}
+	defer v.api.Changed()
+	return v.page.act(ctx, v)
+}

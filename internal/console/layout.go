@@ -1,0 +1,46 @@
+package console
+
+import (
+	"strings"
+
+	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// frame is what the layout shows around every page.
+type frame struct {
+	Tabs            []tab
+	Live            bool // the script refreshes it
+	Node            string
+	Urgent          int    // findings
+	Open, Upgrading string // nodes that let anybody in
+}
+
+type tab struct {
+	Name, Label string
+	Current     bool
+}
+
+// Frame tells nothing of the cluster to who may not read.
+func (v *visit) Frame() (f frame) {
+	if v.snapshot == nil {
+		return f
+	}
+	f.Live, f.Node = v.page.act == nil, v.snapshot.Cluster.Node
+	for i := range pages {
+		if p := &pages[i]; p.tab != "" {
+			f.Tabs = append(f.Tabs, tab{p.name, p.tab, v.page == p || v.page.under == p.name})
+		}
+	}
+	for i := range v.snapshot.Findings {
+		if v.snapshot.Findings[i].Severity == findings.Critical {
+			f.Urgent++
+		}
+	}
+	nodes := map[string][]string{}
+	for _, m := range v.snapshot.Cluster.Members {
+		nodes[m.Protection] = append(nodes[m.Protection], m.Name)
+	}
+	f.Open, f.Upgrading = strings.Join(nodes[wire.ProtectionNone], ", "), strings.Join(nodes[wire.ProtectionUpgrading], ", ")
+	return f
+}

@@ -1,0 +1,198 @@
+package console
+
+import (
+	"context"
+	"html/template"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+var stillAnswers = question{Name: "force", Text: "The service still answers, so it may end this branch by itself.", Answers: []answer{
+	{"yes", "Settle it anyway", "Only if you know that it never will."},
+}}
+
+func (f *form) addDebt(d *debt, branches []string) {
+	e := counted(len(branches), d.one, d.many, d.effect).listing(branches, func(branch string) template.HTML {
+		id, _, _ := strings.Cut(branch, "/")
+		return idLink(id)
+	})
+	e.Care = d != owesRollback
+	f.add(e)
+	f.Hidden[d.Name+".branches"] = strings.Join(branches, " ")
+}
+
+func freed(keys []string) effect {
+	return counted(len(keys), "key becomes", "keys become", "free.").listing(keys, asCode)
+}
+
+func previewSettle(ctx context.Context, v *visit) (view, error) {
+	if v.Query.Has("id") {
+		return previewSettleBranch(ctx, v)
+	}
+	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	if err != nil {
+		return view{}, err
+	}
+	title := "Settle what " + s.Name + " has left open"
+	o, err := v.owedBy(ctx, s.Name)
+	switch {
+	case err != nil:
+		return view{}, err
+	case len(o.ids) == 0:
+		return nothingToDo(title, "Nothing is open at %s.", s.Name)
+	case s.Health.Failures == 0:
+		return nothingToDo(title, "%s answers, so it ends its transactions by itself. To settle one anyway, open that transaction.", s.Name)
+	}
+	locks, err := v.api.Locks(ctx, wire.LockQuery{Service: s.Name, PageSize: bulkSize})
+	if err != nil {
+		return view{}, err
+	}
+	f := &form{
+		Lead:   "For a service that is gone for good. Assent stops waiting for it and frees the keys. What you settle stays listed, so you can check the data afterwards.",
+		Button: "Settle " + count(len(o.ids), "transaction", "transactions"), Final: true, Hidden: map[string]string{},
+	}
+	if o.more {
+		f.Lead += moreThanFit
+	}
+	keys, waiters := heldBy(locks.Locks, o.ids)
+	free := freed(keys)
+	if locks.NextPageToken != "" {
+		free.Text = "or more keys become free."
+	}
+	f.add(free)
+	f.add(counted(len(waiters), "other transaction stops", "other transactions stop", "waiting for them."))
+	for _, d := range debts {
+		f.addDebt(d, o.branches[d])
+		if d == owesRollback { // it was never told to commit these
+			f.Hidden[d.Name] = "rolled_back"
+		} else if len(o.branches[d]) > 0 {
+			f.Questions = append(f.Questions, d.question)
+		}
+	}
+	var undecided []string
+	for _, state := range undecidedStates {
+		f.Hidden[state] = strings.Join(o.undecided[state], " ")
+		undecided = append(undecided, o.undecided[state]...)
+	}
+	f.add(counted(len(undecided), "undecided transaction that needs this service is", "undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
+	return view{Title: title, Data: f}, nil
+}
+
+func previewSettleBranch(ctx context.Context, v *visit) (view, error) {
+	t, err := v.api.Transaction(ctx, v.Query.Get("id"))
+	if err != nil {
+		return view{}, err
+	}
+	at := slices.IndexFunc(t.Branches, func(b wire.Branch) bool { return b.ID == v.Query.Get("branch") })
+	if at < 0 {
+		return view{}, reason.New(reason.NotFound, "choose one on its page", "the transaction has no branch %.20q", v.Query.Get("branch"))
+	}
+	b := &t.Branches[at]
+	title, d := "Settle a branch of "+b.Service, debtOf(&t, b)
+	switch {
+	case d == nil && t.Terminal():
+		return nothingToDo(title, "This branch has already ended.")
+	case d == nil:
+		return nothingToDo(title, "The transaction is not decided yet. Roll it back first.")
+	}
+	f := &form{
+		Lead:   "For a branch that its service will never end. Assent stops waiting for it and records what you say.",
+		Button: "Settle this branch", Final: true, Hidden: map[string]string{}, Questions: []question{d.question},
+	}
+	trial := wire.Settlement{Outcome: d.Answers[0].Value, Reason: "preview", DryRun: true}
+	after, err := v.api.Settle(ctx, t.ID, b.ID, trial)
+	if trial.Force = refusedAs(err, reason.StillAnswers); trial.Force {
+		f.Questions = append(f.Questions, stillAnswers)
+		after, err = v.api.Settle(ctx, t.ID, b.ID, trial)
+	}
+	if err != nil && !refusedAs(err, reason.NotDecided) { // one in one phase is rolled back first
+		return view{}, err
+	}
+	f.add(freed(after.Releases))
+	f.addDebt(d, []string{t.ID + "/" + b.ID})
+	return view{Title: title, Data: f}, nil
+}
+
+func settle(ctx context.Context, v *visit) (t told, err error) {
+	outcomes := map[*debt]string{}
+	for _, d := range debts {
+		if v.Typed(d.Name+".branches") != "" {
+			if outcomes[d], err = v.answerTo(d.question); err != nil {
+				return t, err
+			}
+		}
+	}
+	service, aborted, settled := v.Query.Get("service"), 0, 0
+	if service != "" {
+		if aborted, err = v.abortUndecided(ctx, service, &t); err != nil {
+			return t, err
+		}
+	}
+	for _, d := range debts {
+		if outcomes[d] != postponed {
+			settled += v.forEach(ctx, strings.Fields(v.Typed(d.Name+".branches")), &t, func(id, branch string) error {
+				return v.settleBranch(ctx, id, branch, d, outcomes[d])
+			})
+		}
+	}
+	t.Text = "You settled " + count(settled, "branch", "branches")
+	if aborted > 0 {
+		t.Text += " and rolled back " + count(aborted, "transaction", "transactions")
+	}
+	t.Text += "."
+	if service != "" {
+		t.More = v.stillLocked(ctx, service)
+	}
+	return t, nil
+}
+
+func (v *visit) settleBranch(ctx context.Context, id, branch string, d *debt, outcome string) error {
+	s := wire.Settlement{Outcome: outcome, Reason: v.Typed("reason"), Force: v.Typed(stillAnswers.Name) == "yes"}
+	_, err := v.api.Settle(ctx, id, branch, s)
+	// One that commits in one phase is rolled back first. It is enough that this is in the log.
+	for wait := 100 * time.Millisecond; d == owesDecision && refusedAs(err, reason.NotDecided) && wait < 2*rollbackPatience; wait *= 2 {
+		_, _ = v.rollBackWithin(ctx, id, wait) // Settle tells what came of it
+		_, err = v.api.Settle(ctx, id, branch, s)
+	}
+	return err
+}
+
+// abortUndecided ends the transactions that would take the freed keys and get stuck with them in turn.
+func (v *visit) abortUndecided(ctx context.Context, service string, t *told) (n int, err error) {
+	s, err := v.api.Service(ctx, service)
+	if err != nil {
+		return 0, err
+	}
+	if s.Health.Failures == 0 {
+		return 0, reason.New(reason.StillAnswers, "nothing was changed", "the service answers again")
+	}
+	for _, state := range undecidedStates {
+		n += v.forEach(ctx, strings.Fields(v.Typed(state)), t, func(id, _ string) error {
+			aborted, err := v.rollBackWithin(ctx, id, rollbackPatience)
+			for _, b := range aborted.Branches {
+				if err == nil && b.Service == service && debtOf(&aborted, &b) == owesRollback {
+					err = v.settleBranch(ctx, id, b.ID, owesRollback, "rolled_back")
+				}
+			}
+			return err
+		})
+	}
+	return n, nil
+}
+
+// stillLocked says whether the operator is done.
+func (v *visit) stillLocked(ctx context.Context, service string) string {
+	o, err := v.owedBy(ctx, service)
+	switch {
+	case err != nil:
+		return ""
+	case len(o.ids) == 0:
+		return "The keys are free, and nothing is open at " + service + ". Next, check the data and resolve what you settled."
+	}
+	return count(len(o.ids), "transaction is", "transactions are") + " still open at " + service +
+		". If new ones keep coming, stop its clients or run “assent service delete " + service + "”, then settle again."
+}

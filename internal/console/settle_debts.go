@@ -1,0 +1,132 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// debt is a kind of answer that a service owes. Each needs its own question, since
+// "the change is there" is good news for a commit and bad news for an abort.
+type debt struct {
+	question
+	one, many, effect string // for the preview
+}
+
+// postponed is the answer that settles nothing.
+const postponed = "later"
+
+var (
+	owesCommit = &debt{question{"commit", "How should what was committed be recorded?", []answer{
+		{"committed", "As committed", "The changes are in its data, or you will see to that. If the service comes back, it is still told to commit."},
+		{"rolled_back", "As lost", "The changes are missing there, while the other services keep theirs. If the service comes back, it is not told."},
+	}}, "committed branch ends", "committed branches end", "without the service's confirmation. Its data may lack these changes."}
+
+	owesRollback = &debt{question{"rollback", "How should what was aborted be recorded?", []answer{
+		{"rolled_back", "As rolled back", "The change is not in its data, as was decided."},
+		{"committed", "As committed by mistake", "The change is in its data, although no other service has its part."},
+	}}, "aborted branch ends", "aborted branches end", "without the service's confirmation."}
+
+	owesDecision = &debt{question{"decision", "Did it commit the transactions that it had to decide alone?", []answer{
+		{"rolled_back", "No, or its data is lost", "They are aborted, and their clients may try again."},
+		{"committed", "Yes, their changes are in its data", "They are committed."},
+		{postponed, "Leave them for now", "They keep their keys until you settle them, for example one by one."},
+	}}, "transaction was", "transactions were", "left to this service alone. Your answer becomes the decision."}
+
+	owesUndo = &debt{question{"undo", "What became of the actions that it had to undo?", []answer{
+		{"undone", "They are undone", "They never took effect, or you have undone them by hand."},
+		{"done", "They stay in effect", "This contradicts the abort of their transactions."},
+	}}, "undo is", "undos are", "no longer tried."}
+
+	owesAction = &debt{question{"action", "What about the actions that were to follow a commit?", []answer{
+		{"done", "They are done", "You have done them by hand."},
+		{"undone", "Drop them", "They never run."},
+		{postponed, "Leave them for now", "They hold no keys, and are tried again."},
+	}}, "action is", "actions are", "still to follow a commit."}
+
+	debts = []*debt{owesDecision, owesCommit, owesRollback, owesUndo, owesAction}
+)
+
+// debtOf is nil for a branch that cannot be settled.
+func debtOf(t *wire.Transaction, b *wire.Branch) *debt {
+	switch {
+	case t.OnePhase && t.State == "preparing" && b.Action == "":
+		return owesDecision
+	case !t.Terminal():
+		return nil
+	case b.State == "committing":
+		return owesCommit
+	case b.State == "rolling_back":
+		return owesRollback
+	case b.State == "undoing", b.State == "stuck":
+		return owesUndo
+	case b.When == "after_commit" && t.Abort == nil && slices.Contains([]string{"waiting", "acting", "held"}, b.State):
+		return owesAction
+	}
+	return nil
+}
+
+// undecidedStates are in the order of rolling back: who waits must not get the keys of who prepares.
+var undecidedStates = []string{"active", "preparing"}
+
+// owed is all that is open at a service.
+type owed struct {
+	branches  map[*debt][]string  // id/branch
+	undecided map[string][]string // ids, by state
+	ids       map[string]bool
+	more      bool
+}
+
+func (v *visit) owedBy(ctx context.Context, service string) (*owed, error) {
+	o := &owed{branches: map[*debt][]string{}, undecided: map[string][]string{}, ids: map[string]bool{}}
+	// The later states come first, so that a transaction that moves on meanwhile is not counted twice.
+	for _, state := range []string{"outbox", "in_doubt", "preparing", "active"} {
+		list, err := v.api.Transactions(ctx, wire.ListQuery{State: state, Service: service, PageSize: bulkSize})
+		if err != nil {
+			return nil, err
+		}
+		o.more = o.more || list.NextPageToken != ""
+		for i := range list.Transactions {
+			o.add(&list.Transactions[i], service)
+		}
+	}
+	return o, nil
+}
+
+func (o *owed) add(t *wire.Transaction, service string) {
+	if o.ids[t.ID] {
+		return
+	}
+	needed := false // an action that follows the commit keeps nobody from committing
+	for _, b := range t.Branches {
+		if b.Service != service {
+			continue
+		}
+		needed = needed || b.When != "after_commit"
+		if d := debtOf(t, &b); d != nil {
+			o.ids[t.ID], o.branches[d] = true, append(o.branches[d], t.ID+"/"+b.ID)
+		}
+	}
+	if needed && !o.ids[t.ID] && !t.Terminal() {
+		o.ids[t.ID], o.undecided[t.State] = true, append(o.undecided[t.State], t.ID)
+	}
+}
+
+// heldBy lists the keys that these transactions hold, and the other transactions that wait for them.
+func heldBy(locks []wire.Lock, ids map[string]bool) (keys, waiters []string) {
+	for _, l := range locks {
+		if !slices.ContainsFunc(l.Holders, func(h wire.LockHolder) bool { return ids[h.Transaction] && h.Mode != "IS" && h.Mode != "IX" }) {
+			continue
+		}
+		keys = append(keys, strings.TrimSuffix(l.Service+"/"+l.Key, "/"))
+		for _, w := range l.Waiters {
+			if !ids[w.Transaction] {
+				waiters = append(waiters, w.Transaction)
+			}
+		}
+	}
+	slices.Sort(waiters)
+	return slices.Compact(keys), slices.Compact(waiters)
+}

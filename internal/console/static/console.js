@@ -1,0 +1,123 @@
+// Keeps a page current while somebody looks at it. Every page also works without this.
+
+const REFRESH_MS = 2000;
+const PATIENCE_MS = 10000;
+const OLD_MS = 6000;
+
+let shownAt = Date.now();
+let trouble = "";
+let busy = false;
+let pressed = false;
+
+/**
+ * Names what a node stands for. A link or button is never reused for another target.
+ * @param {Node} node
+ * @returns {string}
+ */
+function keyOf(node) {
+  if (!(node instanceof Element)) return node.nodeName;
+  const named = node.matches("tr, li, details") ? node.querySelector("[href], [action]") : node;
+  return `${node.nodeName} ${node.getAttribute("id") ?? named?.getAttribute("href") ?? named?.getAttribute("action") ?? ""}`;
+}
+
+/**
+ * Makes shown look like fresh in place, so that focus, scrolling, input and open parts stay.
+ * @param {Node} shown
+ * @param {Node} fresh
+ */
+function update(shown, fresh) {
+  if (shown.isEqualNode(fresh)) return;
+  if (!(shown instanceof Element && fresh instanceof Element)) {
+    shown.nodeValue = fresh.nodeValue;
+    return;
+  }
+  if (shown.matches("input, select, textarea, [data-keep]")) return;
+  for (const name of new Set([...shown.getAttributeNames(), ...fresh.getAttributeNames()])) {
+    const value = fresh.getAttribute(name);
+    if (name === "open" || value === shown.getAttribute(name)) continue;
+    if (value === null) shown.removeAttribute(name);
+    else shown.setAttribute(name, value);
+  }
+
+  /** @type {Map<string, ChildNode[]>} */
+  const unused = new Map();
+  for (const child of shown.childNodes) {
+    const key = keyOf(child);
+    if (!unused.get(key)?.push(child)) unused.set(key, [child]);
+  }
+  const children = [...fresh.childNodes].map((child) => {
+    const known = unused.get(keyOf(child))?.shift();
+    if (known) update(known, child);
+    return known ?? child;
+  });
+  for (const child of [...unused.values()].flat()) child.remove();
+  children.forEach((child, i) => {
+    const there = shown.childNodes.item(i);
+    if (there !== child) shown.insertBefore(child, there);
+  });
+}
+
+/** @param {Document} page */
+function show(page) {
+  const focused = document.activeElement;
+  document.title = page.title;
+  update(document.body, page.body);
+  if (focused && focused !== document.activeElement) {
+    const controls = [...document.querySelectorAll("a[href]")];
+    const again = focused.isConnected ? focused : controls.find((c) => keyOf(c) === keyOf(focused));
+    if (again instanceof HTMLElement || again instanceof SVGElement) again.focus({ preventScroll: true });
+  }
+  shownAt = Date.now();
+}
+
+/** @returns {Promise<string>} why the page stays as it is; empty if all is well */
+async function load() {
+  const answer = await fetch(location.href, { headers: { "Assent-Refresh": "1" }, signal: AbortSignal.timeout(PATIENCE_MS) });
+  if (answer.redirected) return "Your login has ended. Reload to log in again.";
+  const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+  if (!answer.ok || !page.body.hasAttribute("data-live")) {
+    return page.getElementById("error")?.textContent ?? `The answer has the status ${answer.status}.`;
+  }
+  if (getSelection()?.isCollapsed === false) return "It stands still while text is selected.";
+  if (!pressed) show(page);
+  return "";
+}
+
+function tellAge() {
+  const note = document.getElementById("age");
+  if (!note) return;
+  const age = Date.now() - shownAt;
+  const seconds = Math.round(age / 1000);
+  note.hidden = !trouble && age < OLD_MS;
+  note.textContent = `This page is ${seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`} old. ${trouble}`;
+}
+
+async function refresh() {
+  if (document.hidden) return;
+  if (!busy) {
+    busy = true;
+    trouble = await load().catch(() => "The node does not answer.");
+    busy = false;
+  }
+  tellAge();
+}
+
+if (document.body.hasAttribute("data-live")) {
+  setInterval(refresh, REFRESH_MS);
+  document.addEventListener("visibilitychange", refresh);
+  // Nothing moves in the middle of a click.
+  for (const type of /** @type {const} */ (["pointerdown", "pointerup", "pointermove", "pointercancel"])) {
+    document.addEventListener(type, (event) => (pressed = event.buttons === 1));
+  }
+}
+
+// An action may take seconds. A second click would break it off and start it again.
+document.addEventListener("submit", (event) => {
+  if (!(event.target instanceof HTMLFormElement) || event.target.method !== "post") return;
+  const button = event.submitter;
+  if (button?.hasAttribute("aria-disabled")) event.preventDefault();
+  button?.setAttribute("aria-disabled", "true");
+  const release = () => button?.removeAttribute("aria-disabled");
+  addEventListener("pagehide", release, { once: true });
+  setTimeout(release, PATIENCE_MS);
+});
