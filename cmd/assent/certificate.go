@@ -27,11 +27,13 @@ type certificates struct {
 
 	// outsiders are the authorities of clients and services, by flag: what they sign is not a node.
 	outsiders map[string]func() *pki.Bundle
+	expiries  map[string]func() time.Time // by use
 }
 
 // addTLS gives a node that of its API, of its calls to services and of its port between nodes.
 func addTLS(node *member.Config, settings *config.Serve) error {
-	c := &certificates{settings, node.Registry, node.Logger, map[string]func() *pki.Bundle{}}
+	c := &certificates{settings, node.Registry, node.Logger, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}}
+	node.Cluster.Certificates = c.expiries
 	if err := c.api(&node.API); err != nil {
 		return err
 	}
@@ -174,9 +176,10 @@ func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
 	return latest, nil
 }
 
-// watchExpiry makes it a metric. An expired certificate does not prevent the start: the node can do
+// watchExpiry makes it a metric and a vital. An expired certificate does not prevent the start: the node can do
 // the rest of its work, and picks up the renewal.
 func (c *certificates) watchExpiry(use, file string, expiry func() time.Time) {
+	c.expiries[use] = expiry
 	if at := expiry(); time.Now().After(at) {
 		c.log.Warn("a certificate has expired", "file", file, "at", at, "hint", "renew it (assent secure cert); no restart is needed")
 	}

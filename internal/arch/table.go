@@ -96,7 +96,7 @@ var Table = map[string]Package{
 
 	"internal/member": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/node", "internal/peer", "internal/pki", "internal/replog", "internal/server",
-		"internal/rm/http", "internal/rm/local", "internal/rm/queue",
+		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire",
 	}},
 
 	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/member", "internal/node", "internal/replog"}}, // tests of users compile it, no service

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node"
@@ -196,6 +197,8 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 		b.Release()
 		return nil, err
 	}
+	taken := time.Now().UTC()
+	var read atomic.Uint32 // parts
 	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
 		for offset := int64(0); ; {
 			told, err := at(ctx, c, shard, "backup", backupAsk{ID: id, Shard: shard, Read: true, Offset: offset}, c.doBackup)
@@ -205,6 +208,9 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 			case told.Size != b.Sizes[shard]:
 				return fmt.Errorf("shard %d was captured anew: %d bytes, not %d", shard, told.Size, b.Sizes[shard])
 			case len(told.Piece) == 0:
+				if read.Add(1) == r.node.Shards() {
+					c.note(r, notes{Backup: taken})
+				}
 				return nil
 			}
 			if err := put(told.Piece); err != nil {

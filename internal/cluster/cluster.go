@@ -13,6 +13,7 @@
 //	forming.go  how nodes become a cluster, and how one joins
 //	status.go   what nodes tell each other: who is up, who leads what
 //	vitals.go   how every member is
+//	notes.go    the latest backup, and who has diverged
 //	witness.go  what nodes know of each other's data directories
 //	relay.go    the way to a node that only another one reaches
 //	route.go    to which node a request goes, and for how long it is tried
@@ -49,6 +50,7 @@ import (
 // Config of a Cluster. Zero durations mean the defaults.
 type Config struct {
 	Self     Self
+	Dir      string     // the data directory
 	Port     *peer.Port // nil: this node is alone
 	Hint     string     // where some node of the cluster may be (--join); may be empty
 	Replicas int        // voters of a shard in a cluster that has no number yet; 0: this node was not told
@@ -66,6 +68,8 @@ type Config struct {
 	Forwarded func(result string)
 	// Relayed is told of each call to a node that only another one reaches. It may be nil.
 	Relayed func()
+	// Certificates tell when those of this node expire, by use.
+	Certificates map[string]func() time.Time
 
 	Logger *slog.Logger
 }
@@ -94,6 +98,8 @@ type Cluster struct {
 	removed atomic.Bool // the cluster does not know this node any more
 	unheard atomic.Bool // too few have told what they know of this node's directory
 	book    book
+
+	notebook notebook
 
 	table     sync.Mutex  // held while the leader of shard 0 reads the table of members and changes it
 	captured  captured    // for backups
@@ -165,7 +171,9 @@ func (c *Cluster) Start(n *node.Node, log *replog.Log) {
 		c.self.Member = id.Member
 	}
 	c.Introduce(Founded(id))
-	c.running.Store(&running{node: n, log: log, identity: id, begun: time.Now()})
+	r := &running{node: n, log: log, identity: id, begun: time.Now()}
+	c.openNotes(r)
+	c.running.Store(r)
 	if c.cfg.Port != nil {
 		c.wg.Go(c.testify)
 		c.wg.Go(c.tellStatus)

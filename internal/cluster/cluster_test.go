@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/cluster"
@@ -45,6 +46,9 @@ type machine struct {
 	full           atomic.Bool // its disk
 	fatal          chan error  // takes why its log fails; nil: it must not
 	lacks          []string    // calls that its version does not know
+
+	change   func(*member.Config) // may be nil
+	registry *prometheus.Registry
 }
 
 type world struct {
@@ -90,6 +94,10 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 		Port: peer.Config{Lookup: m.names},
 		Node: node.Config{LowSpace: m.full.Load},
 		Log:  replog.Config{ElectionTimeoutMs: cmp.Or(m.election, 500), OnFatal: m.onFatal},
+	}
+	m.registry = prometheus.NewRegistry()
+	if cfg.Registry = m.registry; m.change != nil {
+		m.change(&cfg)
 	}
 	for _, f := range founders {
 		cfg.Founders[f.name] = f.peer

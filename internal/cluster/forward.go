@@ -108,7 +108,7 @@ func (q openAt) tell(uses []wire.Use) []wire.Use {
 func (c *Cluster) Handlers() map[string]peer.Handler {
 	handlers := map[string]peer.Handler{
 		"submit": serve(c, doSubmit), "transaction": serve(c, doTransaction), "rollback": serve(c, doRollback), "resolve": serve(c, doResolve),
-		"settle": serve(c, doSettle), "held": serve(c, doHeld), "wake": serve(c, doWake),
+		"settle": serve(c, doSettle), "held": serve(c, doHeld), "wake": serve(c, doWake), "vitals": serve(c, c.doVitals),
 		"begin": serve(c, doBegin), "enlist": serve(c, doEnlist), "commit": serve(c, doCommit), "heartbeat": serve(c, doHeartbeat),
 		"put-service": serve(c, doPutService), "delete-service": serve(c, doDeleteService), "registrations": serve(c, doRegistrations),
 		"services": serve(c, doServices), "transactions": serve(c, doTransactions), "locks": serve(c, doLocks),
@@ -342,7 +342,30 @@ func (c *Cluster) ServicesAt(ctx context.Context, name string) ([]wire.Service, 
 
 // TransactionsAt implements node.Parts.
 func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQuery) ([]wire.Transaction, error) {
-	return at(ctx, c, shard, callName("transactions", q.State == "stuck" || q.State == "outbox"), listing{shard, q}, doTransactions)
+	return admitted(q, func(q wire.ListQuery) ([]wire.Transaction, error) {
+		return at(ctx, c, shard, callName("transactions", q.State == "stuck" || q.State == "outbox"), listing{shard, q}, doTransactions)
+	})
+}
+
+// admitted is a shard's part of a list, also if its leader is of a version that passes over age and reason.
+func admitted(q wire.ListQuery, ask func(wire.ListQuery) ([]wire.Transaction, error)) (list []wire.Transaction, _ error) {
+	const largestPage = 1000
+	for size := q.PageSize; ; q.PageSize = min(2*q.PageSize, largestPage) {
+		part, err := ask(q)
+		if err != nil {
+			return nil, err
+		}
+		now := time.Now()
+		for i := range part {
+			if len(list) <= size && q.Admits(&part[i], now) {
+				list = append(list, part[i])
+			}
+		}
+		if len(list) > size || len(part) <= q.PageSize {
+			return list, nil
+		}
+		q.PageToken = part[len(part)-1].ID
+	}
 }
 
 // LocksAt implements node.Parts.

@@ -23,7 +23,7 @@ const kickEvery = 20 * time.Millisecond
 func (c *Cluster) ownStatus(r *running) status {
 	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.node.LowSpace(), Replicas: c.told(r), Protection: c.self.Protection}
 	s.Reaches, s.Led = c.second()
-	s.Places = c.places(r)
+	s.Places, s.Notes = c.places(r), c.notebook.read()
 	for i := range r.node.Shards() {
 		g, h := r.log.Group(i), r.node.Shard(i)
 		members := g.Members()
@@ -99,6 +99,11 @@ func (c *Cluster) others(r *running) []string {
 	return list
 }
 
+// everybody is the others and this node, in order.
+func (c *Cluster) everybody(r *running) []string {
+	return slices.Sorted(slices.Values(append(c.others(r), c.self.Member)))
+}
+
 func (c *Cluster) exchange(member string, own []byte) {
 	c.mu.Lock()
 	h := c.heard[member]
@@ -131,6 +136,9 @@ func (c *Cluster) exchange(member string, own []byte) {
 			h.reached = time.Now()
 		}
 		c.mu.Unlock()
+		if known {
+			c.note(c.running.Load(), s.Notes)
+		}
 	})
 }
 
@@ -148,6 +156,7 @@ func (c *Cluster) takeStatus(_ context.Context, from peer.Caller, body []byte) (
 		c.hear(s)
 		c.book.notePlaces(s.Places)
 		c.book.noteHost(s.Member, from.Host)
+		c.note(r, s.Notes)
 	}
 	return encode(c.ownStatus(r)), nil
 }

@@ -2,25 +2,65 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
+// vitalsWithin bounds the wait for a member that hangs and does not count as down yet.
+const vitalsWithin = 700 * time.Millisecond
+
 // Vitals tell how every member is, in order of their ids. They need no leader.
-func (c *Cluster) Vitals(context.Context) ([]wire.Vitals, error) {
+func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
+	own, err := c.OwnVitals()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, vitalsWithin)
+	defer cancel()
+	r := c.running.Load()
+	members := c.everybody(r)
+	list := make([]wire.Vitals, len(members))
+	var all sync.WaitGroup
+	for i, m := range members {
+		if m == c.self.Member {
+			list[i] = own
+			continue
+		}
+		if list[i] = c.heardVitals(r, m); c.reachable(m) {
+			all.Go(func() {
+				if v, err := call[bool, wire.Vitals](ctx, c, m, "vitals", 0, true); err == nil {
+					list[i] = v
+				}
+			})
+		}
+	}
+	all.Wait()
+	return list, nil
+}
+
+func (c *Cluster) doVitals(context.Context, *node.Node, bool) (wire.Vitals, error) {
+	return c.OwnVitals()
+}
+
+// OwnVitals are those of this node.
+func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	r := c.running.Load()
 	if r == nil {
-		return nil, notStarted()
+		return wire.Vitals{}, notStarted()
 	}
-	members := append(c.others(r), c.self.Member)
-	slices.Sort(members)
-	list := make([]wire.Vitals, len(members))
-	for i, m := range members {
-		list[i] = c.heardVitals(r, m)
+	v := c.heardVitals(r, c.self.Member)
+	v.Answered = true
+	r.node.AddVitals(&v)
+	v.Disk.Size, v.Disk.Free, v.Disk.MinFree = r.log.Space()
+	for _, use := range slices.Sorted(maps.Keys(c.cfg.Certificates)) {
+		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})
 	}
-	return list, nil
+	return v, nil
 }
 
 // heardVitals are those that a member's status tells.
@@ -34,7 +74,8 @@ func (c *Cluster) heardVitals(r *running, member string) wire.Vitals {
 	if member == c.self.Member {
 		last = heard{status: c.ownStatus(r), at: time.Now()}
 	}
-	v := wire.Vitals{Member: member, Name: nameOf(member), Heard: last.at, DiskLow: last.status.Low}
+	noted := c.notebook.read()
+	v := wire.Vitals{Member: member, Name: nameOf(member), Heard: last.at, DiskLow: last.status.Low, Backup: noted.Backup, Diverged: slices.Contains(noted.Diverged, member)}
 	for _, s := range last.status.Shards {
 		v.Shards = append(v.Shards, wire.ReplicaVitals{Shard: s.Shard, Leading: s.Leading && c.up(member), Applied: s.Applied})
 	}

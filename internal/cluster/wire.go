@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
@@ -126,6 +127,13 @@ type status struct {
 	Places   []place       `json:"places,omitempty"`  // where this node is, and others that it knows of
 
 	Protection string `json:"protection,omitempty"`
+	Notes      notes  `json:"notes,omitzero"`
+}
+
+// notes are what every node passes on and keeps.
+type notes struct {
+	Backup   time.Time `json:"backup,omitzero"`    // the latest that was read to its end
+	Diverged []string  `json:"diverged,omitempty"` // members
 }
 
 // shardStatus is what a node tells of its replica of a shard.

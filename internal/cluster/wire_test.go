@@ -34,7 +34,7 @@ func wireMessages() map[string]any {
 		"testify.request": wiretest.Fill[replog.Testimony](), "testify.answer": wiretest.Fill[replog.Testimony](),
 
 		// What a node keeps of it for its next start.
-		"file.announced": wiretest.Fill[announcement](), "file.members": wiretest.Fill[[]*txn.Member](),
+		"file.announced": wiretest.Fill[announcement](), "file.members": wiretest.Fill[[]*txn.Member](), "file.notes": wiretest.Fill[notes](),
 	}
 	executed(m, "submit", doSubmit)
 	executed(m, "transaction", doTransaction)
@@ -43,6 +43,7 @@ func wireMessages() map[string]any {
 	executed(m, "settle", doSettle)
 	executed(m, "held", doHeld)
 	executed(m, "wake", doWake)
+	executed(m, "vitals", c.doVitals)
 	executed(m, "begin", doBegin)
 	executed(m, "enlist", doEnlist)
 	executed(m, "commit", doCommit)

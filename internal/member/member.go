@@ -132,6 +132,7 @@ func (m *Member) assemble() error {
 	if err := m.introduce(); err != nil {
 		return err
 	}
+	c.Registry.MustRegister(collector{m})
 	if l.http == nil {
 		return nil
 	}
@@ -139,7 +140,7 @@ func (m *Member) assemble() error {
 	if l.grpc != nil {
 		m.GRPC = l.grpc.Addr()
 	}
-	c.API.Coordinator, c.API.ClusterID = m, m.ClusterID
+	c.API.Coordinator, c.API.ClusterID, c.API.Refused = m, m.ClusterID, m.metrics.Refused
 	c.API.Registerer, c.API.Gatherer, c.API.Logger = c.Registry, c.Registry, c.Logger
 	m.API, err = server.New(c.API)
 	return err
@@ -153,6 +154,7 @@ func (m *Member) introduce() error {
 		return fmt.Errorf("data directory %s: %w", c.Data, err)
 	}
 	cc := c.Cluster
+	cc.Dir = c.Data
 	cc.Self, cc.Hint, cc.Forwarded, cc.Relayed, cc.Logger = self, c.Join, m.metrics.Forwarded, m.metrics.Relayed, c.Logger
 	if m.listeners.peer == nil {
 		m.coordinator = cluster.New(cc)

@@ -88,6 +88,7 @@ func (m *Member) follow(f cluster.Founding) error {
 func (m *Member) nodeConfig(shards uint32) node.Config {
 	c := m.cfg.Node
 	c.Name, c.Shards, c.Logger = m.cfg.Name, shards, m.cfg.Logger
+	c.Halting = m.Halting
 	if c.LowSpace == nil {
 		c.LowSpace = func() bool { return m.Log.LowSpace() }
 	}
@@ -103,6 +104,12 @@ func (m *Member) logConfig(f cluster.Founding) replog.Config {
 	c.ClusterID, c.Incarnation, c.Founders, c.Replicas, c.Join = f.Cluster, f.Incarnation, f.Founders, f.Replicas, f.Join
 	c.Observer = replog.Observer{Append: m.metrics.Appended, Snapshot: m.metrics.Snapshotted}
 	c.MaxOpenFiles = m.files.tables
+	if end := c.OnFatal; end != nil {
+		c.OnFatal = func(err error) {
+			m.Halting(err)
+			end(err)
+		}
+	}
 	for i := range f.Shards {
 		c.Machines = append(c.Machines, m.Node.Machine(i))
 	}

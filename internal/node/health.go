@@ -1,9 +1,6 @@
 package node
 
 import (
-	"context"
-	"slices"
-
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
@@ -26,16 +23,7 @@ func (n *Node) use(u *wire.Use, sh *shard.Shard, at uint32, service string) {
 	u.Health = wire.ServiceHealth{
 		Answered: unixMs(h.AnsweredMs), Failures: h.Failures, FailingSince: unixMs(h.FailingMs), LastError: h.LastError,
 		InFlight: flying, Waiting: h.Asked - flying + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: rm.Cause(h.LastError),
+		InDoubt: h.InDoubt, InDoubtSince: unixMs(h.InDoubtMs), Stuck: h.Stuck,
 	}
 	u.Health.Outbox, _ = sh.State().MailAt(service)
-}
-
-// stuckUndos counts them by service. That looks at every open transaction, so it is left out where no
-// service has actions.
-func (n *Node) stuckUndos(ctx context.Context, at uint32, services []string) (stuck map[string]int, err error) {
-	known := n.registry.Load().byName
-	if slices.ContainsFunc(services, func(name string) bool { return known[name] != nil && len(known[name].service.Actions) > 0 }) {
-		err = n.lead(ctx, at, func(sh *shard.Shard) { stuck = sh.StuckUndos() })
-	}
-	return stuck, err
 }

@@ -171,7 +171,7 @@ func (x *index) forget(id txnid.ID) {
 }
 
 // page returns at most limit transactions of some states behind an id, the eldest first or
-// the newest first. Of those that have not ended only the ids may be read.
+// the newest first. Of those that have not ended only what never changes may be read.
 func (x *index) page(service string, states []txn.Status, after txnid.ID, limit int, newestFirst bool) []*txn.Txn {
 	x.reading.Lock()
 	defer x.reading.Unlock()

@@ -299,26 +299,53 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 	match := func(t *txn.Txn) bool {
 		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) || t.Posted() && slices.Contains(states, inOutbox)
 	}
+	now := time.Now()
+	states, ruledOut := sieve(&q, states, now)
 	size := pageSize(q.PageSize) + 1
 	var list []wire.Transaction
 	for more := true; more && len(list) < size; { // some may have moved on since the index was read
-		found := n.runners[at].index.page(q.Service, states, after, size-len(list), q.Newest)
-		if more = len(found) == size-len(list); len(found) > 0 {
+		limit := size - len(list)
+		if q.OlderThan > 0 || q.Reason != "" {
+			limit = max(limit, siftedAtOnce)
+		}
+		found := n.runners[at].index.page(q.Service, states, after, limit, q.Newest)
+		if more = len(found) == limit; len(found) > 0 {
 			after = found[len(found)-1].ID
 		}
-		for some := range slices.Chunk(found, perTurn) {
+		for some := range slices.Chunk(slices.DeleteFunc(found, ruledOut), perTurn) {
 			var views []*shard.View
 			if err := n.lead(ctx, at, func(sh *shard.Shard) { views = sh.Views(some, match) }); err != nil {
 				return nil, err
 			}
 			for _, v := range views {
-				if hasActionsAsked(v, &q) {
-					list = append(list, convert(v))
+				if t := convert(v); hasActionsAsked(v, &q) && q.Admits(&t, now) {
+					list = append(list, t)
 				}
 			}
+			if len(list) >= size {
+				return list[:size], nil
+			}
+		}
+		if more && ctx.Err() != nil {
+			return nil, reason.New(reason.Overloaded, "name a state or a service, or allow more time", "the list was not made in time")
 		}
 	}
 	return list, nil
+}
+
+// siftedAtOnce are read from the index where few of them may be wanted.
+const siftedAtOnce = 1 << 10
+
+// sieve spares the shard's loop those that lack the age or the reason of a query. It reads only what
+// never changes: when a transaction began, and the reason of one that is listed as aborting or aborted.
+func sieve(q *wire.ListQuery, states []txn.Status, now time.Time) (left []txn.Status, ruledOut func(*txn.Txn) bool) {
+	byReason := q.Reason != "" && !slices.Contains(states, inHazard)
+	if byReason {
+		states = slices.DeleteFunc(states, func(s txn.Status) bool { return s != txn.Aborting && s != txn.Aborted })
+	}
+	return states, func(t *txn.Txn) bool {
+		return byReason && string(t.Abort.Reason) != q.Reason || q.OlderThan > 0 && now.Sub(unixMs(t.BeganMs)) < q.OlderThan
+	}
 }
 
 // hasActionsAsked narrows a list that goes by actions to those at the service that it names.
@@ -512,15 +539,10 @@ func (n *Node) OpenAt(ctx context.Context, at uint32, services []string) ([]wire
 	for i, open := range n.runners[at].index.open(services) {
 		uses[i].Open = open
 	}
-	stuck, err := n.stuckUndos(ctx, at, services)
-	if err != nil {
-		return nil, err
-	}
 	for from := 0; from < len(services); from += perTurn {
 		err := n.lead(ctx, at, func(sh *shard.Shard) {
 			for i := from; i < min(from+perTurn, len(services)); i++ {
 				n.use(&uses[i], sh, at, services[i])
-				uses[i].Health.Stuck = stuck[services[i]]
 			}
 		})
 		if err != nil {

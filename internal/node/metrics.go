@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/telemetry"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -19,6 +20,7 @@ import (
 type Metrics struct {
 	transactions *prometheus.CounterVec // by outcome, reason
 	refused      *prometheus.CounterVec // by reason
+	overloads    *prometheus.CounterVec // by reason
 	lockWait     prometheus.Histogram
 	prepare      prometheus.Histogram // begun to decided
 	finish       prometheus.Histogram // decided to ended
@@ -50,7 +52,8 @@ type Metrics struct {
 
 	committed, abortedVote, abortedOther prometheus.Counter // resolved once: the hot ones
 
-	node atomic.Pointer[Node]
+	lately lately
+	node   atomic.Pointer[Node]
 }
 
 // NewMetrics registers a node's meters.
@@ -83,6 +86,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		storeEntries: histogram("append_entries", "Entries in one synced write to the log.", prometheus.ExponentialBuckets(1, 2, 8)),
 		snapshots:    histogram("snapshot_seconds", "Writing one snapshot.", prometheus.ExponentialBuckets(0.001, 2, 16)),
 	}
+	m.lately.begun = time.Now()
+	m.overloads = counter("overload_refusals_total", "Requests that the API refused because a limit was reached, by reason.", "reason")
 	m.blocked = counter("lock_waits_total", "Transactions that had to wait for a lock.").WithLabelValues()
 	m.stepWait = histogram("step_wait_seconds", "From a step's arrival to all its locks granted, of interactive transactions.", times)
 	m.deadlocks = counter("deadlocks_total", "Cycles of waiting that were broken; each cost one victim its turn.").WithLabelValues()
@@ -99,7 +104,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "assent_call_seconds", Help: "Calls to participants, by service, phase and result.", Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
 	}, []string{"service", "phase", "result"})
-	reg.MustRegister(m.calls, &stateCollector{m: m})
+	reg.MustRegister(m.calls, &stateCollector{m: m}, serviceCollector{m})
 	m.committed = m.transactions.WithLabelValues("committed", "")
 	m.abortedVote = m.transactions.WithLabelValues("aborted", string(reason.VotedNo))
 	m.abortedOther = m.transactions.WithLabelValues("aborted", string(reason.Timeout))
@@ -110,6 +115,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 func (m *Metrics) Appended(_ uint32, took time.Duration, entries, _ int) {
 	if m != nil {
 		m.appendTime.Observe(took.Seconds())
+		m.lately.writes.add(m.lately.now(), coarse(took))
 		m.storeEntries.Observe(float64(entries))
 	}
 }
@@ -145,6 +151,7 @@ func (m *Metrics) called(c *rm.Call, res *rm.Result, span *telemetry.Span) {
 func (m *Metrics) undeclared(service string) {
 	if m != nil {
 		m.noKeys.WithLabelValues(service).Inc()
+		m.lately.noKeys.add(m.lately.now(), service)
 	}
 }
 
@@ -220,6 +227,9 @@ func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 	}
 }
 
+// scrapeWithin bounds the wait of a scrape for the shards.
+const scrapeWithin = 2 * time.Second
+
 // stateCollector reads gauges from the shards when they are scraped.
 type stateCollector struct{ m *Metrics }
 
@@ -255,7 +265,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	if n == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
 	defer cancel()
 	var open, done, doubt, hazards, posted, stuck, locks, waiters, queue, leading int
 	var age, w float64
@@ -266,9 +276,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			done += st.Done()
 			hazards += st.Hazards()
 			posted += st.Mail()
-			for _, undos := range sh.StuckUndos() {
-				stuck += undos
-			}
+			stuck += sh.StuckUndos()
 			locks += st.LockOwners()
 			waiters += st.LockWaiters()
 			queue = max(queue, st.LongestLockQueue())
@@ -349,6 +357,9 @@ func (n *Node) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 		n.log.Debug("the state is the leader's", "shard", idx, "entry", e.N)
 	case shard.NoticeDiverged:
 		n.log.Error("STATE DIVERGED: this replica is about to stop; let it rejoin empty", "shard", idx, "error", e.Text)
+		if n.cfg.Halting != nil {
+			n.loops.Go(func() { n.cfg.Halting(txn.ErrDiverged) })
+		}
 	case shard.NoticeLevel:
 		n.log.Info("the log has reached a feature level", "shard", idx, "level", e.N)
 	case shard.NoticeResolved:

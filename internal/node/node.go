@@ -49,6 +49,9 @@ type Config struct {
 	// are refused where this node leads. It is asked once a second; nil: it never is.
 	LowSpace func() bool
 
+	// Halting is told why a shard will refuse its next entry, which may be long in coming. It may be nil.
+	Halting func(why error)
+
 	// Peers are the other nodes of the cluster; nil: there are none.
 	Peers Peers
 

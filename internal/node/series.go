@@ -11,7 +11,7 @@ import (
 // A counter that begins with its first event hides that event: nobody sees it grow. So those whose
 // labels are known are there from the start, as 0.
 
-// maxShownServices bounds the services whose counters are there before their first event.
+// maxShownServices bounds the services whose counters are there before their first event, and those with gauges.
 const maxShownServices = 1000
 
 // reasons of aborts, and of the refusals that depend on more than the request.
@@ -35,6 +35,9 @@ func (m *Metrics) showAll(shards uint32) {
 	}
 	for _, why := range refusalReasons {
 		m.refused.WithLabelValues(string(why))
+	}
+	for _, why := range overloadReasons {
+		m.overloads.WithLabelValues(string(why))
 	}
 	for _, result := range []string{"equal", "diverged"} {
 		m.checks.WithLabelValues(result)

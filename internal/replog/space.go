@@ -43,6 +43,15 @@ func (l *Log) LowSpace() bool {
 	return l.disk.short(0)
 }
 
+// Space tells the bytes of the disk, those that are free, and MinFreeBytes. All are 0 if the disk does not tell.
+func (l *Log) Space() (size, free, minFree uint64) {
+	u, err := l.disk.GetDiskUsage(l.cfg.Dir)
+	if err != nil {
+		return 0, 0, 0
+	}
+	return u.TotalBytes, u.AvailBytes, l.disk.minFree
+}
+
 // written changes with every append.
 func (l *Log) written() (bytes uint64) {
 	for _, g := range l.groups {

@@ -14,10 +14,12 @@ import (
 type meters struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
+	refused  func(reason.Code)
 }
 
-func newMeters(reg prometheus.Registerer, s *Server) (*meters, error) {
+func newMeters(reg prometheus.Registerer, refused func(reason.Code), s *Server) (*meters, error) {
 	m := &meters{
+		refused: refused,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "assent_api_requests_total", Help: "Requests answered, by protocol, method and code (OK or a reason).",
 		}, []string{"protocol", "method", "code"}),
@@ -53,11 +55,12 @@ type meter struct {
 	requests *prometheus.CounterVec
 	ok       prometheus.Counter
 	seconds  prometheus.Observer
+	refused  func(reason.Code)
 }
 
 func (m *meters) of(protocol, method string) *meter {
 	requests := m.requests.MustCurryWith(prometheus.Labels{"protocol": protocol, "method": method})
-	return &meter{requests: requests, ok: requests.WithLabelValues("OK"), seconds: m.seconds.WithLabelValues(protocol, method)}
+	return &meter{requests: requests, ok: requests.WithLabelValues("OK"), seconds: m.seconds.WithLabelValues(protocol, method), refused: m.refused}
 }
 
 func (m *meter) done(since time.Time, p *problem) {
@@ -71,4 +74,7 @@ func (m *meter) done(since time.Time, p *problem) {
 		code = reason.Internal
 	}
 	m.requests.WithLabelValues(string(code)).Inc()
+	if m.refused != nil {
+		m.refused(code)
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/assent-tx/assent/internal/listen"
+	"github.com/assent-tx/assent/internal/reason"
 )
 
 // Config of a Server.
@@ -29,6 +30,8 @@ type Config struct {
 	Logger      *slog.Logger          // nil: slog.Default()
 	Version     string                // of the program; named in backups
 	NoConsole   bool
+
+	Refused func(reason.Code) // is told of each request that is refused; may be nil
 
 	Logins Logins
 	Trail  io.Writer // gets a JSON line for each login, refusal and operator's action; may be nil
@@ -83,7 +86,7 @@ func New(cfg Config) (*Server, error) {
 	s.answers = newAnswers(s.limits.MaxAnswerBytesInFlight)
 	s.connections = newConnections(&s.limits, s.log)
 	var err error
-	if s.meters, err = newMeters(cfg.Registerer, s); err != nil {
+	if s.meters, err = newMeters(cfg.Registerer, cfg.Refused, s); err != nil {
 		return nil, fmt.Errorf("register the meters of the API: %w", err)
 	}
 	s.ended, s.end = context.WithCancel(context.Background())

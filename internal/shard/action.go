@@ -261,7 +261,9 @@ func (s *Shard) noteStuck(r *run, i int) {
 	if b.stuck || s.now.MonoUs-b.undoFailsSinceUs < s.cfg.StuckUs {
 		return
 	}
-	b.stuck = true
+	if b.stuck = true; b.owesTo != nil {
+		b.owesTo.stuck++
+	}
 	s.notice(Notice{Kind: NoticeStuck, ID: r.t.ID, Service: r.t.Branches[i].Service, Text: b.lastError})
 	s.undo(r)
 }

@@ -11,6 +11,9 @@ type Health struct {
 	Asked      int    // branches that are being asked
 	Paused     int    // branches in a pause
 	RetryMs    uint64 // when the next of those is asked; 0: there are none
+	InDoubt    int    // branches whose decision it has not acknowledged
+	InDoubtMs  uint64 // the oldest of those decisions
+	Stuck      int    // undos that have failed for long
 }
 
 // nextOf is how many of those in a pause are looked at for the next one. The longest come first.
@@ -24,7 +27,7 @@ func (s *Shard) Health(service string) Health {
 	}
 	h := Health{
 		AnsweredMs: s.wallMs(p.answeredUs), Failures: p.failures, FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
-		Asked: p.owing - p.paused, Paused: p.paused,
+		Asked: p.owing - p.paused, Paused: p.paused, InDoubt: p.inDoubt.count, InDoubtMs: p.inDoubt.oldestMs(), Stuck: p.stuck,
 	}
 	next := int64(0)
 	for _, w := range p.queue[:min(len(p.queue), nextOf)] {

@@ -90,18 +90,10 @@ func (s *Shard) InDoubt() (n int, oldestMs uint64) {
 	return n, oldestMs
 }
 
-// StuckUndos counts the undos that have failed for long, by service.
-func (s *Shard) StuckUndos() map[string]int {
-	stuck := map[string]int{}
-	for _, r := range s.runs { // order does not matter: counts
-		if !r.acts || r.t.Status != txn.Aborting {
-			continue
-		}
-		for i := range r.branches {
-			if b, rec := &r.branches[i], &r.t.Branches[i]; b.stuck && b.ackedFate == 0 && rec.Fate == txn.FateFinishing {
-				stuck[rec.Service]++
-			}
-		}
+// StuckUndos counts the undos that have failed for long.
+func (s *Shard) StuckUndos() (n int) {
+	for _, p := range s.participants.byService { // order does not matter: a sum
+		n += p.stuck
 	}
-	return stuck
+	return n
 }

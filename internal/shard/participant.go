@@ -47,6 +47,9 @@ type participant struct {
 	// owing counts the branches that were asked for something and have not answered, and paused those
 	// of them that are in a pause.
 	owing, paused int
+	// inDoubt are those of them whose transaction is decided, and stuck counts those that are stuck.
+	inDoubt inDoubt
+	stuck   int
 	// repeats counts the calls under way that repeat others, but for those that have to be answered
 	// within their transaction's timeout.
 	repeats int
@@ -97,10 +100,17 @@ func (s *Shard) owes(r *run, i int) *participant {
 			p.heardUs = s.now.MonoUs
 		}
 		p.owing++
+		if b.stuck {
+			p.stuck++
+		}
 		b.owesTo = p
 		if r.owing++; r.owing == 1 {
 			s.participants.owing++
 		}
+	}
+	if b.inDoubtMs == 0 && r.t.Status.Decided() {
+		b.inDoubtMs = max(r.t.DecidedMs, 1)
+		b.owesTo.inDoubt.add(b.inDoubtMs, 1)
 	}
 	return b.owesTo
 }
@@ -113,6 +123,13 @@ func (s *Shard) owesNothing(r *run, i int) {
 	}
 	b.unpause()
 	b.returned()
+	if b.inDoubtMs != 0 {
+		b.owesTo.inDoubt.add(b.inDoubtMs, -1)
+		b.inDoubtMs = 0
+	}
+	if b.stuck {
+		b.owesTo.stuck--
+	}
 	b.owesTo.owing--
 	b.owesTo = nil
 	if r.owing--; r.owing == 0 {

@@ -62,6 +62,10 @@ func TestSilentParticipant(t *testing.T) {
 			d.step(&Follow{})
 			d.calls, d.hung = nil, nil
 			d.lead()
+			n, oldestMs := d.s.InDoubt()
+			if h := d.s.Health("silent"); n == 0 || h.InDoubt+d.s.Health("other").InDoubt != n || h.InDoubtMs != oldestMs {
+				t.Errorf("%d are in doubt since %d, and a new leader counts %+v", n, oldestMs, h)
+			}
 			if len(d.calls) > maxRetries {
 				t.Errorf("a new leader makes %d calls at once", len(d.calls))
 			}
@@ -89,7 +93,7 @@ func TestSilentParticipant(t *testing.T) {
 				}
 				d.pass(10)
 			}
-			if d.s.participants.owing != 0 || d.s.participants.byService["silent"].owing != 0 || d.s.participants.byService["silent"].paused != 0 || d.s.participants.byService["silent"].repeats != 0 {
+			if d.s.Health("silent").InDoubt != 0 || d.s.participants.owing != 0 || d.s.participants.byService["silent"].owing != 0 || d.s.participants.byService["silent"].paused != 0 || d.s.participants.byService["silent"].repeats != 0 {
 				t.Errorf("nothing is open, and counted: %d, %+v", d.s.participants.owing, d.s.participants.byService["silent"])
 			}
 		})

@@ -81,6 +81,8 @@ type branchRun struct {
 	lastError string
 	// owesTo is the participant while it owes an answer, in calls and pauses alike; else nil.
 	owesTo *participant
+	// inDoubtMs is the time of the decision, while that participant counts the branch as in doubt; else 0.
+	inDoubtMs uint64
 
 	// results are what came with the answer to prepare, which is vote.
 	results [][]byte

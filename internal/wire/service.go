@@ -50,7 +50,7 @@ type ServiceHealth struct {
 	Outbox int `json:"Outbox,omitzero"` // actions that are to follow commits
 	Stuck  int `json:"Stuck,omitzero"`  // undos that have failed for long
 
-	InDoubt      int       `json:"InDoubt,omitzero"`      // decided transactions that it has not acknowledged
+	InDoubt      int       `json:"InDoubt,omitzero"`      // branches whose decision it has not acknowledged
 	InDoubtSince time.Time `json:"InDoubtSince,omitzero"` // the oldest of those decisions
 
 	Cause string `json:"Cause,omitzero"` // of LastError, for programs: rm.SignatureRefused, or empty

@@ -174,6 +174,15 @@ type ListQuery struct {
 	Reason    string        `json:"Reason,omitzero"`    // only those that were aborted for it
 }
 
+// Admits reports whether a transaction has the age and the reason that are asked for.
+func (q *ListQuery) Admits(t *Transaction, now time.Time) bool {
+	began := t.Began
+	if began.IsZero() { // it was rolled back before
+		began = t.Decided
+	}
+	return (q.OlderThan <= 0 || now.Sub(began) >= q.OlderThan) && (q.Reason == "" || t.Abort != nil && string(t.Abort.Reason) == q.Reason)
+}
+
 // TransactionPage is one page, ordered by id.
 type TransactionPage struct {
 	Transactions  []Transaction

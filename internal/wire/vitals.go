@@ -14,7 +14,7 @@ type Vitals struct {
 	Shards   []ReplicaVitals `json:"Shards"`   // as it told last
 	Heard    time.Time       `json:"Heard"`    // when that was; zero: not since the asking node started
 	DiskLow  bool            `json:"DiskLow"`  // it refuses new transactions
-	Diverged bool            `json:"Diverged"` // it halted since its state was not the leader's, and has not passed a comparison since
+	Diverged bool            `json:"Diverged"` // its state was not the leader's. That holds until it is removed, also if it runs again
 	Backup   time.Time       `json:"Backup"`   // the cluster's latest that was read to its end; zero: none
 
 	// Answered is false if the member is down, too slow or of an earlier version. Then the rest is zero.

@@ -1,0 +1,62 @@
+package member
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// collector has the gauges of the node as a whole. None of them waits for a shard or another node.
+type collector struct{ m *Member }
+
+var (
+	descShards      = prometheus.NewDesc("assent_shards", "Shards of the cluster.", nil, nil)
+	descLeaderless  = prometheus.NewDesc("assent_shards_without_leader", "Shards of which this node knows no leader.", nil, nil)
+	descDiverged    = prometheus.NewDesc("assent_member_diverged", "1 for a member whose state differed from the leader's, until it is removed. Every node tells it.", []string{"node"}, nil)
+	descBackup      = prometheus.NewDesc("assent_backup_timestamp_seconds", "Unix time of the cluster's latest backup that was read to its end; 0: there was none.", nil, nil)
+	descUnprotected = prometheus.NewDesc("assent_unprotected", "1 if other machines can use this node without TLS or without a login.", nil, nil)
+	descDiskSize    = prometheus.NewDesc("assent_disk_size_bytes", "Size of the disk that has the data directory.", nil, nil)
+	descDiskFree    = prometheus.NewDesc("assent_disk_free_bytes", "Room on the disk that has the data directory.", nil, nil)
+	descDiskMinFree = prometheus.NewDesc("assent_disk_min_free_bytes", "With less room, new transactions are refused (--min-free-space).", nil, nil)
+	descQueueLimit  = prometheus.NewDesc("assent_lock_queue_limit", "Transactions that may wait for one key (--max-key-waiters).", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descQueueLimit} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(ch chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+	}
+	var unprotected, leaderless float64
+	if p := c.m.cfg.Protection; p == wire.ProtectionNone || p == wire.ProtectionUpgrading {
+		unprotected = 1
+	}
+	gauge(descUnprotected, unprotected)
+	v, err := c.m.OwnVitals()
+	if err != nil {
+		return // it has not started
+	}
+	for _, s := range c.m.Health().Shards {
+		if s.Leader == "" {
+			leaderless++
+		}
+	}
+	gauge(descShards, float64(c.m.Shards()))
+	gauge(descLeaderless, leaderless)
+	gauge(descBackup, float64(max(v.Backup.UnixMilli(), 0))/1000)
+	gauge(descQueueLimit, float64(v.MaxKeyWaiters))
+	for _, name := range c.m.DivergedNodes() {
+		gauge(descDiverged, 1, name)
+	}
+	if v.Disk.Size > 0 {
+		gauge(descDiskSize, float64(v.Disk.Size))
+		gauge(descDiskFree, float64(v.Disk.Free))
+		gauge(descDiskMinFree, float64(v.Disk.MinFree))
+	}
+}

@@ -1,0 +1,109 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// serviceCollector reads how services answer when that is scraped.
+type serviceCollector struct{ m *Metrics }
+
+func serviceDesc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("assent_service_"+name, help+" Of the shards that this node leads.", append([]string{"service"}, labels...), nil)
+}
+
+var (
+	descFailing      = serviceDesc("failing_seconds", "How long calls have failed, two or more in a row; cause is silent, or refusing (our signature or credential).", "cause")
+	descOwed         = serviceDesc("waiting_branches", "Branches that wait for an answer of the service.")
+	descServiceDoubt = serviceDesc("in_doubt", "Branches whose decision the service has not acknowledged.")
+	descServiceAge   = serviceDesc("in_doubt_age_seconds", "Age of the oldest decision that the service has not acknowledged; 0 if there is none.")
+	descServiceStuck = serviceDesc("stuck_undos", "Undos that have failed for a minute and are still asked for.")
+	descOutbox       = serviceDesc("outbox_actions", "Actions that follow a commit and are to be done yet.")
+)
+
+// Describe implements prometheus.Collector.
+func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
+	n := c.m.node.Load()
+	if n == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
+	defer cancel()
+	services, err := n.servicesHere(ctx)
+	if err != nil {
+		return // stopping, or stuck: a missing series says so, a wrong one would not
+	}
+	for _, s := range shownServices(services) {
+		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{s.Name}, labels...)...)
+		}
+		h := &s.Health
+		var silent, refusing float64
+		switch {
+		case h.Failures < 2: // one is noise
+		case h.Cause == rm.SignatureRefused:
+			refusing = secondsSince(h.FailingSince)
+		default:
+			silent = secondsSince(h.FailingSince)
+		}
+		gauge(descFailing, silent, "silent")
+		gauge(descFailing, refusing, "refusing")
+		gauge(descOwed, float64(h.InFlight+h.Waiting))
+		gauge(descServiceDoubt, float64(h.InDoubt))
+		gauge(descServiceAge, secondsSince(h.InDoubtSince))
+		gauge(descServiceStuck, float64(h.Stuck))
+		gauge(descOutbox, float64(h.Outbox))
+	}
+}
+
+// servicesHere have the name and the health of every service, by the shards that this node leads.
+func (n *Node) servicesHere(ctx context.Context) ([]wire.Service, error) {
+	known := n.registry.Load().byName
+	names := slices.Sorted(maps.Keys(known))
+	parts := make([][]wire.Use, len(names))
+	for at := range n.cfg.Shards {
+		uses, err := n.OpenAt(ctx, at, names)
+		if err != nil && asReason(err).Code != reason.NotLeader {
+			return nil, err
+		}
+		for i := range uses {
+			parts[i] = append(parts[i], uses[i])
+		}
+	}
+	list := make([]wire.Service, len(names))
+	for i, name := range names {
+		list[i].Name, list[i].Registered = name, unixMs(known[name].service.RegisteredMs)
+		list[i].Add(parts[i])
+	}
+	return list, nil
+}
+
+// shownServices bounds the series: of very many services, only those with something to tell have any.
+func shownServices(all []wire.Service) []wire.Service {
+	if len(all) > maxShownServices {
+		all = slices.DeleteFunc(all, func(s wire.Service) bool { return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox == 0 })
+	}
+	return all[:min(len(all), maxShownServices)]
+}
+
+func secondsSince(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(time.Since(t).Seconds(), 0)
+}
