@@ -3,6 +3,7 @@ package assent_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"os"
@@ -260,4 +261,44 @@ func debugLog() *slog.Logger {
 		return nil
 	}
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// TestFindingsOfLostNodes: the last node still says what is wrong.
+func TestFindingsOfLostNodes(t *testing.T) {
+	base := t.TempDir()
+	members := []*machine{newMachine(t, base, "n1"), newMachine(t, base, "n2"), newMachine(t, base, "n3")}
+	var all sync.WaitGroup
+	for _, m := range members {
+		all.Go(func() {
+			if err := m.start(members, ""); err != nil {
+				t.Error(m.name, err)
+			}
+		})
+	}
+	all.Wait()
+	defer http.DefaultClient.CloseIdleConnections()
+	look := func() (list rest.FindingList) {
+		resp, err := http.Get(members[0].url() + "/v1/findings")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		if err := rest.DecodeAnswer(body, &list); err != nil || resp.StatusCode != http.StatusOK {
+			t.Fatalf("%s: %v", body, err)
+		}
+		return list
+	}
+	await(t, "a whole view", func() bool {
+		list := look()
+		return len(list.Missing) == 0 && !slices.ContainsFunc(list.Findings, func(f rest.Finding) bool { return f.Kind == "node_down" })
+	})
+	for i, cause := range []string{"Node n2 has been down for", "Shards 0 and 1 have no leader: n2 and n3 are down"} {
+		if err := members[i+1].kill(); err != nil {
+			t.Fatal(err)
+		}
+		await(t, cause, func() bool {
+			return slices.ContainsFunc(look().Findings, func(f rest.Finding) bool { return strings.HasPrefix(f.Cause, cause) })
+		})
+	}
 }

@@ -19,6 +19,7 @@ import (
 // cli is the command line. Each command lives in a file of its own.
 type cli struct {
 	Serve     serveCmd     `cmd:"" help:"Run a coordinator."`
+	Status    statusCmd    `cmd:"" help:"Show what is wrong, and what to do about it."`
 	Service   serviceCmd   `cmd:"" help:"Register services and look at them."`
 	Txn       txnCmd       `cmd:"" help:"Submit transactions and look at them."`
 	Locks     locksCmd     `cmd:"" help:"Show who holds and who waits for which keys."`
@@ -50,7 +51,8 @@ The other commands find their coordinator by --url or ASSENT_ENDPOINTS.
 
 Exit codes: 0 done; 1 the transaction aborted, the audit failed, or the command could
 not do its work; 2 bad usage; 3 the coordinator cannot be reached, or the outcome is
-not known yet; 4 the coordinator refused the request.`
+not known yet; 4 the coordinator refused the request. assent status also exits with 1
+for a warning, and with 2 if something is critical.`
 
 // The exit codes of every command.
 const (

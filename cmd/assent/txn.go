@@ -213,11 +213,13 @@ func (c *txnGetCmd) Run(ctx context.Context, std *streams) error {
 
 type txnListCmd struct {
 	clientFlags
-	State       string `placeholder:"STATE" help:"active, preparing, committing, committed, aborting, aborted, in_doubt or hazard; stuck (an undo has failed for a minute) or outbox (committed, with actions still to be done)."`
-	Service     string `placeholder:"NAME" help:"With a branch at this service."`
-	OldestFirst bool   `help:"Begin with the oldest instead of the latest."`
-	PageSize    int    `default:"100" help:"Transactions on a page, at most 1000."`
-	PageToken   string `placeholder:"TOKEN" help:"Go on where the previous page ended."`
+	State       string        `placeholder:"STATE" help:"active, preparing, committing, committed, aborting, aborted, in_doubt or hazard; stuck (an undo has failed for a minute) or outbox (committed, with actions still to be done)."`
+	Service     string        `placeholder:"NAME" help:"With a branch at this service."`
+	OlderThan   time.Duration `placeholder:"AGE" help:"That began at least so long ago, such as 5m."`
+	Reason      string        `placeholder:"REASON" help:"That were aborted for this reason, such as LOCK_TIMEOUT."`
+	OldestFirst bool          `help:"Begin with the oldest instead of the latest."`
+	PageSize    int           `default:"100" help:"Transactions on a page, at most 1000."`
+	PageToken   string        `placeholder:"TOKEN" help:"Go on where the previous page ended."`
 }
 
 // Help is shown by --help.
@@ -229,17 +231,20 @@ retention limits of the coordinator is gone, hazards excepted.`
 // Run lists one page.
 func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	q := url.Values{"page_size": {strconv.Itoa(c.PageSize)}}
-	for name, value := range map[string]string{"state": c.State, "service": c.Service, "page_token": c.PageToken} {
+	for name, value := range map[string]string{"state": c.State, "service": c.Service, "reason": strings.ToUpper(c.Reason), "page_token": c.PageToken} {
 		if value != "" {
 			q.Set(name, value)
 		}
+	}
+	if c.OlderThan != 0 {
+		q.Set("older_than", c.OlderThan.String())
 	}
 	if !c.OldestFirst {
 		q.Set("newest_first", "true")
 	}
 	answer, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+q.Encode(), nil)
 	var refused *refusal
-	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && !c.OldestFirst {
+	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && !c.OldestFirst && c.OlderThan == 0 && c.Reason == "" {
 		fmt.Fprintln(std.err, "assent: this coordinator is of a version that begins with the oldest")
 		c.OldestFirst = true
 		return c.Run(ctx, std)

@@ -20,6 +20,7 @@ import (
 // goDiffers are the deliberate differences from the last release, with their reasons.
 var goDiffers = map[string]string{
 	"assentv1.ClusterServiceClient.ListAuditEntries: added": newRPC,
+	"assentv1.ClusterServiceClient.ListFindings: added":     newRPC,
 	"assentv1.ClusterServiceClient.SetReplicas: added":      newRPC,
 	"assentv1.RegistryServiceClient.WakeService: added":     newRPC,
 	"assentv1.TransactionServiceClient.SettleBranch: added": newRPC,

@@ -99,6 +99,12 @@ const (
 	ExecutionLost   Code = "EXECUTION_LOST"    // a participant lost what it had executed: a restart, a lost connection
 )
 
+// OfAborts are all that an aborted transaction can have.
+var OfAborts = []Code{
+	VotedNo, Timeout, LockTimeout, ClientRollback, Deadlock, Wounded, IdleTimeout, ExecuteRefused, ExecuteConflict,
+	ActionRefused, ActionFailed, CheckRefused, PreparedTooLong, ExecutionLost, TooManyWaiters,
+}
+
 // Error is a refusal with its stable code and what to do about it.
 type Error struct {
 	Code         Code              `json:"Code"`

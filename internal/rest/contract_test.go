@@ -73,6 +73,12 @@ var bodies = map[string]struct {
 	"ClusterNode":          {ClusterNode{}, nil},
 	"ShardPlacement":       {ShardPlacement{}, nil},
 
+	"ListFindingsRequest":  {struct{}{}, nil},
+	"ListFindingsResponse": {FindingList{}, nil},
+	"Finding":              {Finding{}, nil},
+	"Affected":             {Affected{}, nil},
+	"WayOut":               {WayOut{}, nil},
+
 	"AuditEntry":               {AuditEntry{}, nil},
 	"ListAuditEntriesResponse": {AuditList{}, nil},
 	"ListAuditEntriesRequest": {struct {
@@ -88,6 +94,8 @@ var bodies = map[string]struct {
 		PageSize  int    `json:"page_size"`
 		PageToken string `json:"page_token"`
 		Newest    bool   `json:"newest_first"`
+		OlderThan string `json:"older_than"`
+		Reason    string `json:"reason"`
 	}{}, nil},
 }
 

@@ -17,7 +17,7 @@
 //   - actions.go: what operations and registrations say of actions
 //   - settle.go: what an operator ends by hand
 //   - locks.go: keys, who waits for them, deadlocks
-//   - services.go, cluster.go, backup.go
+//   - services.go, cluster.go, findings.go, backup.go
 //   - health.go: probes and metrics
 //
 // These serve all of them:

@@ -42,7 +42,7 @@ var letIn = map[string]string{
 	"register":                               "PutService DeleteService",
 	"register read read-data operate":        "GetService",
 	"register operate":                       "WakeService",
-	"read read-data operate":                 "ListTransactions ListLocks ListDeadlocks ListServices ListAuditEntries Metrics ServerReflectionInfo",
+	"read read-data operate":                 "ListTransactions ListLocks ListDeadlocks ListServices ListAuditEntries ListFindings Metrics ServerReflectionInfo",
 	"operate":                                "ResolveTransaction SettleBranch DrainNode UndrainNode TransferShard",
 	"":                                       "RemoveNode SetReplicas Backup",
 

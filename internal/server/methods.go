@@ -37,7 +37,7 @@ var methods = []method{
 	{name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/transactions/{id}", serve: getTransaction},
 	{
 		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions", serve: listTransactions,
-		query: []string{"state", "service", "page_size", "page_token", "newest_first"},
+		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason"},
 	},
 	{name: "RollbackTransaction", rule: needs(access.Submit | access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback", serve: rollbackTransaction},
 
@@ -70,6 +70,9 @@ var methods = []method{
 	{name: "RemoveNode", rule: needs(access.Admin), verb: http.MethodDelete, pattern: "/v1/cluster/nodes/{name}", serve: removeNode},
 	{name: "SetReplicas", rule: needs(access.Admin), verb: http.MethodPut, pattern: "/v1/cluster/replicas", serve: setReplicas},
 	{name: "TransferShard", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/shards/{shard}:transfer", serve: transferShard},
+
+	// findings.go
+	{name: "ListFindings", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/findings", serve: listFindings},
 
 	// audit.go
 	{name: "ListAuditEntries", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/audit", query: []string{"page_size", "page_token"}, serve: listAuditEntries},

@@ -73,7 +73,16 @@ func listTransactions(s *Server, ctx context.Context, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q, err := s.limits.listQuery(wire.ListQuery{State: r.query.Get("state"), Service: r.query.Get("service"), PageSize: size, PageToken: r.query.Get("page_token"), Newest: newest})
+	var age rest.Duration
+	if text := r.query.Get("older_than"); text != "" {
+		if age, err = rest.ParseDuration(text); err != nil {
+			return nil, reason.InField(err, "older_than")
+		}
+	}
+	q, err := s.limits.listQuery(wire.ListQuery{
+		State: r.query.Get("state"), Service: r.query.Get("service"), PageSize: size, PageToken: r.query.Get("page_token"), Newest: newest,
+		OlderThan: age.Duration, Reason: r.query.Get("reason"),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +97,14 @@ func (v *transactionService) ListTransactions(ctx context.Context, r *assentv1.L
 	if err := noUnknown(r, "the request"); err != nil {
 		return nil, err
 	}
-	q, err := v.s.limits.listQuery(wire.ListQuery{State: r.GetState(), Service: r.GetService(), PageSize: int(r.GetPageSize()), PageToken: r.GetPageToken(), Newest: r.GetNewestFirst()})
+	age, err := duration(r.GetOlderThan(), "older_than")
+	if err != nil {
+		return nil, err
+	}
+	q, err := v.s.limits.listQuery(wire.ListQuery{
+		State: r.GetState(), Service: r.GetService(), PageSize: int(r.GetPageSize()), PageToken: r.GetPageToken(), Newest: r.GetNewestFirst(),
+		OlderThan: age.Duration, Reason: r.GetReason(),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -301,6 +317,12 @@ func (l *Limits) listQuery(q wire.ListQuery) (wire.ListQuery, error) {
 		if err := wire.CheckServiceName(q.Service); err != nil {
 			return q, reason.InField(err, "service")
 		}
+	}
+	if q.Reason != "" && !slices.Contains(reason.OfAborts, reason.Code(q.Reason)) {
+		return q, reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("use one of %v", reason.OfAborts), "%.40q is not the reason of an abort", q.Reason), "reason")
+	}
+	if q.OlderThan < 0 {
+		return q, reason.InField(reason.New(reason.InvalidDuration, `write an age, such as "5m"`, "%v is negative", q.OlderThan), "older_than")
 	}
 	if q.PageSize < 0 || q.PageSize > l.MaxPageSize {
 		return q, reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("1 to %d", l.MaxPageSize), "%d is out of range", q.PageSize), "page_size")

@@ -2327,7 +2327,11 @@ type ListTransactionsRequest struct {
 	// next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,proto3" json:"page_token,omitempty"`
 	// The latest ids first.
-	NewestFirst   bool `protobuf:"varint,5,opt,name=newest_first,proto3" json:"newest_first,omitempty"`
+	NewestFirst bool `protobuf:"varint,5,opt,name=newest_first,proto3" json:"newest_first,omitempty"`
+	// Only transactions that began at least so long ago. Absent: all.
+	OlderThan *durationpb.Duration `protobuf:"bytes,6,opt,name=older_than,proto3" json:"older_than,omitempty"`
+	// Only transactions that were aborted for this reason, such as LOCK_TIMEOUT. Absent: all.
+	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2395,6 +2399,20 @@ func (x *ListTransactionsRequest) GetNewestFirst() bool {
 		return x.NewestFirst
 	}
 	return false
+}
+
+func (x *ListTransactionsRequest) GetOlderThan() *durationpb.Duration {
+	if x != nil {
+		return x.OlderThan
+	}
+	return nil
+}
+
+func (x *ListTransactionsRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 // One page of transactions.
@@ -5020,6 +5038,417 @@ func (x *AuditEntry) GetReason() string {
 	return ""
 }
 
+// Asks what is wrong.
+type ListFindingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListFindingsRequest) Reset() {
+	*x = ListFindingsRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFindingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFindingsRequest) ProtoMessage() {}
+
+func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
+func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+}
+
+// What is wrong, as one node sees it.
+type ListFindingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// critical or warning: the worst severity; ok: there are at most notices.
+	Status string `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
+	// When the node looked.
+	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	// Its name.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// The worst first; at most 200.
+	Findings []*Finding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
+	// What could not be read: cluster, vitals, services, waits or hazards. With any, status is not ok.
+	Missing       []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListFindingsResponse) Reset() {
+	*x = ListFindingsResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFindingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFindingsResponse) ProtoMessage() {}
+
+func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
+func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *ListFindingsResponse) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *ListFindingsResponse) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *ListFindingsResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ListFindingsResponse) GetFindings() []*Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+func (x *ListFindingsResponse) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+// One cause, with all that follows from it. Its sentences are for people, and may change.
+type Finding struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as service_silent or node_down. Later versions may add kinds.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// critical, warning or notice.
+	Severity string `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"`
+	// A service or node. Absent: the cluster.
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	// A headline.
+	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	// When it began. Absent: not known.
+	Since *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	// The service's own words, or a short cause for who may not see data.
+	Said string `protobuf:"bytes,6,opt,name=said,proto3" json:"said,omitempty"`
+	// What follows from it.
+	Affected []*Affected `protobuf:"bytes,7,rep,name=affected,proto3" json:"affected,omitempty"`
+	// What goes on as usual.
+	NotAffected string `protobuf:"bytes,8,opt,name=not_affected,proto3" json:"not_affected,omitempty"`
+	// When the service is asked again. Absent: no try is waiting.
+	NextTry *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=next_try,proto3" json:"next_try,omitempty"`
+	// Whether it mends itself.
+	Outlook string `protobuf:"bytes,10,opt,name=outlook,proto3" json:"outlook,omitempty"`
+	// What to do.
+	Ways []*WayOut `protobuf:"bytes,11,rep,name=ways,proto3" json:"ways,omitempty"`
+	// URL of its section in the manual.
+	Runbook       string `protobuf:"bytes,12,opt,name=runbook,proto3" json:"runbook,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Finding) Reset() {
+	*x = Finding{}
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Finding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Finding) ProtoMessage() {}
+
+func (x *Finding) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Finding.ProtoReflect.Descriptor instead.
+func (*Finding) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *Finding) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Finding) GetSeverity() string {
+	if x != nil {
+		return x.Severity
+	}
+	return ""
+}
+
+func (x *Finding) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *Finding) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Finding) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Finding) GetSaid() string {
+	if x != nil {
+		return x.Said
+	}
+	return ""
+}
+
+func (x *Finding) GetAffected() []*Affected {
+	if x != nil {
+		return x.Affected
+	}
+	return nil
+}
+
+func (x *Finding) GetNotAffected() string {
+	if x != nil {
+		return x.NotAffected
+	}
+	return ""
+}
+
+func (x *Finding) GetNextTry() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NextTry
+	}
+	return nil
+}
+
+func (x *Finding) GetOutlook() string {
+	if x != nil {
+		return x.Outlook
+	}
+	return ""
+}
+
+func (x *Finding) GetWays() []*WayOut {
+	if x != nil {
+		return x.Ways
+	}
+	return nil
+}
+
+func (x *Finding) GetRunbook() string {
+	if x != nil {
+		return x.Runbook
+	}
+	return ""
+}
+
+// A consequence of a finding.
+type Affected struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Of transactions. Absent: it counts none.
+	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// A sentence.
+	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	// Path and query of the REST request that lists them.
+	List          string `protobuf:"bytes,3,opt,name=list,proto3" json:"list,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Affected) Reset() {
+	*x = Affected{}
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Affected) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Affected) ProtoMessage() {}
+
+func (x *Affected) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Affected.ProtoReflect.Descriptor instead.
+func (*Affected) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *Affected) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Affected) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Affected) GetList() string {
+	if x != nil {
+		return x.List
+	}
+	return ""
+}
+
+// What to do about a finding in one case.
+type WayOut struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When this is the way.
+	Case string `protobuf:"bytes,1,opt,name=case,proto3" json:"case,omitempty"`
+	// What to do.
+	Advice string `protobuf:"bytes,2,opt,name=advice,proto3" json:"advice,omitempty"`
+	// A command line. Words in capitals are to be replaced.
+	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
+	// For a button: wake, change_address, settle (a service); resolve, rollback, show_transaction
+	// (a transaction); drain, remove_node (a node); show_cluster.
+	Action string `protobuf:"bytes,4,opt,name=action,proto3" json:"action,omitempty"`
+	// The service, transaction or node of the action.
+	Target        string `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WayOut) Reset() {
+	*x = WayOut{}
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WayOut) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WayOut) ProtoMessage() {}
+
+func (x *WayOut) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
+func (*WayOut) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *WayOut) GetCase() string {
+	if x != nil {
+		return x.Case
+	}
+	return ""
+}
+
+func (x *WayOut) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *WayOut) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *WayOut) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *WayOut) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
 var File_assent_v1_assent_proto protoreflect.FileDescriptor
 
 const file_assent_v1_assent_proto_rawDesc = "" +
@@ -5129,7 +5558,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x13.assent.v1.LockModeR\x04mode\"'\n" +
 	"\x15GetTransactionRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xab\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xfe\x01\n" +
 	"\x17ListTransactionsRequest\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1c\n" +
@@ -5137,7 +5566,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\n" +
 	"page_token\x12\"\n" +
-	"\fnewest_first\x18\x05 \x01(\bR\fnewest_first\"\x80\x01\n" +
+	"\fnewest_first\x18\x05 \x01(\bR\fnewest_first\x129\n" +
+	"\n" +
+	"older_than\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"older_than\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\"\x80\x01\n" +
 	"\x18ListTransactionsResponse\x12:\n" +
 	"\ftransactions\x18\x01 \x03(\v2\x16.assent.v1.TransactionR\ftransactions\x12(\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\",\n" +
@@ -5364,7 +5797,38 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason*{\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x15\n" +
+	"\x13ListFindingsRequest\"\xb8\x01\n" +
+	"\x14ListFindingsResponse\x12\x16\n" +
+	"\x06status\x18\x01 \x01(\tR\x06status\x12*\n" +
+	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12.\n" +
+	"\bfindings\x18\x04 \x03(\v2\x12.assent.v1.FindingR\bfindings\x12\x18\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\"\x97\x03\n" +
+	"\aFinding\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1a\n" +
+	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
+	"\x04said\x18\x06 \x01(\tR\x04said\x12/\n" +
+	"\baffected\x18\a \x03(\v2\x13.assent.v1.AffectedR\baffected\x12\"\n" +
+	"\fnot_affected\x18\b \x01(\tR\fnot_affected\x126\n" +
+	"\bnext_try\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\bnext_try\x12\x18\n" +
+	"\aoutlook\x18\n" +
+	" \x01(\tR\aoutlook\x12%\n" +
+	"\x04ways\x18\v \x03(\v2\x11.assent.v1.WayOutR\x04ways\x12\x18\n" +
+	"\arunbook\x18\f \x01(\tR\arunbook\"H\n" +
+	"\bAffected\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x12\n" +
+	"\x04list\x18\x03 \x01(\tR\x04list\"~\n" +
+	"\x06WayOut\x12\x12\n" +
+	"\x04case\x18\x01 \x01(\tR\x04case\x12\x16\n" +
+	"\x06advice\x18\x02 \x01(\tR\x06advice\x12\x18\n" +
+	"\acommand\x18\x03 \x01(\tR\acommand\x12\x16\n" +
+	"\x06action\x18\x04 \x01(\tR\x06action\x12\x16\n" +
+	"\x06target\x18\x05 \x01(\tR\x06target*{\n" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fWHEN_PREPARE\x10\x01\x12\f\n" +
@@ -5471,7 +5935,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"GetService\x12\x1c.assent.v1.GetServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/services/{name}\x12e\n" +
 	"\fListServices\x12\x1e.assent.v1.ListServicesRequest\x1a\x1f.assent.v1.ListServicesResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/services\x12a\n" +
 	"\rDeleteService\x12\x1f.assent.v1.DeleteServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/services/{name}\x12n\n" +
-	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake2\xe2\x05\n" +
+	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake2\xc9\x06\n" +
 	"\x0eClusterService\x12S\n" +
 	"\n" +
 	"GetCluster\x12\x1c.assent.v1.GetClusterRequest\x1a\x12.assent.v1.Cluster\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12d\n" +
@@ -5481,7 +5945,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"RemoveNode\x12\x1c.assent.v1.RemoveNodeRequest\x1a\x12.assent.v1.Cluster\" \x82\xd3\xe4\x93\x02\x1a*\x18/v1/cluster/nodes/{name}\x12a\n" +
 	"\vSetReplicas\x12\x1d.assent.v1.SetReplicasRequest\x1a\x12.assent.v1.Cluster\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\x1a\x14/v1/cluster/replicas\x12t\n" +
 	"\rTransferShard\x12\x1f.assent.v1.TransferShardRequest\x1a\x12.assent.v1.Cluster\".\x82\xd3\xe4\x93\x02(:\x01*\"#/v1/cluster/shards/{shard}:transfer\x12n\n" +
-	"\x10ListAuditEntries\x12\".assent.v1.ListAuditEntriesRequest\x1a#.assent.v1.ListAuditEntriesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/auditB4Z2github.com/assent-tx/assent/api/assent/v1;assentv1b\x06proto3"
+	"\x10ListAuditEntries\x12\".assent.v1.ListAuditEntriesRequest\x1a#.assent.v1.ListAuditEntriesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/audit\x12e\n" +
+	"\fListFindings\x12\x1e.assent.v1.ListFindingsRequest\x1a\x1f.assent.v1.ListFindingsResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/findingsB4Z2github.com/assent-tx/assent/api/assent/v1;assentv1b\x06proto3"
 
 var (
 	file_assent_v1_assent_proto_rawDescOnce sync.Once
@@ -5496,7 +5961,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -5565,25 +6030,30 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*ListAuditEntriesRequest)(nil),     // 64: assent.v1.ListAuditEntriesRequest
 	(*ListAuditEntriesResponse)(nil),    // 65: assent.v1.ListAuditEntriesResponse
 	(*AuditEntry)(nil),                  // 66: assent.v1.AuditEntry
-	nil,                                 // 67: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 68: assent.v1.Service.ActionsEntry
-	(*durationpb.Duration)(nil),         // 69: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 70: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 71: google.protobuf.Timestamp
+	(*ListFindingsRequest)(nil),         // 67: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 68: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 69: assent.v1.Finding
+	(*Affected)(nil),                    // 70: assent.v1.Affected
+	(*WayOut)(nil),                      // 71: assent.v1.WayOut
+	nil,                                 // 72: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 73: assent.v1.Service.ActionsEntry
+	(*durationpb.Duration)(nil),         // 74: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 75: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 76: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	30,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	69,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	74,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	69,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	69,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	74,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	74,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	14,  // 5: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
 	16,  // 6: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	17,  // 7: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	31,  // 8: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 9: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	70,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	69,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	75,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	74,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 12: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	38,  // 13: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	17,  // 14: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -5591,122 +6061,131 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	24,  // 16: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	25,  // 17: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	25,  // 18: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	71,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	71,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	76,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	76,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	28,  // 21: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	71,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	76,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	29,  // 23: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	31,  // 24: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 25: assent.v1.Operation.when:type_name -> assent.v1.When
-	70,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	69,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	75,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	74,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 28: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	38,  // 29: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	3,   // 30: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
-	7,   // 31: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	4,   // 32: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	39,  // 33: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	40,  // 34: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	69,  // 35: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	42,  // 36: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	71,  // 37: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	71,  // 38: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	71,  // 39: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	71,  // 40: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	69,  // 41: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	71,  // 42: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	5,   // 43: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	6,   // 44: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	7,   // 45: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	71,  // 46: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	41,  // 47: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 48: assent.v1.Branch.when:type_name -> assent.v1.When
-	7,   // 49: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	71,  // 50: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	45,  // 51: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	8,   // 52: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	9,   // 53: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	46,  // 54: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	67,  // 55: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	69,  // 56: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	69,  // 57: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	69,  // 58: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	45,  // 59: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	8,   // 60: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	9,   // 61: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	46,  // 62: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	10,  // 63: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	71,  // 64: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	71,  // 65: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	48,  // 66: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	68,  // 67: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	71,  // 68: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	71,  // 69: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	71,  // 70: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	47,  // 71: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	47,  // 72: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	62,  // 73: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	63,  // 74: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	11,  // 75: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	66,  // 76: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	71,  // 77: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	44,  // 78: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	44,  // 79: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	12,  // 80: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	13,  // 81: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	15,  // 82: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	19,  // 83: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	20,  // 84: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	21,  // 85: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	22,  // 86: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	26,  // 87: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	32,  // 88: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	33,  // 89: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	35,  // 90: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	36,  // 91: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	37,  // 92: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	43,  // 93: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	49,  // 94: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	50,  // 95: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	54,  // 96: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	52,  // 97: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	55,  // 98: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	56,  // 99: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	57,  // 100: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	58,  // 101: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	59,  // 102: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	60,  // 103: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	64,  // 104: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	38,  // 105: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	38,  // 106: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	18,  // 107: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	38,  // 108: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	38,  // 109: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	38,  // 110: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	23,  // 111: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	27,  // 112: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	38,  // 113: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	34,  // 114: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	38,  // 115: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	38,  // 116: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	38,  // 117: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	47,  // 118: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	47,  // 119: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	51,  // 120: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	47,  // 121: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	53,  // 122: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	61,  // 123: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	61,  // 124: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	61,  // 125: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	61,  // 126: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	61,  // 127: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	61,  // 128: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	65,  // 129: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	105, // [105:130] is the sub-list for method output_type
-	80,  // [80:105] is the sub-list for method input_type
-	80,  // [80:80] is the sub-list for extension type_name
-	80,  // [80:80] is the sub-list for extension extendee
-	0,   // [0:80] is the sub-list for field type_name
+	74,  // 29: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	38,  // 30: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	3,   // 31: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
+	7,   // 32: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
+	4,   // 33: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	39,  // 34: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	40,  // 35: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	74,  // 36: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	42,  // 37: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	76,  // 38: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	76,  // 39: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	76,  // 40: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	76,  // 41: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	74,  // 42: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	76,  // 43: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	5,   // 44: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	6,   // 45: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	7,   // 46: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	76,  // 47: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	41,  // 48: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 49: assent.v1.Branch.when:type_name -> assent.v1.When
+	7,   // 50: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	76,  // 51: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	45,  // 52: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	8,   // 53: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	9,   // 54: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	46,  // 55: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	72,  // 56: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	74,  // 57: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	74,  // 58: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	74,  // 59: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	45,  // 60: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	8,   // 61: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	9,   // 62: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	46,  // 63: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	10,  // 64: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	76,  // 65: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	76,  // 66: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	48,  // 67: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	73,  // 68: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	76,  // 69: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	76,  // 70: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	76,  // 71: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	47,  // 72: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	47,  // 73: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	62,  // 74: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	63,  // 75: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	11,  // 76: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	66,  // 77: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	76,  // 78: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	76,  // 79: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	69,  // 80: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	76,  // 81: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	70,  // 82: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	76,  // 83: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	71,  // 84: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	44,  // 85: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	44,  // 86: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	12,  // 87: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	13,  // 88: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	15,  // 89: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	19,  // 90: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	20,  // 91: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	21,  // 92: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	22,  // 93: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	26,  // 94: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	32,  // 95: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	33,  // 96: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	35,  // 97: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	36,  // 98: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	37,  // 99: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	43,  // 100: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	49,  // 101: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	50,  // 102: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	54,  // 103: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	52,  // 104: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	55,  // 105: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	56,  // 106: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	57,  // 107: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	58,  // 108: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	59,  // 109: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	60,  // 110: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	64,  // 111: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	67,  // 112: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	38,  // 113: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	38,  // 114: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	18,  // 115: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	38,  // 116: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	38,  // 117: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	38,  // 118: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	23,  // 119: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	27,  // 120: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	38,  // 121: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	34,  // 122: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	38,  // 123: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	38,  // 124: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	38,  // 125: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	47,  // 126: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	47,  // 127: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	51,  // 128: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	47,  // 129: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	53,  // 130: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	61,  // 131: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	61,  // 132: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	61,  // 133: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	61,  // 134: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	61,  // 135: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	61,  // 136: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	65,  // 137: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	68,  // 138: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	113, // [113:139] is the sub-list for method output_type
+	87,  // [87:113] is the sub-list for method input_type
+	87,  // [87:87] is the sub-list for extension type_name
+	87,  // [87:87] is the sub-list for extension extendee
+	0,   // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -5720,7 +6199,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   57,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -941,6 +941,7 @@ const (
 	ClusterService_SetReplicas_FullMethodName      = "/assent.v1.ClusterService/SetReplicas"
 	ClusterService_TransferShard_FullMethodName    = "/assent.v1.ClusterService/TransferShard"
 	ClusterService_ListAuditEntries_FullMethodName = "/assent.v1.ClusterService/ListAuditEntries"
+	ClusterService_ListFindings_FullMethodName     = "/assent.v1.ClusterService/ListFindings"
 )
 
 // ClusterServiceClient is the client API for ClusterService service.
@@ -968,6 +969,9 @@ type ClusterServiceClient interface {
 	// List what operators did, the latest first. Each shard keeps the latest 500 entries of
 	// each action.
 	ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesResponse, error)
+	// Tell what is wrong and what to do about it, the worst first. It is answered even while
+	// shards have no leader.
+	ListFindings(ctx context.Context, in *ListFindingsRequest, opts ...grpc.CallOption) (*ListFindingsResponse, error)
 }
 
 type clusterServiceClient struct {
@@ -1048,6 +1052,16 @@ func (c *clusterServiceClient) ListAuditEntries(ctx context.Context, in *ListAud
 	return out, nil
 }
 
+func (c *clusterServiceClient) ListFindings(ctx context.Context, in *ListFindingsRequest, opts ...grpc.CallOption) (*ListFindingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListFindingsResponse)
+	err := c.cc.Invoke(ctx, ClusterService_ListFindings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServiceServer is the server API for ClusterService service.
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
@@ -1073,6 +1087,9 @@ type ClusterServiceServer interface {
 	// List what operators did, the latest first. Each shard keeps the latest 500 entries of
 	// each action.
 	ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error)
+	// Tell what is wrong and what to do about it, the worst first. It is answered even while
+	// shards have no leader.
+	ListFindings(context.Context, *ListFindingsRequest) (*ListFindingsResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }
 
@@ -1103,6 +1120,9 @@ func (UnimplementedClusterServiceServer) TransferShard(context.Context, *Transfe
 }
 func (UnimplementedClusterServiceServer) ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAuditEntries not implemented")
+}
+func (UnimplementedClusterServiceServer) ListFindings(context.Context, *ListFindingsRequest) (*ListFindingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListFindings not implemented")
 }
 func (UnimplementedClusterServiceServer) mustEmbedUnimplementedClusterServiceServer() {}
 func (UnimplementedClusterServiceServer) testEmbeddedByValue()                        {}
@@ -1251,6 +1271,24 @@ func _ClusterService_ListAuditEntries_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_ListFindings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListFindingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).ListFindings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_ListFindings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).ListFindings(ctx, req.(*ListFindingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ClusterService_ServiceDesc is the grpc.ServiceDesc for ClusterService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1285,6 +1323,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListAuditEntries",
 			Handler:    _ClusterService_ListAuditEntries_Handler,
+		},
+		{
+			MethodName: "ListFindings",
+			Handler:    _ClusterService_ListFindings_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

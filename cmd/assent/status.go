@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/rest"
+)
+
+// statusCmd is `assent status`.
+type statusCmd struct{ clientFlags }
+
+// Its own exit codes, which are those of monitoring plugins.
+const (
+	exitWarning  = 1
+	exitCritical = 2
+)
+
+// Help is shown by --help.
+func (*statusCmd) Help() string {
+	return `Each finding names a cause, what it holds up, and what to do; the worst comes first.
+
+Exit codes: 0 all is well, or there are only notices; 1 a warning; 2 something is critical
+(or bad usage); 3 the coordinator cannot be reached; 4 it refused the request.`
+}
+
+// Run shows the findings.
+func (c *statusCmd) Run(ctx context.Context, std *streams) error {
+	answer, err := c.client().do(ctx, http.MethodGet, "/v1/findings", nil)
+	if err != nil {
+		return err
+	}
+	list, err := read[rest.FindingList](answer)
+	if err != nil {
+		return err
+	}
+	code, known := map[string]int{"ok": exitOK, "warning": exitWarning, "critical": exitCritical}[list.Status]
+	if !known {
+		return &exitError{exitUnknown, errors.New("the answer has no known status: is it a coordinator that answers there?")}
+	}
+	if err := show(&c.clientFlags, std.out, answer, findingsText); err != nil || code == exitOK {
+		return err
+	}
+	return &exitError{code, errors.New("the status is " + list.Status)}
+}
+
+func findingsText(out io.Writer, list *rest.FindingList) {
+	summary := fmt.Sprintf("%d findings", len(list.Findings))
+	switch {
+	case list.Status == "ok":
+		summary = "all is well"
+	case len(list.Findings) == 1:
+		summary = "1 finding"
+	}
+	fmt.Fprintf(out, "%s: %s (%s)\n", strings.ToUpper(list.Status), summary, strings.TrimSpace(plain(list.Node)+" at "+list.At.Format(time.RFC3339)))
+	line := func(label, text string) {
+		if text != "" {
+			fmt.Fprintf(out, "  %-13s %s\n", label, text)
+		}
+	}
+	command := func(text string) {
+		if text != "" {
+			line("", "  $ "+text)
+		}
+	}
+	for _, f := range list.Findings {
+		fmt.Fprintf(out, "\n%s: %s\n", plain(f.Severity), plain(f.Cause))
+		line("Last error", plain(f.Said))
+		label := "Affected"
+		for _, a := range f.Affected {
+			line(label, plain(a.Text))
+			command(listCommand(a.List))
+			label = ""
+		}
+		line("Not affected", plain(f.NotAffected))
+		if f.NextTry.IsZero() {
+			line("Outlook", plain(f.Outlook))
+		} else {
+			line("Next try", "In "+findings.Span(f.NextTry.Sub(list.At.Time))+". "+plain(f.Outlook))
+		}
+		label = "What to do"
+		for _, w := range f.Ways {
+			line(label, plain(w.Case+": "+w.Advice))
+			command(plain(w.Command))
+			label = ""
+		}
+		line("Guide", plain(f.Runbook))
+	}
+}
+
+// listCommand is the command that makes a request for a list; empty: there is none.
+func listCommand(request string) string {
+	path, query, _ := strings.Cut(request, "?")
+	command := map[string]string{"/v1/transactions": "assent txn list", "/v1/locks": "assent locks --waited"}[path]
+	q, err := url.ParseQuery(query)
+	if command == "" || err != nil {
+		return ""
+	}
+	for _, name := range []string{"service", "state", "key"} {
+		if q.Has(name) {
+			command += " --" + name + "=" + shellWord(q.Get(name))
+		}
+	}
+	return command
+}

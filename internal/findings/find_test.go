@@ -1,0 +1,211 @@
+package findings
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// world is a Source: three nodes, and the services a and b.
+type world struct {
+	cluster  wire.Cluster
+	vitals   []wire.Vitals
+	a        wire.Service
+	locks    wire.LockPage
+	byState  map[string][]wire.Transaction
+	starting error
+	hangs    bool
+	asked    atomic.Int32
+}
+
+func calm() *world {
+	w := &world{byState: map[string][]wire.Transaction{}}
+	w.a.Name, w.a.OpenTransactions = "a", 1
+	ids := []string{"n1@1", "n2@2", "n3@3"}
+	w.cluster.Shards = []wire.ShardReplicas{{Leader: ids[0], Voters: ids}}
+	for _, id := range ids {
+		w.cluster.Members = append(w.cluster.Members, wire.Member{ID: id, Name: id[:2], State: "up", Protection: wire.ProtectionLoopback})
+		w.vitals = append(w.vitals, wire.Vitals{Member: id, Name: id[:2], Answered: true, Started: time.Now(), Disk: wire.Disk{Size: 1 << 40, Free: 1 << 35, MinFree: 1 << 29}})
+	}
+	return w
+}
+
+func (w *world) Cluster(context.Context) (wire.Cluster, error) {
+	w.asked.Add(1)
+	return w.cluster, w.starting
+}
+
+func (w *world) Vitals(context.Context) ([]wire.Vitals, error) { return w.vitals, nil }
+
+func (w *world) Services(context.Context) ([]wire.Service, error) {
+	return []wire.Service{w.a, {ServiceSpec: wire.ServiceSpec{Name: "b"}}}, nil
+}
+
+func (w *world) Locks(ctx context.Context, _ wire.LockQuery) (wire.LockPage, error) {
+	if w.hangs {
+		<-ctx.Done()
+	}
+	return w.locks, ctx.Err()
+}
+
+func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+	return wire.TransactionPage{Transactions: w.byState[q.State]}, nil
+}
+
+func ago(d time.Duration) time.Time { return time.Now().Add(-d) }
+
+func (w *world) silent(d time.Duration) {
+	w.a.Health = wire.ServiceHealth{Failures: 2, FailingSince: ago(d), LastError: "connection refused", InDoubt: 212, InDoubtSince: ago(d)}
+}
+
+func (w *world) queue(service, key, holder string, waiters ...string) {
+	l := wire.Lock{Service: service, Key: key, Holders: []wire.LockHolder{{Transaction: holder}}}
+	for _, id := range waiters {
+		l.Waiters = append(l.Waiters, wire.LockHolder{Transaction: id, Since: ago(longWait)})
+	}
+	w.locks.Locks = append(w.locks.Locks, l)
+}
+
+func (w *world) has(state, id string, b wire.Branch) {
+	b.Service = "a"
+	w.byState[state] = append(w.byState[state], wire.Transaction{ID: id, Branches: []wire.Branch{{Service: "b", State: "committed"}, b}})
+}
+
+func (w *world) stop(i int) {
+	w.cluster.Members[i].State, w.vitals[i].Answered, w.vitals[i].Heard = "down", false, ago(3*time.Minute)
+}
+
+func (w *world) expires(in time.Duration) {
+	w.vitals[0].Certificates = []wire.Certificate{{Use: "api", Expires: ago(-90 * day)}, {Use: "peer", Expires: ago(-in)}}
+}
+
+var cases = []struct {
+	name, want, says string
+	change           func(w *world)
+}{
+	{"calm", "", "", func(*world) {}},
+	{"one failure", "", "", func(w *world) { w.silent(time.Second); w.a.Health.Failures = 1 }},
+	{"restart", "warning service_silent a", "212 transactions are decided", func(w *world) { w.silent(time.Second) }},
+	{"silent", "critical service_silent a", "a has not answered for 14 min", func(w *world) { w.silent(14 * time.Minute) }},
+	{"errors", "critical service_silent a", "only with errors for 1 h 5 min", func(w *world) { w.silent(65 * time.Minute); w.a.Health.LastError = "status 500" }},
+	{"owes nothing", "notice service_silent a", "service delete a", func(w *world) { w.silent(day); w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0 }},
+	{"silence explains what follows", "critical service_silent a", "At least 4 transactions wait", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.Stuck, w.locks.NextPageToken = 1, "more"
+		w.has("preparing", "p", wire.Branch{})
+		w.queue("a", "k", "t3", "t1", "t2")
+		w.queue("b", "cycle", "t2", "t3")
+		w.queue("b", "prepared", "p", "t4")
+	}},
+	{"but no other queue", "critical service_silent a, warning key_queue b", "txn get h", func(w *world) { w.silent(time.Hour); w.queue("b", "k", "h", "t") }},
+	{"signature", "critical service_refusing a", "service key a", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.SignatureRefused }},
+	{"undo", "critical undo_stuck a", "undo 212 actions", func(w *world) { w.silent(time.Hour); w.a.Health.LastError, w.a.Health.Stuck = "status 500", 212 }},
+	{"one branch", "critical not_delivered a", "disk full", func(w *world) {
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdue)}
+		w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: "disk full"})
+		w.queue("a", "k", "h", "t")
+	}},
+	{"settled", "warning hazard a", "1 transaction was settled", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
+	{"hazard", "critical hazard a", "resolve h ", func(w *world) {
+		w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}})
+		w.has("hazard", "h", wire.Branch{Hazard: "unknown"})
+	}},
+	{"down", "warning node_down n3", "If one more node stops", func(w *world) { w.stop(2) }},
+	{"no quorum", "critical no_leader", "Shard 0 has no leader: n2 and n3 are down", func(w *world) { w.stop(1); w.stop(2); w.cluster.Shards[0].Leader = "" }},
+	{"diverged", "critical node_diverged n2", "cluster remove n2", func(w *world) { w.stop(1); w.vitals[1].Diverged = true }},
+	{"one slow write", "", "", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 5, 300*time.Millisecond }},
+	{"slow log", "warning log_slow n1", "300 ms", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 500, 300*time.Millisecond }},
+	{"disks", "critical disk_low n2, warning disk_low n1", "600 MiB", func(w *world) { w.vitals[0].Disk.Free, w.vitals[1].DiskLow = 600<<20, true }},
+	{"valid", "", "", func(w *world) { w.expires(renewSoon) }},
+	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},
+	{"expired", "critical certificate_expires n1", "expired 2 h ago", func(w *world) { w.expires(-2 * time.Hour) }},
+	{"never backed up", "notice backup_old", "No backup", func(w *world) { w.vitals[0].Started = ago(9 * day) }},
+	{"old backup", "warning backup_old", "3 days old", func(w *world) { w.vitals[0].Backup, w.vitals[1].Backup = ago(3*day), ago(9*day) }},
+	{"overload", "warning overload", "7 were refused with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},
+	{"no keys", "notice no_keys a", "one after the other", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1} }},
+	{"no keys explain a queue", "warning no_keys a", "1 transaction waits now", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1}; w.queue("a", "", "h", "t") }},
+	{"longer queue first", "warning key_queue b, warning key_queue a", "for k of b", func(w *world) { w.queue("a", "k", "h", "t"); w.queue("b", "k", "h", "u", "v") }},
+	{"unprotected", "warning unprotected", "n2 can be reached", func(w *world) { w.cluster.Members[1].Protection = wire.ProtectionNone }},
+	{"a list hangs", "critical service_silent a, warning incomplete", "about waits,", func(w *world) { w.silent(time.Hour); w.hangs = true }},
+	{"a node does not tell", "warning incomplete", "about vitals,", func(w *world) { w.vitals[1].Answered = false }},
+	{"starting", "critical incomplete", "not started", func(w *world) { w.starting = wire.NotStarted() }},
+}
+
+func TestFindings(t *testing.T) {
+	covered := ""
+	for _, c := range cases {
+		covered += c.want + " "
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := calm()
+				c.change(w)
+				s := NewCache(w).Get()
+				var got []string
+				for _, f := range s.Findings {
+					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", f.Severity, f.Kind, f.Subject)))
+					if f.Cause == "" || f.Outlook == "" || len(f.Ways) == 0 {
+						t.Errorf("it leaves the reader alone: %+v", f)
+					}
+				}
+				if strings.Join(got, ", ") != c.want || !strings.Contains(fmt.Sprint(s.Findings), c.says) {
+					t.Errorf("want %q with %q: %+v", c.want, c.says, s.Findings)
+				}
+				status, _, _ := strings.Cut(c.want, " ")
+				if status == "" || status == "notice" {
+					status = "ok"
+				}
+				if s.Status() != status {
+					t.Errorf("status %s, want %s", s.Status(), status)
+				}
+			})
+		})
+	}
+	for kind := range Alerts {
+		if !strings.Contains(covered, " "+string(kind)+" ") {
+			t.Errorf("no case has %s", kind)
+		}
+	}
+}
+
+func TestViewersShareASnapshot(t *testing.T) {
+	w := calm()
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCache(w)
+		view := func(want int32) {
+			t.Helper()
+			var wg sync.WaitGroup
+			for range 20 {
+				wg.Go(func() { c.Get() })
+			}
+			if wg.Wait(); w.asked.Load() != want {
+				t.Errorf("%d snapshots, want %d", w.asked.Load(), want)
+			}
+		}
+		view(1)
+		time.Sleep(keptFor - 1)
+		view(1)
+		time.Sleep(time.Hour)
+		view(2)
+		c.Expire()
+		view(3)
+	})
+}
+
+func TestNoWaitingWithoutALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, began := calm(), time.Now()
+		w.hangs, w.cluster.Shards[0].Leader = true, ""
+		if s := NewCache(w).Get(); !s.At.Equal(began) || !slices.Equal(s.Missing, []string{"services", "waits", "hazards"}) {
+			t.Errorf("after %v, %v are missing", s.At.Sub(began), s.Missing)
+		}
+	})
+}

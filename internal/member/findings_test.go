@@ -1,0 +1,99 @@
+package member
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/rest"
+)
+
+// finds waits for the findings about services, with their counts. Those about the node depend on the machine.
+func (a *agency) finds(want string) (last rest.Finding) {
+	a.Helper()
+	a.await(want, func() any {
+		list := ask[rest.FindingList](a, "GET /v1/findings", "")
+		got := list.Missing
+		for _, f := range list.Findings {
+			if f.Subject != "n1" && f.Severity != "notice" {
+				last, got = f, append(got, f.Severity, f.Kind, f.Subject)
+				for _, one := range f.Affected {
+					got = append(got, fmt.Sprint(one.Count))
+				}
+			}
+		}
+		return got
+	})
+	return last
+}
+
+func (a *agency) dial() *grpc.ClientConn {
+	conn, err := grpc.NewClient(a.m.GRPC.String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		a.Fatal(err)
+	}
+	a.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+func TestFindingsFromSilenceToCalm(t *testing.T) {
+	a := newAgency(t)
+	a.finds("[]")
+	a.fail("/commit", 503)
+	id := a.submit(pay, book)
+	a.reaches(id, "committing: committing done")
+	waiter := a.submit(pay, book)
+	f := a.finds("[critical service_silent bank 1 1]")
+	if list := ask[rest.TransactionList](a, "GET "+f.Affected[0].List, "").Transactions; len(list) != 1 || list[0].ID != id {
+		t.Errorf("%s: %+v", f.Affected[0].List, list)
+	}
+	if list := ask[rest.LockList](a, "GET "+f.Affected[1].List, "").Locks; len(list) != 1 || list[0].Waiters[0].Transaction != waiter {
+		t.Errorf("%s: %+v", f.Affected[1].List, list)
+	}
+	answer, err := assentv1.NewClusterServiceClient(a.dial()).ListFindings(t.Context(), &assentv1.ListFindingsRequest{})
+	if err != nil || answer.GetStatus() != "critical" {
+		t.Fatal(answer, err)
+	}
+	if g := answer.GetFindings()[0]; g.GetSaid() != f.Said || g.GetRunbook() != f.Runbook || g.GetAffected()[0].GetList() != f.Affected[0].List || g.GetWays()[0].GetAction() != "wake" {
+		t.Errorf("gRPC: %v\nREST: %+v", g, f)
+	}
+
+	a.post("/"+waiter+"/rollback", "")
+	a.post("/"+id+"/branches/1:settle", `{"outcome":"rolled_back","reason":"seen","force":true}`)
+	f = a.finds("[critical hazard bank 1]")
+	a.post("/"+f.Ways[0].Target+"/resolve", `{"note":"seen"}`)
+	a.finds("[]")
+}
+
+func TestFindingsOfAStuckUndo(t *testing.T) {
+	a := newAgency(t)
+	a.fail("/car", 422)
+	a.fail("/cancel", 500)
+	a.submit(book, car)
+	a.finds("[critical undo_stuck hotel 0]")
+	a.fail("/cancel", 0)
+	a.finds("[]")
+}
+
+func TestListFiltersOfTheAPI(t *testing.T) {
+	a := newAgency(t)
+	a.fail("/car", 422)
+	a.post("", "{"+operations(book)+"}")
+	id := a.post("", "{"+operations(car)+"}").ID
+	a.lists("reason=ACTION_REFUSED", id)
+	a.lists("older_than=1h")
+	a.refused("INVALID_FIELD", "GET /v1/transactions?reason=TIRED", "")
+	a.refused("INVALID_DURATION", "GET /v1/transactions?older_than=5", "")
+	a.refused("INVALID_DURATION", "GET /v1/transactions?older_than=-5s", "")
+	client := assentv1.NewTransactionServiceClient(a.dial())
+	for want, r := range []*assentv1.ListTransactionsRequest{{OlderThan: durationpb.New(time.Hour)}, {Reason: "ACTION_REFUSED"}, {}} {
+		if list, err := client.ListTransactions(t.Context(), r); err != nil || len(list.GetTransactions()) != want {
+			t.Errorf("%v: %v, %v", r, list, err)
+		}
+	}
+}

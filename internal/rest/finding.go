@@ -1,0 +1,42 @@
+package rest
+
+// FindingList is what is wrong, as one node sees it.
+type FindingList struct {
+	Status   string    `json:"status"`
+	At       Time      `json:"at"`
+	Node     string    `json:"node,omitzero"`
+	Findings []Finding `json:"findings"`
+	Missing  []string  `json:"missing,omitempty"`
+}
+
+// Finding is one cause, with all that follows from it.
+type Finding struct {
+	Kind        string     `json:"kind"`
+	Severity    string     `json:"severity"`
+	Subject     string     `json:"subject,omitzero"`
+	Cause       string     `json:"cause"`
+	Since       Time       `json:"since,omitzero"`
+	Said        string     `json:"said,omitzero"`
+	Affected    []Affected `json:"affected,omitempty"`
+	NotAffected string     `json:"not_affected,omitzero"`
+	NextTry     Time       `json:"next_try,omitzero"`
+	Outlook     string     `json:"outlook"`
+	Ways        []WayOut   `json:"ways"`
+	Runbook     string     `json:"runbook"`
+}
+
+// Affected is a consequence of a finding.
+type Affected struct {
+	Count uint32 `json:"count,omitzero"`
+	Text  string `json:"text"`
+	List  string `json:"list,omitzero"`
+}
+
+// WayOut is what to do about a finding in one case.
+type WayOut struct {
+	Case    string `json:"case"`
+	Advice  string `json:"advice"`
+	Command string `json:"command,omitzero"`
+	Action  string `json:"action,omitzero"`
+	Target  string `json:"target,omitzero"`
+}
