@@ -46,8 +46,14 @@ test: deps ## everything that must pass, in about half an hour on two cores
 	$(GO) test -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
 	scripts/mutants.sh $(MUTANTS)
 
-lint: ## golangci-lint, and the API definition against its generated files
+# The console's checkers, as package-lock.json pins them.
+NPM = internal/console/testdata
+$(NPM)/node_modules/.package-lock.json: $(NPM)/package-lock.json
+	cd $(NPM) && npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
+
+lint: $(NPM)/node_modules/.package-lock.json ## golangci-lint, the types of the console's script, and the API definition against its generated files
 	$(GOLANGCI) run ./...
+	$(NPM)/node_modules/.bin/tsc --allowJs --checkJs --noEmit --strict --noUnusedLocals --skipLibCheck --target es2022 --moduleDetection force internal/console/static/console.js
 	scripts/proto.sh --check
 
 fmt: ## format as `make lint` wants it
