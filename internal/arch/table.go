@@ -92,7 +92,7 @@ var Table = map[string]Package{
 		"internal/typed",
 	}},
 
-	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/reason", "internal/wire"}},
+	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/wire"}},
 
 	"internal/member": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/node", "internal/peer", "internal/pki", "internal/replog", "internal/server",

@@ -23,6 +23,13 @@ type view struct {
 // pages are all that the console serves, tabs in their order. Their functions are in the file of their name.
 var pages = []page{
 	{name: "findings", method: "ListServices", tab: "Findings", read: readFindings},
+	{name: "transactions", method: "ListTransactions", tab: "Transactions", read: readTransactions},
+	{name: "transaction", method: "ListTransactions", under: "transactions", read: readTransaction},
+	{name: "waits", method: "ListLocks", tab: "Waits", read: readWaits},
+	{name: "deadlocks", method: "ListDeadlocks", under: "waits", read: readDeadlocks},
+	{name: "services", method: "ListServices", tab: "Services", read: readServices},
+	{name: "cluster", method: "ListServices", tab: "Cluster", read: readCluster},
+	{name: "audit", method: "ListAuditEntries", tab: "Audit", read: readAudit},
 
 	{name: "ask", method: "WakeService", act: ask},
 	{name: "address", method: "PutService", under: "services", read: previewAddress, act: changeAddress},

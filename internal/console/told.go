@@ -18,8 +18,8 @@ type told struct {
 
 const (
 	toldCookie = "told"
-	// refreshHeader marks the script's requests, which must not take what another tab is to be told.
-	refreshHeader = "Assent-Refresh"
+	// RefreshHeader marks the script's requests, which must not take what another tab is to be told.
+	RefreshHeader = "Assent-Refresh"
 )
 
 func (v *visit) tell(t told) error {
@@ -38,7 +38,7 @@ func (v *visit) tell(t told) error {
 
 func (v *visit) takeTold() *told {
 	var t told
-	if v.r.Header.Get(refreshHeader) != "" || json.Unmarshal([]byte(v.cookie(toldCookie)), &t) != nil {
+	if v.r.Header.Get(RefreshHeader) != "" || json.Unmarshal([]byte(v.cookie(toldCookie)), &t) != nil {
 		return nil
 	}
 	v.setCookie(toldCookie, "")

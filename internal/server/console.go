@@ -17,8 +17,11 @@ import (
 // withConsole serves the console beside the API, and leads browsers there.
 func (s *Server) withConsole(api http.Handler) http.Handler {
 	pages := console.New(consoleAPI{s.coordinator, s}, consoleGate{s}, s.log)
+	refreshes := console.New(consoleAPI{s.coordinator.sharing(), s}, consoleGate{s}, s.log)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch path := r.URL.Path; {
+		case strings.HasPrefix(path, console.Path) && r.Method == http.MethodGet && r.Header.Get(console.RefreshHeader) != "":
+			refreshes.ServeHTTP(w, r)
 		case strings.HasPrefix(path, console.Path):
 			pages.ServeHTTP(w, r)
 		case path == strings.TrimSuffix(console.Path, "/"), path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html"):

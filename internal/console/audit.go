@@ -1,0 +1,42 @@
+package console
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+type auditList struct {
+	Rows  []auditRow
+	Pager pager
+}
+
+type auditRow struct {
+	*wire.AuditEntry
+	Deed string // its subject follows
+}
+
+var auditWords = map[string]string{
+	"settle":   "Settled a branch of",
+	"resolve":  "Resolved the hazard of",
+	"rollback": "Rolled back",
+	"register": "Registered",
+	"delete":   "Deleted",
+	"drain":    "Drained",
+	"undrain":  "Stopped draining",
+	"remove":   "Removed",
+	"transfer": "Moved the lead of",
+	"replicas": "Set the number of replicas",
+	"restore":  "Restored the cluster from a backup",
+}
+
+func readAudit(ctx context.Context, v *visit) (view, error) {
+	found, err := v.api.Audit(ctx, wire.AuditQuery{PageSize: rowsPerPage, PageToken: v.Query.Get("after")})
+	d := &auditList{Pager: v.pager(number(len(found.Entries))+" on this page, latest first", found.NextPageToken)}
+	for i := range found.Entries {
+		e := &found.Entries[i]
+		d.Rows = append(d.Rows, auditRow{e, cmp.Or(auditWords[e.Action], inWords(e.Action))})
+	}
+	return view{Title: "What operators did", Data: d}, err
+}

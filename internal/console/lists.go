@@ -1,0 +1,65 @@
+package console
+
+import (
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// rowsPerPage bounds what a refresh costs.
+const rowsPerPage = 25
+
+// pager is the line below a list. Its links are empty where there is no such page.
+type pager struct{ Text, First, Next string }
+
+// With is the address of this list from its beginning, with one value changed.
+func (v *visit) With(name, value string) string {
+	query := maps.Clone(v.Query)
+	query.Del("after")
+	query.Set(name, value)
+	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
+	return (&url.URL{Path: v.page.name, RawQuery: query.Encode()}).String()
+}
+
+func (v *visit) pager(text, next string) pager {
+	p := pager{Text: text}
+	if v.Query.Get("after") != "" {
+		p.First = v.With("after", "")
+	}
+	if next != "" {
+		p.Next = v.With("after", next)
+	}
+	return p
+}
+
+// pageOf cuts the page that was asked for out of a whole list. If that has shrunk, it is the last one.
+func pageOf[T any](v *visit, list []T, size int, order string) ([]T, pager, error) {
+	from := 0
+	if after := v.Query.Get("after"); after != "" {
+		var err error
+		if from, err = strconv.Atoi(after); err != nil || from < 0 {
+			return nil, pager{}, wire.NotAToken(after)
+		}
+	}
+	if from >= len(list) {
+		from = max(len(list)-size, 0)
+	}
+	to, next := min(from+size, len(list)), ""
+	if to < len(list) {
+		next = strconv.Itoa(to)
+	}
+	return list[from:to], v.pager(number(from+1)+" to "+number(to)+" of "+number(len(list))+", "+order, next), nil
+}
+
+// snapshotWith refuses a snapshot that lacks a list: an empty one would say that all is well.
+func (v *visit) snapshotWith(part string) (*findings.Snapshot, error) {
+	if slices.Contains(v.snapshot.Missing, part) {
+		return nil, reason.New(reason.NotReady, "see the findings: a shard may have no leader", "the %s cannot be read just now", part)
+	}
+	return v.snapshot, nil
+}

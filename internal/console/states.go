@@ -1,0 +1,167 @@
+package console
+
+import (
+	"html/template"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// badge is a state as a shape and a word. Only what is not well has a colour.
+func badge(look, word string) template.HTML {
+	return markup(`<span class="is %s">%s</span>`, look, word)
+}
+
+// inWords turns ROLLED_BACK and rolled_back into "Rolled back".
+func inWords(code string) string {
+	return capital(strings.ToLower(strings.ReplaceAll(code, "_", " ")))
+}
+
+// branch says how a branch stands.
+type branch struct{ *wire.Branch }
+
+// Owes reports whether its service has been asked and has not answered.
+func (b branch) Owes() bool {
+	return slices.Contains([]string{"executing", "preparing", "committing", "rolling_back", "acting", "undoing", "stuck"}, b.State)
+}
+
+// Fails reports whether a try has brought no answer, and it still owes one.
+func (b branch) Fails() bool { return b.Owes() && (b.LastError != "" || b.State == "stuck") }
+
+func (b branch) openHazard() bool { return b.State == "hazard" && b.Resolution == "" }
+
+// Badge is its state.
+func (b branch) Badge() template.HTML {
+	look := "off"
+	switch {
+	case b.openHazard():
+		look = "stop grave"
+	case b.State == "hazard":
+		return badge("done", "Hazard, resolved")
+	case b.Fails():
+		look = "wait grave"
+	case b.Owes():
+		look = "run"
+	case b.State == "waiting", b.State == "held", b.State == "prepared":
+		look = "wait"
+	case b.State == "committed", b.State == "done", b.State == "read_only":
+		look = "done"
+	}
+	return badge(look, inWords(b.State))
+}
+
+// standing says how a transaction stands, and why.
+type standing struct {
+	*wire.Transaction
+	Badge   template.HTML
+	Why     string       // a headline
+	Said    string       // the message behind it
+	Awaited *wire.Branch // whose answer it needs; may be nil
+}
+
+var hazardWords = map[string]string{
+	"unknown":     " does not know its branch",
+	"committed":   " committed what was to be rolled back",
+	"rolled_back": " rolled back what was to be committed",
+}
+
+func standingOf(t *wire.Transaction) standing {
+	s := standing{Transaction: t}
+	if b := firstBranch(t, branch.openHazard); t.Hazard && b != nil {
+		s.Badge, s.Why, s.Said = badge("stop grave", "Hazard"), b.Service+hazardWords[b.Hazard], b.LastError
+		return s
+	}
+	look := "run"
+	if s.Awaited = firstBranch(t, branch.Fails); s.Awaited != nil {
+		look, s.Said = "wait grave", s.Awaited.LastError
+	} else {
+		s.Awaited = firstBranch(t, branch.Owes)
+	}
+	decision := "Committed"
+	if t.Abort != nil {
+		decision = "Aborted"
+	}
+	switch b := s.Awaited; {
+	case t.WaitsFor != nil:
+		look, s.Why, s.Said = "wait", "Waits for a key", t.WaitsFor.Key
+	case b != nil && !t.Terminal():
+		s.Why = "Waits for " + b.Service + " to answer"
+	case b != nil && b.Action != "" && t.Abort != nil:
+		s.Why = "Aborted, but " + b.Service + " has not undone its action"
+	case b != nil && b.Action != "":
+		s.Why = "Committed, but " + b.Service + " has not done its action"
+	case b != nil:
+		s.Why = decision + ", but " + b.Service + " has not confirmed it"
+	case t.Abort != nil:
+		look, s.Why, s.Said = "off", "Aborted: "+abortWords(t.Abort), t.Abort.Message
+	case t.Terminal() && firstBranch(t, func(b branch) bool { return b.State == "waiting" }) != nil:
+		look, s.Why = "done", "Committed, with actions still to run"
+	case t.Terminal():
+		look, s.Why = "done", decision
+	case t.Interactive && t.State == "active":
+		s.Why = "Waits for its client"
+	default:
+		s.Why = "Is running"
+	}
+	s.Badge = badge(look, inWords(t.State))
+	return s
+}
+
+func firstBranch(t *wire.Transaction, is func(branch) bool) *wire.Branch {
+	for i := range t.Branches {
+		if is(branch{&t.Branches[i]}) {
+			return &t.Branches[i]
+		}
+	}
+	return nil
+}
+
+// Services names the first few.
+func (s standing) Services() string {
+	const few = 3
+	var names []string
+	for i := range s.Branches {
+		names = append(names, s.Branches[i].Service)
+	}
+	slices.Sort(names)
+	if names = slices.Compact(names); len(names) > few {
+		return strings.Join(names[:few], ", ") + " and " + number(len(names)-few) + " more"
+	}
+	return strings.Join(names, ", ")
+}
+
+var abortReasons = []struct {
+	code  reason.Code
+	words string
+}{
+	{reason.VotedNo, "a service voted no"},
+	{reason.Timeout, "its time ran out"},
+	{reason.LockTimeout, "it waited too long for a key"},
+	{reason.ClientRollback, "a rollback was requested"},
+	{reason.Deadlock, "it gave way in a deadlock"},
+	{reason.Wounded, "an older transaction needed its key"},
+	{reason.TooManyWaiters, "too many waited for its key"},
+	{reason.IdleTimeout, "its client fell silent"},
+	{reason.ExecuteRefused, "a service refused an operation"},
+	{reason.ExecuteConflict, "a service reported a conflict"},
+	{reason.ExecutionLost, "a service lost its work"},
+	{reason.ActionRefused, "a service refused an action"},
+	{reason.ActionFailed, "a service did not answer an action"},
+	{reason.CheckRefused, "its check said no"},
+	{reason.PreparedTooLong, "it was prepared for too long"},
+}
+
+func abortWords(a *wire.Abort) string {
+	for _, r := range abortReasons {
+		if r.code != a.Reason {
+			continue
+		}
+		if a.Service == "" {
+			return r.words
+		}
+		return strings.Replace(r.words, "a service", a.Service, 1)
+	}
+	return string(a.Reason)
+}

@@ -1,0 +1,96 @@
+package console
+
+import (
+	"context"
+	"slices"
+)
+
+// What a page shows of the forest. The rest is behind links.
+const (
+	maxRoots    = 5
+	maxChildren = 5
+	maxDepth    = 3
+	maxShown    = 40
+)
+
+type waitList struct {
+	Waiting, Roots int
+	Partial        bool // more keys are waited for than a snapshot reads
+	Trees          []*twig
+	Graph          graph
+	Pager          pager
+}
+
+// twig is as much of a waiter as is shown.
+type twig struct {
+	*waiter
+	For      string    // how long
+	Standing *standing // of a root, if it can be read
+	Twigs    []*twig
+	More     int // below it and not shown
+}
+
+func readWaits(ctx context.Context, v *visit) (view, error) {
+	s, err := v.snapshotWith("waits")
+	if err != nil {
+		return view{}, err
+	}
+	f := forestOf(s.Waits.Locks)
+	roots, widest := f.roots, maxChildren
+	if service := v.Query.Get("service"); service != "" {
+		roots = slices.DeleteFunc(roots, func(w *waiter) bool { return !w.touches(service, v.Query.Get("key")) })
+	}
+	d := &waitList{Partial: s.Waits.NextPageToken != ""}
+	if id := v.Query.Get("behind"); id == "" {
+		d.Roots = len(roots)
+		for _, w := range roots {
+			if d.Waiting += w.Behind; w.Lock != nil {
+				d.Waiting++
+			}
+		}
+		roots, d.Pager, err = pageOf(v, roots, maxRoots, "those that hold up most first")
+	} else if w := f.byID[id]; w != nil && w.Behind > 0 {
+		roots, widest, d.Roots, d.Waiting = []*waiter{w}, rowsPerPage, 1, w.Behind
+		w.children, d.Pager, err = pageOf(v, w.children, widest, "directly behind it")
+	} else {
+		roots = nil
+	}
+	if err != nil {
+		return view{}, err
+	}
+	d.Trees = v.prune(roots, widest)
+	for _, root := range d.Trees {
+		if t, err := v.api.Transaction(ctx, root.ID); err == nil { // the tree is of use without it
+			root.Standing = new(standingOf(&t))
+		}
+	}
+	d.Graph = graphOf(d.Trees)
+	return view{Title: "Who waits for whom", Data: d}, nil
+}
+
+// prune takes layer after layer, so that the first tree does not use up the page.
+func (v *visit) prune(roots []*waiter, widest int) (trees []*twig) {
+	room := maxShown
+	show := func(w *waiter) *twig {
+		room--
+		return &twig{waiter: w, For: span(v.Now.Sub(w.Since))}
+	}
+	for _, w := range roots {
+		trees = append(trees, show(w))
+	}
+	for depth, layer := 1, trees; len(layer) > 0; depth++ {
+		var next []*twig
+		for _, t := range layer {
+			for i, c := range t.children {
+				if i < widest && depth <= maxDepth && room > 0 {
+					t.Twigs = append(t.Twigs, show(c))
+				} else {
+					t.More += 1 + c.Behind
+				}
+			}
+			next = append(next, t.Twigs...)
+		}
+		layer = next
+	}
+	return trees
+}

@@ -1,0 +1,97 @@
+package console
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/lock"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// forest hangs each transaction that waits below one that must end first.
+type forest struct {
+	roots []*waiter // who holds up most comes first
+	byID  map[string]*waiter
+}
+
+// waiter is a transaction that waits, or is waited for.
+type waiter struct {
+	ID     string
+	Lock   *wire.Lock // that it waits for; nil: none
+	Since  time.Time  // it waits; else when it began
+	Behind int        // all below it
+	Circle bool       // it is a root only because it waits for one below it
+
+	parent   *waiter
+	children []*waiter
+	walk     int
+}
+
+func forestOf(locks []wire.Lock) forest {
+	f := forest{byID: map[string]*waiter{}}
+	var all []*waiter
+	get := func(h *wire.LockHolder) *waiter {
+		w := f.byID[h.Transaction]
+		if w == nil {
+			w = &waiter{ID: h.Transaction, Since: h.Age}
+			f.byID[w.ID], all = w, append(all, w)
+		}
+		return w
+	}
+	for i := range locks {
+		l := &locks[i]
+		line := slices.Concat(l.Holders, l.Waiters)
+		for at := len(l.Holders); at < len(line); at++ {
+			w := get(&line[at])
+			w.Lock, w.Since = l, cmp.Or(line[at].Since, w.Since)
+			if h := inTheWay(&line[at], line[:at]); h != nil {
+				w.parent = get(h)
+			}
+		}
+	}
+	// Shards are read one after the other, so there can be circles even without a deadlock.
+	for i, w := range all {
+		for ; w != nil && w.walk == 0; w = w.parent {
+			w.walk = i + 1
+		}
+		if w != nil && w.walk == i+1 {
+			w.parent, w.Circle = nil, true
+		}
+	}
+	top := &waiter{}
+	for _, w := range all {
+		parent := cmp.Or(w.parent, top)
+		parent.children = append(parent.children, w)
+	}
+	top.weigh()
+	f.roots = top.children
+	return f
+}
+
+// inTheWay is the first of those ahead whose mode excludes that of w.
+func inTheWay(w *wire.LockHolder, ahead []wire.LockHolder) *wire.LockHolder {
+	wanted, _ := lock.ParseMode(w.Mode)
+	for i := range ahead {
+		if mode, _ := lock.ParseMode(ahead[i].Mode); ahead[i].Transaction != w.Transaction && !lock.Compatible(wanted, mode) {
+			return &ahead[i]
+		}
+	}
+	return nil
+}
+
+func (w *waiter) weigh() {
+	for _, c := range w.children {
+		c.weigh()
+		w.Behind += 1 + c.Behind
+	}
+	slices.SortStableFunc(w.children, func(a, b *waiter) int { return cmp.Compare(b.Behind, a.Behind) })
+}
+
+// touches reports whether it, or one below it, waits at a service; and for a key, if one is given.
+func (w *waiter) touches(service, key string) bool {
+	if l := w.Lock; l != nil && l.Service == service && (key == "" || key == cmp.Or(l.Key, wire.WholeService)) {
+		return true
+	}
+	return slices.ContainsFunc(w.children, func(c *waiter) bool { return c.touches(service, key) })
+}

@@ -1,0 +1,69 @@
+package console
+
+import "fmt"
+
+// Measures of the graph, in pixels.
+const (
+	boxWidth, boxHeight = 128, 46
+	layerStep, rowStep  = 156, 56
+	graphMargin         = 2
+)
+
+// graph draws trees from left to right. A box stands level with its first child, so
+// that a root is at the top, however many wait.
+type graph struct {
+	Width, Height int
+	Boxes         []box
+	Edges, Tips   string // SVG paths
+}
+
+type box struct {
+	X, Y                   int
+	Look, Name, Text, Link string
+}
+
+func graphOf(trees []*twig) graph {
+	var g graph
+	y := graphMargin
+	for _, t := range trees {
+		y = g.draw(t, graphMargin, y) + rowStep/3
+	}
+	return g
+}
+
+// draw returns where the next row begins.
+func (g *graph) draw(t *twig, x, y int) int {
+	b := box{X: x, Y: y, Name: idEnd(t.ID), Text: "waits " + t.For, Link: link("transaction", "id", t.ID)}
+	if t.Lock == nil {
+		b.Look, b.Text = "first", "holds up "+number(t.Behind)
+	}
+	if s := t.Standing; s != nil && (s.Hazard || firstBranch(s.Transaction, branch.Fails) != nil) {
+		b.Look = "root"
+	}
+	g.add(b)
+	next := y
+	for _, c := range t.Twigs {
+		g.connect(b, next)
+		next = g.draw(c, x+layerStep, next)
+	}
+	if t.More > 0 {
+		g.connect(b, next)
+		g.add(box{X: x + layerStep, Y: next, Look: "more", Name: number(t.More) + " more", Text: "show them", Link: link("waits", "behind", t.ID)})
+		next += rowStep
+	}
+	return max(next, y+rowStep)
+}
+
+func (g *graph) add(b box) {
+	g.Boxes = append(g.Boxes, b)
+	g.Width, g.Height = max(g.Width, b.X+boxWidth+graphMargin), max(g.Height, b.Y+boxHeight+graphMargin)
+}
+
+// connect draws an arrow to a box from the one at y in the next layer.
+func (g *graph) connect(to box, y int) {
+	tip, level := to.X+boxWidth+1, to.Y+boxHeight/2
+	g.Edges += fmt.Sprintf("M%d %dh-12V%dH%d", to.X+layerStep, y+boxHeight/2, level, tip+7)
+	if y == to.Y {
+		g.Tips += fmt.Sprintf("M%d %dl8 -4v8z", tip, level)
+	}
+}
