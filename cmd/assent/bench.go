@@ -35,6 +35,7 @@ type benchCmd struct {
 	ByHand       string        `placeholder:"DSN" help:"Measure beside a loop written by hand, in turns: it keeps its log in this PostgreSQL database, with three synced commits for each transaction, and makes the same calls. Transactions are answered at the decision, and when they are completed. Of the settings above, --concurrency, --branches, --keys, --payload, --nodes, --shards, --rounds, --duration (of each) and --warmup apply. The schema assent_bench is made there anew."`
 	TLS          bool          `name:"tls" help:"Measure what TLS costs, on every connection: a coordinator with it and one without, in turns."`
 	Token        bool          `help:"Measure likewise what logins with a token and signed calls cost; with --tls: all three."`
+	Viewers      int           `placeholder:"N" help:"Measure what it costs that so many people keep the console open. It takes four times --duration."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling: only the tables whose name contains this (shards, services, open, 3 nodes); with --contention: only such workloads (zipf, hot, reader, once, steps)."`
 	Participants string        `enum:"http,postgres,postgres-agents" default:"http" help:"Who takes part: http (services that answer at once), postgres (databases behind agents in the coordinator's process) or postgres-agents (each agent in a process of its own). With databases the floor is a loop that does the same by hand."`
 	DSN          []string      `name:"dsn" placeholder:"DSN" help:"A PostgreSQL database to move money between, once for each participant. The schema assent_bench is made there anew."`
@@ -72,6 +73,9 @@ func (c *benchCmd) Run() error {
 	}
 	if c.Actions && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || len(c.DSN) > 0 || c.Participants != "http") {
 		return &exitError{exitUsage, errors.New("--actions is a measurement of its own: leave out --suite, --scaling, --contention, --by-hand, --dsn and --participants")}
+	}
+	if c.Viewers < 0 || c.Viewers > 0 && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.TLS || c.Token) {
+		return &exitError{exitUsage, errors.New("--viewers takes a number above 0, and is a measurement of its own: leave out --suite, --scaling, --contention, --by-hand, --tls and --token")}
 	}
 	if err := c.checkProtection(); err != nil {
 		return err
@@ -121,6 +125,20 @@ func (c *benchCmd) Run() error {
 	}
 	if c.TLS || c.Token {
 		report, err := bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr)
+		if err != nil {
+			return err
+		}
+		if c.Output == "json" {
+			return printJSON(report)
+		}
+		report.Print(os.Stdout)
+		return nil
+	}
+	if c.Viewers > 0 {
+		if err := c.onItsOwn("--viewers"); err != nil {
+			return err
+		}
+		report, err := bench.RunViewers(ctx, cfg, c.Viewers, os.Stderr)
 		if err != nil {
 			return err
 		}

@@ -128,3 +128,10 @@ func TestBenchProtected(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestBenchViewers(t *testing.T) {
+	r := benchReport[bench.Viewers](t, "--viewers", "20", "--concurrency", "8", "--rounds", "1", "--duration", "1s", "--warmup", "50ms")
+	if r.Pages == 0 || len(r.Rates) != 1 || r.Rates[0] <= 0 || r.LoadMs <= 0 {
+		t.Errorf("%+v", r)
+	}
+}
