@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -81,6 +82,76 @@ func TestOwner(t *testing.T) {
 	}
 	if tx, err := ask("shop", commit); err != nil || tx.State != "committed" || len(tx.Branches) != 1 {
 		t.Errorf("the owner's commit: %+v, %v", tx, err)
+	}
+}
+
+// The refusal of a step is no way to read another's transaction.
+func TestStepsOfOthersRevealNothing(t *testing.T) {
+	w := newWorld(t, 1)
+	w.found("n1", "n2", "n3")
+	at := w.leader(0)
+	w.serve(at, "bank-a", "bank-b")
+	id := w.begunBy("shop", 0).ID
+	step := func(name string, s wire.Step, ops ...wire.StepOperation) (wire.Transaction, error) {
+		s.Operations = ops
+		return repeated(t, func(ctx context.Context) (wire.Transaction, error) { return at.Enlist(as(ctx, name), id, s) })
+	}
+	ordered := func(first, second int) []wire.StepOperation {
+		ops := transfer(id, 1, 2, 3).Operations
+		ops[second].After = []uint32{0}
+		return []wire.StepOperation{{Operation: ops[first]}, {Operation: ops[second]}}
+	}
+	if _, err := step("shop", wire.Step{Number: 1}, ordered(0, 1)...); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := step("mall", wire.Step{Number: 2}, ordered(1, 0)...); code(err) != reason.NotOwner {
+		t.Errorf("a numbered step that closes a circle: %v", err)
+	}
+	for name, told := range map[string]bool{"shop": true, "mall": false} {
+		if _, err := step(name, wire.Step{Key: "k"}, ordered(1, 0)...); code(err) != reason.InvalidOrder || strings.Contains(err.Error(), "bank-") != told {
+			t.Errorf("%s closes a circle by key: %v", name, err)
+		}
+	}
+
+	id = w.begunBy("shop", 0).ID
+	overdraft := wire.StepOperation{Operation: transfer(id, 3, 4, 1_000_000).Operations[0], Now: true}
+	own, err := step("till", wire.Step{Key: "own"}, overdraft)
+	if err != nil || own.Abort == nil || own.Abort.Service != "bank-a" && !own.Replayed {
+		t.Fatalf("the step that is refused: %+v, %v", own.Abort, err)
+	}
+	late, err := step("mall", wire.Step{Key: "late"}, overdraft)
+	if err != nil || late.Abort == nil || late.Abort.Reason != own.Abort.Reason || !strings.Contains(late.Abort.Message, "owner") {
+		t.Errorf("a step after the abort: %+v, %v", late.Abort, err)
+	}
+}
+
+// A request that reaches the leader over a third node is still its caller's.
+func TestCallerIsRelayed(t *testing.T) {
+	w := newWorld(t, 1)
+	var cut atomic.Value // how calls begin that do not get through
+	cut.Store([]string{"none yet"})
+	for _, name := range []string{"n1", "n2", "n3"} {
+		m := w.add(name)
+		m.listen, m.peer = m.peer, between(t, m.peer, func(greeting []byte) bool {
+			return slices.ContainsFunc(cut.Load().([]string), func(part string) bool { return !strings.Contains(string(greeting), part) })
+		}, 0)
+	}
+	w.startAll()
+	id := w.begunBy("shop", 0).ID
+	leader := w.leader(0)
+	at := w.other(leader)
+	at.stop()
+	cut.Store([]string{`"from":"` + at.name, `"to":"` + leader.name, `"kind":"call"`})
+	if err := at.start(0, nil, ""); err != nil {
+		t.Fatal(err)
+	}
+	w.await("the owner is answered", func() bool {
+		_, err := at.Heartbeat(as(t.Context(), "shop"), id)
+		return err == nil
+	})
+	tx, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) { return at.Rollback(as(ctx, "mall"), id) })
+	if code(err) != reason.NotOwner {
+		t.Errorf("another's rollback: %+v, %v", tx, err)
 	}
 }
 

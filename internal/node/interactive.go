@@ -180,7 +180,7 @@ func (n *Node) stepOfOtherKey(ctx context.Context, id txnid.ID, number uint32, k
 func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
 	c, locksOf, err := n.step(reg, id, s)
 	if err == nil {
-		err = n.checkStepOrder(ctx, c)
+		err = n.checkStepOrder(ctx, c, s.Key != "")
 	}
 	if err != nil {
 		// A step that was taken is answered by its record, and a transaction that is

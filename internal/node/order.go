@@ -68,13 +68,15 @@ func checkBeginOrder(c *txn.Begin) *reason.Error {
 
 // checkStepOrder looks at a step together with those that were taken. A circle that two steps close
 // which are under way at once ends with the transaction's timeout.
-func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist) *reason.Error {
+func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist, keyed bool) *reason.Error {
 	if !slices.ContainsFunc(c.Ops, func(op txn.EnlistOp) bool { return len(op.After) > 0 }) {
 		return nil
 	}
 	var branches []txn.Branch
+	guest := false
 	if err := n.home(c.ID).run(ctx, func(sh *shard.Shard) {
 		if t := sh.State().Get(c.ID); t != nil {
+			guest = isGuest(ctx, t.Owner)
 			for i := range t.Branches {
 				b := &t.Branches[i]
 				branches = append(branches, txn.Branch{Service: b.Service, Act: b.Act, After: slices.Clone(b.After)})
@@ -82,6 +84,9 @@ func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist) *reason.Error 
 		}
 	}); err != nil {
 		return asReason(err)
+	}
+	if guest && !keyed {
+		return nil // the shard refuses it, whatever its order
 	}
 	places := make([]int, len(c.Ops))
 	for i, op := range c.Ops {
@@ -96,5 +101,9 @@ func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist) *reason.Error 
 			branches[at].After = comesAfter(branches[at].After, at, places[j])
 		}
 	}
-	return checkOrder(branches)
+	err := checkOrder(branches)
+	if err != nil && guest { // its message may name services and actions of other steps
+		err.Message = "with this step, an operation of the transaction would wait for one that comes after it"
+	}
+	return err
 }

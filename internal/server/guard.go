@@ -111,7 +111,7 @@ func (g *guard) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transa
 		return seen, err
 	}
 	seen.StepResults = t.StepResults
-	if a := t.Abort; a != nil && (a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict) &&
+	if a := t.Abort; a != nil && (a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict || a.Reason == reason.ActionRefused) &&
 		slices.ContainsFunc(s.Operations, func(op wire.StepOperation) bool { return op.Now && op.Service == a.Service }) {
 		seen.Abort = a
 	}

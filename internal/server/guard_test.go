@@ -138,9 +138,11 @@ func TestWhoSeesData(t *testing.T) {
 			}
 		}
 	}
-	f.t.Abort = &wire.Abort{Reason: reason.ExecuteRefused, Service: "ledger-a", Message: "no funds"}
-	if got := s.expect(t, 200, "submit", "POST "+someTransaction+"/operations", join); !strings.Contains(got, "no funds") {
-		t.Errorf("who joins is not told why its step was refused: %s", got)
+	for _, why := range []reason.Code{reason.ExecuteRefused, reason.ActionRefused} {
+		f.t.Abort = &wire.Abort{Reason: why, Service: "ledger-a", Message: "no funds"}
+		if got := s.expect(t, 200, "submit", "POST "+someTransaction+"/operations", join); !strings.Contains(got, "no funds") {
+			t.Errorf("who joins is not told why its step was refused: %s", got)
+		}
 	}
 	f.err = reason.New(reason.AlreadyCommitted, "", "too late")
 	if got := s.expect(t, 409, "shop", "POST "+someTransaction+"/rollback", ""); strings.Contains(got, canary) || !strings.Contains(got, someID) {
