@@ -156,16 +156,10 @@ func (c *Cluster) askWhoIsAt(r *running, address string) {
 
 // missing are the members that have not answered this node lately, although others may hear them.
 func (c *Cluster) missing(r *running) []string {
-	if time.Since(r.begun) < c.cfg.DownAfter {
-		return nil
-	}
 	others := c.others(r)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.DeleteFunc(others, func(m string) bool {
-		h := c.heard[m]
-		return h != nil && time.Since(h.reached) < c.cfg.DownAfter
-	})
+	return slices.DeleteFunc(others, func(m string) bool { return !c.heard[m].silent(c.cfg.DownAfter) })
 }
 
 // missingText says for /readyz who is dialled in vain, and where; empty: nobody.
@@ -209,10 +203,18 @@ func (c *Cluster) sayWhoIsMissing(r *running, said map[string]string) {
 		case text == "":
 			c.log.Info("a node of the cluster answers again", "member", m)
 		default:
-			c.log.Warn(text, "member", m, "addresses", c.Addresses(m), "error", c.cfg.Port.DialError(m), "hint", searchHint)
+			c.log.Warn(text, "member", m, "addresses", c.Addresses(m), "error", c.whyMissing(m), "hint", searchHint)
 		}
 		said[m] = text
 	}
+}
+
+// whyMissing also has a cause where the connection was made.
+func (c *Cluster) whyMissing(member string) error {
+	err := c.cfg.Port.DialError(member)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return cmp.Or(err, c.heard[member].failure, fmt.Errorf("no answer within %v", c.cfg.DownAfter))
 }
 
 func (c *Cluster) everHeard(member string) bool {

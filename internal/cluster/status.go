@@ -15,6 +15,14 @@ type heard struct {
 	at      time.Time // when it was heard, whoever asked
 	reached time.Time // when it has answered
 	asking  bool
+
+	firstAsked time.Time
+	failure    error // of the latest question that has ended
+}
+
+// silent reports whether the node has been asked for so long without an answer. h may be nil.
+func (h *heard) silent(long time.Duration) bool {
+	return h != nil && !h.firstAsked.IsZero() && time.Since(h.firstAsked) >= long && time.Since(h.reached) >= long
 }
 
 // kickEvery is how soon others are told of a change of leadership.
@@ -116,6 +124,9 @@ func (c *Cluster) exchange(member string, own []byte) {
 		return
 	}
 	h.asking = true
+	if h.firstAsked.IsZero() {
+		h.firstAsked = time.Now()
+	}
 	c.mu.Unlock()
 	c.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.cfg.DownAfter)
@@ -131,7 +142,7 @@ func (c *Cluster) exchange(member string, own []byte) {
 			c.book.notePlaces(s.Places)
 		}
 		c.mu.Lock()
-		h.asking = false
+		h.asking, h.failure = false, err
 		if known {
 			h.reached = time.Now()
 		}
