@@ -92,6 +92,7 @@ linters:
           allow:
             - github.com/assent-tx/assent/internal/typed # needs the standard library only
             - github.com/assent-tx/assent/internal/signature # likewise
+            - github.com/assent-tx/assent/internal/unanswered # likewise
           deny:
             - pkg: github.com/assent-tx/assent/internal
               desc: users compile this package; it must not need what they cannot import

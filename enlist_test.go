@@ -241,6 +241,52 @@ func TestEnlistUnanswered(t *testing.T) {
 	}
 }
 
+// With logins a service may not roll back. Its answer then keeps the owner from committing, also
+// through another service that makes light of the failure.
+func TestEnlistUnansweredWithoutRollback(t *testing.T) {
+	url := coordinator(t)
+	transport := &http.Transport{}
+	t.Cleanup(transport.CloseIdleConnections)
+	guest := client(t, url, roundTripper(func(req *http.Request) (*http.Response, error) {
+		answer := httptest.NewRecorder()
+		if strings.HasSuffix(req.URL.Path, "/rollback") {
+			http.Error(answer, `{"details":[{"reason":"NOT_OWNER"}]}`, http.StatusForbidden)
+			return answer.Result(), nil
+		}
+		resp, err := transport.RoundTrip(req)
+		if err != nil || !strings.HasSuffix(req.URL.Path, "/operations") {
+			return resp, err
+		}
+		http.Error(answer, `{"details":[{"reason":"INTERNAL"}]}`, http.StatusInternalServerError)
+		return answer.Result(), resp.Body.Close()
+	}))
+	web, _ := joining(t, guest, 0)
+	services := map[string]string{"directly": web.URL}
+	for name, answer := range map[string]func(http.ResponseWriter){
+		"no answer": func(http.ResponseWriter) {},
+		"a body":    func(w http.ResponseWriter) { fmt.Fprint(w, "fine") },
+		"a stream":  func(w http.ResponseWriter) { w.(http.Flusher).Flush() },
+	} {
+		between := httptest.NewServer(participant.Middleware{}.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			id, _ := participant.TransactionFromContext(r.Context())
+			_ = call(r.Context(), t, web.URL, id)
+			answer(w)
+		})))
+		t.Cleanup(between.Close)
+		services["through a service with "+name] = between.URL
+	}
+	owner := client(t, url, nil)
+	for name, service := range services {
+		err := owner.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+			_ = call(ctx, t, service, tx.ID())
+			return nil // without the point, then
+		}, assent.WithTries(1))
+		if err == nil || !strings.Contains(err.Error(), "is rolled back") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 // TestEnlistAgain: who calls the service gives up and calls again, as clients do that time
 // each try: the transaction takes it in, once.
 func TestEnlistAgain(t *testing.T) {

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/assent-tx/assent/internal/unanswered"
 )
 
 // Option of Run.
@@ -161,6 +163,8 @@ func (c *Client) begin(ctx context.Context, retryOf string, o *options) (*Tx, er
 	return &Tx{c: c, id: id, until: o.until, checked: o.check != nil}, nil
 }
 
+var errServiceUnanswered = errors.New("a service that was called got no answer to its step")
+
 // run runs f and commits.
 func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat time.Duration) (err error) {
 	alive, dead := context.WithCancel(ctx)
@@ -178,7 +182,7 @@ func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat 
 			}
 		}
 	}()
-	err = f(ctx, tx)
+	err = f(unanswered.Listen(ctx, tx.id, func() { _ = tx.left(errServiceUnanswered) }), tx)
 	finished = true // no panic
 	if err != nil {
 		return err
@@ -437,7 +441,8 @@ func (tx *Tx) enlist(ctx context.Context, body any, n int) ([]json.RawMessage, e
 // COMMIT_ASKED or ALREADY_DECIDED if it is too late. If nobody can say whether the operations
 // were added, since the deadline of ctx has passed, say, the transaction is rolled back, as
 // far as the coordinator is reached within a second: who says that it has not joined must not
-// be in it. (With logins only the owner can roll back, and must do so when its call fails.)
+// be in it. If that fails, as it does with logins in another's transaction, the Middleware that
+// ctx comes from tells the caller, whose Run rolls back.
 // A ctx that was cancelled is that of a request whose caller has gone and may ask
 // again with the same key: then nothing is rolled back.
 func (c *Client) Enlist(ctx context.Context, id, key string, ops ...StepOperation) ([]json.RawMessage, error) {
@@ -450,8 +455,8 @@ func (c *Client) Enlist(ctx context.Context, id, key string, ops ...StepOperatio
 	}{key, ops}
 	tx := &Tx{c: c, id: url.PathEscape(id)}
 	results, err := tx.enlist(ctx, body, len(ops))
-	if err != nil && tx.unanswered() != nil && !errors.Is(ctx.Err(), context.Canceled) {
-		_ = tx.rollback(ctx, err) // the service is told err
+	if err != nil && tx.unanswered() != nil && !errors.Is(ctx.Err(), context.Canceled) && tx.rollback(ctx, err) == nil {
+		unanswered.Report(ctx, id)
 	}
 	return results, err
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+
+	"github.com/assent-tx/assent/internal/unanswered"
 )
 
 // TransactionHeader carries the id of a transaction in calls between services that
@@ -33,7 +35,8 @@ func TransactionFromContext(ctx context.Context) (id string, ok bool) {
 
 // Transport adds the transaction of a request's context to the request, unless it
 // names one already. Use it in clients of your own services alone: it tells the id
-// to whomever is called.
+// to whomever is called. If the answer says that the service does not know whether it has
+// joined, the Client.Run that the context comes from does not commit.
 type Transport struct {
 	Base http.RoundTripper // nil: http.DefaultTransport
 }
@@ -48,7 +51,11 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.Header.Set(TransactionHeader, id)
 	}
-	return base.RoundTrip(r)
+	resp, err := base.RoundTrip(r)
+	if id := r.Header.Get(TransactionHeader); err == nil && id != "" && resp.Header.Get(unansweredHeader) == id {
+		unanswered.Report(r.Context(), id)
+	}
+	return resp, err
 }
 
 // Middleware is the server's side: it makes the transaction that a request names
@@ -82,6 +89,9 @@ func (m Middleware) Handler(next http.Handler) http.Handler {
 			fail(w, http.StatusBadRequest, TransactionHeader+" is not the id of a transaction")
 			return
 		}
+		answer := &joinedAnswer{ResponseWriter: w, transaction: named[0]}
+		defer answer.mark() // if the service writes nothing
+		w, ctx = answer, unanswered.Listen(ctx, named[0], func() { answer.unanswered.Store(true) })
 		if m.Enlist != nil {
 			if err := m.Enlist(ctx, named[0]); err != nil {
 				var e interface{ Permanent() bool }

@@ -24,14 +24,15 @@ type Package struct {
 
 // Table names every package of the module by its directory.
 var Table = map[string]Package{
-	".":             {Ring: Public, Imports: []string{"discovery"}},
-	"participant":   {Ring: Public, Imports: []string{"discovery", "internal/signature", "internal/typed"}},
+	".":             {Ring: Public, Imports: []string{"discovery", "internal/unanswered"}},
+	"participant":   {Ring: Public, Imports: []string{"discovery", "internal/signature", "internal/typed", "internal/unanswered"}},
 	"discovery":     {Ring: Public, Imports: []string{"internal/typed"}},
 	"api/assent/v1": {Ring: Public},
 
 	"internal/typed": {Ring: Public}, // what discovery needs, and nothing that users call
 
-	"internal/signature": {Ring: Public, Imports: []string{"internal/typed"}}, // for participant
+	"internal/signature":  {Ring: Public, Imports: []string{"internal/typed"}}, // for participant
+	"internal/unanswered": {Ring: Public},                                      // between the client and participant
 
 	"internal/txnid":  {Ring: Pure},
 	"internal/trace":  {Ring: Pure},

@@ -1,0 +1,57 @@
+package participant
+
+import (
+	"bufio"
+	"net"
+	"net/http"
+	"sync/atomic"
+)
+
+// unansweredHeader names a transaction that must not commit: see package unanswered.
+const unansweredHeader = "Assent-Unanswered-Step"
+
+// joinedAnswer adds that header as the answer begins. The step may be that of another goroutine,
+// which must not touch the headers itself.
+type joinedAnswer struct {
+	http.ResponseWriter
+	transaction string
+	unanswered  atomic.Bool
+}
+
+func (a *joinedAnswer) mark() {
+	if a.unanswered.Load() {
+		a.Header().Set(unansweredHeader, a.transaction)
+	}
+}
+
+func (a *joinedAnswer) WriteHeader(status int) {
+	a.mark()
+	a.ResponseWriter.WriteHeader(status)
+}
+
+func (a *joinedAnswer) Write(b []byte) (int, error) {
+	a.mark()
+	return a.ResponseWriter.Write(b)
+}
+
+// Handlers and frameworks expect the remaining methods of a server's writer.
+
+func (a *joinedAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+
+func (a *joinedAnswer) Flush() { _ = a.FlushError() }
+
+func (a *joinedAnswer) FlushError() error {
+	a.mark()
+	return http.NewResponseController(a.ResponseWriter).Flush()
+}
+
+func (a *joinedAnswer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	return http.NewResponseController(a.ResponseWriter).Hijack()
+}
+
+func (a *joinedAnswer) CloseNotify() <-chan bool {
+	if w, ok := a.ResponseWriter.(interface{ CloseNotify() <-chan bool }); ok {
+		return w.CloseNotify()
+	}
+	return nil
+}
