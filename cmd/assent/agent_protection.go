@@ -38,9 +38,6 @@ func (c *serveCmd) protectListener(s *agent.Settings, cluster func() []signature
 	if !c.Secure {
 		return nil
 	}
-	if s.Keys == nil && s.ServiceKeyFile == "" && s.CallerCA == "" {
-		return errors.New("--secure: anybody could call it: give the nodes --signing-keys")
-	}
 	if s.TLSCert == "" {
 		s.TLSCert, s.TLSKey = c.TLSCert, c.TLSKey
 	}

@@ -62,7 +62,16 @@ func TestAgentsOfASecureNode(t *testing.T) {
 	settings, signing, ca := filepath.Join(dir, "n1", settingsFile), filepath.Join(dir, "n1", signingKeysFile), filepath.Join(dir, "ca.pem")
 	text, err := os.ReadFile(settings)
 	check(err)
-	check(os.WriteFile(settings, append(text, "agents:\n- tally: {service: fruit, dsn: fruit}\n"...), 0o600))
+	text = append(text, "agents:\n- tally: {service: fruit, dsn: fruit}\n"...)
+	check(os.WriteFile(settings, []byte(strings.Replace(string(text), "signing-keys:", "#", 1)), 0o600))
+	limited, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	refusal := &logBuffer{}
+	unsigned := []string{"serve", "--config", settings, "--grpc", ""}
+	if runWith(limited, unsigned, &streams{nil, io.Discard, refusal}, append(slices.Clone(databases), kind)) != exitUsage || !strings.Contains(refusal.String(), "needs --signing-keys") {
+		t.Fatalf("an agent that anybody could call: %s", refusal)
+	}
+	check(os.WriteFile(settings, text, 0o600))
 	inside := start("serve", "--config", settings, "--grpc", "")
 
 	authorities, err := discovery.Authorities(ca)

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/login/jwttest"
 	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -40,5 +42,27 @@ func TestAudit(t *testing.T) {
 	code, out, text := assent(t, "", "audit", "--url", url)
 	if words := strings.Join(strings.Fields(out), " "); code != 0 || !strings.Contains(words, "ops delete hotel") || !strings.HasSuffix(words, "--page-token 1-0-1") || strings.Contains(out, "\nfor good") {
 		t.Errorf("%d: %s%s", code, out, text)
+	}
+}
+
+// At a real node, the trail names who has logged in with a JWT.
+func TestAuditNamesTheSubjectOfAJWT(t *testing.T) {
+	s, sso := newSecured(t), jwttest.Start(t)
+	s.write("n1/identities.yaml", s.read("n1/identities.yaml")+fmt.Sprintf(
+		"issuers: [{issuer: %q, name: sso, audience: assent, ca: %q, rules: [{claim: groups, value: ops, roles: [register, read]}]}]\n", sso.URL, sso.CA))
+	s.serve()
+	s.write("jwt", sso.Sign(map[string]any{"sub": "deployer", "groups": []string{"ops"}}))
+	t.Setenv("ASSENT_URL", "https://"+s.http)
+	t.Setenv("ASSENT_ENDPOINTS_CA", s.file("ca.pem"))
+	t.Setenv("ASSENT_TOKEN_FILE", s.file("jwt"))
+	s.run("service", "put", "hotel", "--base", sso.URL, "--reason", "opens")
+	if words := strings.Join(strings.Fields(s.run("audit")), " "); !strings.HasSuffix(words, "sso#deployer register hotel - opens") {
+		t.Error(words)
+	}
+	for want, claims := range map[string]map[string]any{"PERMISSION_DENIED": {"groups": "guests"}, "UNAUTHENTICATED": {"groups": "ops", "exp": 1}} {
+		s.write("jwt", sso.Sign(claims))
+		if code, _, text := assent(t, "", "audit"); code == exitOK || !strings.Contains(text, want) {
+			t.Errorf("%v: %d, %s", claims, code, text)
+		}
 	}
 }
