@@ -13,14 +13,18 @@ import (
 	"github.com/assent-tx/assent/internal/serveproc"
 )
 
-// TestCountersFromTheStart: every counter of the manual is there before its first event, which an
+// TestCountersFromTheStart: every counter of the manual and the rules is there before its first event, which an
 // alarm on its growth would miss otherwise.
 func TestCountersFromTheStart(t *testing.T) {
-	manual, err := os.ReadFile(filepath.Join("..", "..", "docs", "OPERATIONS.md"))
+	manual, err := os.ReadFile(filepath.Join("..", "..", "docs", "MONITORING.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	named := regexp.MustCompile(`assent_[a-z_]+_total`).FindAllString(string(manual), -1)
+	rules, err := os.ReadFile(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	named := regexp.MustCompile(`assent_[a-z_]+_total`).FindAllString(string(manual)+string(rules), -1)
 	if len(named) < 15 {
 		t.Fatalf("the manual names %q alone", named)
 	}

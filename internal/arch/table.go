@@ -117,6 +117,8 @@ var Table = map[string]Package{
 
 	"internal/login/jwttest": {Ring: Edge},
 
+	"deploy/monitoring": {Ring: Quiet}, // tests alone
+
 	"cmd/assent":      {Ring: Edge, Imports: []string{"..."}},
 	"scripts/openapi": {Ring: Quiet},
 }

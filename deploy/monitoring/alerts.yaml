@@ -1,0 +1,184 @@
+# Prometheus rules for Assent: one alert for each kind of finding, with the thresholds of internal/findings.
+# docs/MONITORING.md lists them. After a change, run: promtool test rules alerts_test.yaml
+#
+# The labels job and cluster tell clusters apart; either is enough. What every replica reports is
+# aggregated with max, what only leaders report with sum.
+groups:
+  - name: assent
+    rules:
+      # Only while it is needed: a service that nobody has called since may have recovered long ago.
+      - alert: AssentServiceSilent
+        expr: |
+          max by (job, cluster, service) (
+            assent_service_failing_seconds{cause="silent"} >= 30
+            and on (job, cluster, instance, service)
+            (assent_service_waiting_branches > 0 or rate(assent_call_retries_total[2m]) > 0)
+          )
+        for: 30s
+        labels: {severity: critical, finding: service_silent}
+        annotations:
+          summary: "{{ $labels.service }} has not answered for {{ $value | humanizeDuration }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicesilent
+
+      - alert: AssentServiceRefusing
+        expr: |
+          max by (job, cluster, service) (
+            assent_service_failing_seconds{cause="refusing"} >= 30
+            and on (job, cluster, instance, service)
+            (assent_service_waiting_branches > 0 or rate(assent_call_retries_total[2m]) > 0)
+          )
+        for: 30s
+        labels: {severity: critical, finding: service_refusing}
+        annotations:
+          summary: "{{ $labels.service }} has refused Assent's calls for {{ $value | humanizeDuration }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicerefusing
+
+      - alert: AssentOutcomeNotDelivered
+        expr: max by (job, cluster, service) (assent_service_in_doubt_age_seconds) >= 60
+        for: 1m
+        labels: {severity: critical, finding: not_delivered}
+        annotations:
+          summary: "{{ $labels.service }} has not acknowledged a decision for {{ $value | humanizeDuration }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentoutcomenotdelivered
+
+      - alert: AssentHazardOpen
+        expr: max by (job, cluster) (assent_hazards_open) > 0
+        labels: {severity: critical, finding: hazard}
+        annotations:
+          summary: "A transaction has a hazard that a person must resolve"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assenthazardopen
+
+      - alert: AssentUndoStuck
+        expr: sum by (job, cluster, service) (assent_service_stuck_undos) > 0
+        labels: {severity: critical, finding: undo_stuck}
+        annotations:
+          summary: "{{ $labels.service }} keeps failing to undo {{ $value }} of its actions"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentundostuck
+
+      # Neither half is enough: a node may be cut off from the leader, or the leader from Prometheus.
+      - alert: AssentShardWithoutLeader
+        expr: |
+          max by (job, cluster) (assent_shards_without_leader) > 0
+          unless sum by (job, cluster) (assent_shards_leading) >= max by (job, cluster) (assent_shards)
+        for: 1m
+        labels: {severity: critical, finding: no_leader}
+        annotations:
+          summary: "A shard has no leader, so its transactions wait"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentshardwithoutleader
+
+      # What the nodes say of each other counts only while Prometheus reaches them all.
+      - alert: AssentNodeDown
+        expr: |
+          up{job=~"assent.*"} == 0
+          or on (job, cluster) max by (job, cluster) (assent_members{state="down"}) > 0
+        for: 3m
+        labels: {severity: warning, finding: node_down}
+        annotations:
+          summary: "{{ with $labels.instance }}{{ . }} does not answer{{ else }}Some nodes do not hear each other{{ end }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentnodedown
+
+      - alert: AssentNodeDown
+        expr: max by (job, cluster) (up{job=~"assent.*"}) == 0
+        for: 1m
+        labels: {severity: critical, finding: node_down}
+        annotations:
+          summary: "No node answers"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentnodedown
+
+      - alert: AssentReplicaDiverged
+        expr: max by (job, cluster, node) (assent_member_diverged) > 0
+        labels: {severity: critical, finding: node_diverged}
+        annotations:
+          summary: "The state of node {{ $labels.node }} differed from the leader's"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentreplicadiverged
+
+      # With few writes, the slowest 1 % is one accident. But a disk that takes seconds makes few writes.
+      - alert: AssentLogSlow
+        expr: |
+          histogram_quantile(0.99, rate(assent_append_seconds_bucket[2m])) > 0.1
+            and rate(assent_append_seconds_count[2m]) * 60 >= 100
+          or histogram_quantile(0.99, rate(assent_append_seconds_bucket[2m])) > 1
+        for: 5m
+        labels: {severity: warning, finding: log_slow}
+        annotations:
+          summary: "{{ $labels.instance }} is slow to write its log"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentlogslow
+
+      - alert: AssentDiskLow
+        expr: assent_disk_free_bytes < 2 * assent_disk_min_free_bytes
+        for: 1m
+        labels: {severity: warning, finding: disk_low}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentdisklow
+
+      - alert: AssentDiskLow
+        expr: assent_disk_free_bytes < assent_disk_min_free_bytes
+        labels: {severity: critical, finding: disk_low}
+        annotations:
+          summary: "{{ $labels.instance }} refuses new transactions for lack of disk space"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentdisklow
+
+      - alert: AssentCertificateExpires
+        expr: assent_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning, finding: certificate_expires}
+        annotations:
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} has less than 14 days left"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
+
+      - alert: AssentCertificateExpires
+        expr: assent_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        labels: {severity: critical, finding: certificate_expires}
+        annotations:
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} has less than 2 days left"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
+
+      - alert: AssentBackupOld
+        expr: time() - max by (job, cluster) (assent_backup_timestamp_seconds != 0) > 2 * 86400
+        for: 5m
+        labels: {severity: warning, finding: backup_old}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentbackupold
+
+      - alert: AssentBackupOld
+        expr: |
+          max by (job, cluster) (assent_backup_timestamp_seconds) == 0
+          and time() - min by (job, cluster) (process_start_time_seconds) > 2 * 86400
+        for: 5m
+        labels: {severity: info, finding: backup_old}
+        annotations:
+          summary: "No backup is known"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentbackupold
+
+      - alert: AssentOverloaded
+        expr: sum by (job, cluster, reason) (rate(assent_overload_refusals_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning, finding: overload}
+        annotations:
+          summary: "Requests are refused with {{ $labels.reason }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentoverloaded
+
+      - alert: AssentKeyQueueLong
+        expr: max by (job, cluster) (assent_lock_longest_queue) >= 100
+        for: 5m
+        labels: {severity: warning, finding: key_queue}
+        annotations:
+          summary: "{{ $value }} transactions wait for one key"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentkeyqueuelong
+
+      - alert: AssentServiceDeclaresNoKeys
+        expr: sum by (job, cluster, service) (rate(assent_undeclared_key_operations_total[2m])) > 0
+        for: 15m
+        labels: {severity: info, finding: no_keys}
+        annotations:
+          summary: "{{ $labels.service }} is used without keys, so its transactions run one at a time"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicedeclaresnokeys
+
+      - alert: AssentUnprotected
+        expr: assent_unprotected > 0
+        for: 15m
+        labels: {severity: warning, finding: unprotected}
+        annotations:
+          summary: "{{ $labels.instance }} can be reached without TLS or a login"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentunprotected

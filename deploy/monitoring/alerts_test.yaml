@@ -1,0 +1,407 @@
+# promtool test rules alerts_test.yaml
+# Samples are a minute apart. Cluster a is in trouble. Cluster b comes close, and must stay quiet.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+
+tests:
+  - name: a silent service is one alert, however many nodes wait for it
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="silent"}', values: 0+60x3 0}
+      - {series: 'assent_service_failing_seconds{cluster="a", instance="a2", service="bank", cause="silent"}', values: 0 0+60x2 0}
+      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 2x4}
+      - {series: 'assent_service_waiting_branches{cluster="a", instance="a2", service="bank"}', values: 1x4}
+      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="silent"}', values: 29x4}
+      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="refusing"}', values: 90x4}
+      - {series: 'assent_service_waiting_branches{cluster="b", instance="b1", service="bank"}', values: 1x4}
+    alert_rule_test:
+      - {alertname: AssentServiceSilent, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentServiceSilent
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
+            exp_annotations:
+              summary: "bank has not answered for 3m 0s"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicesilent
+      - {alertname: AssentServiceSilent, eval_time: 4m, exp_alerts: []}
+
+  - name: a silent service that owes nothing counts only while it is called
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="silent"}', values: 0+60x6}
+      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 0x6}
+      - {series: 'assent_call_retries_total{cluster="a", instance="a1", service="bank", phase="prepare"}', values: 0+5x3 15x2}
+    alert_rule_test:
+      - alertname: AssentServiceSilent
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
+            exp_annotations:
+              summary: "bank has not answered for 3m 0s"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicesilent
+      - {alertname: AssentServiceSilent, eval_time: 6m, exp_alerts: []}
+
+  - name: a refusing service is one alert, however many nodes wait for it
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="refusing"}', values: 0+60x3 0}
+      - {series: 'assent_service_failing_seconds{cluster="a", instance="a2", service="bank", cause="refusing"}', values: 0 0+60x2 0}
+      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 2x4}
+      - {series: 'assent_service_waiting_branches{cluster="a", instance="a2", service="bank"}', values: 1x4}
+      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="refusing"}', values: 29x4}
+      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="silent"}', values: 90x4}
+      - {series: 'assent_service_waiting_branches{cluster="b", instance="b1", service="bank"}', values: 1x4}
+    alert_rule_test:
+      - {alertname: AssentServiceRefusing, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentServiceRefusing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: service_refusing, severity: critical, service: bank}
+            exp_annotations:
+              summary: "bank has refused Assent's calls for 3m 0s"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicerefusing
+      - {alertname: AssentServiceRefusing, eval_time: 4m, exp_alerts: []}
+
+  - name: a refusing service that owes nothing counts only while it is called
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="refusing"}', values: 0+60x6}
+      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 0x6}
+      - {series: 'assent_call_retries_total{cluster="a", instance="a1", service="bank", phase="prepare"}', values: 0+5x3 15x2}
+    alert_rule_test:
+      - alertname: AssentServiceRefusing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: service_refusing, severity: critical, service: bank}
+            exp_annotations:
+              summary: "bank has refused Assent's calls for 3m 0s"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicerefusing
+      - {alertname: AssentServiceRefusing, eval_time: 6m, exp_alerts: []}
+
+  - name: an undelivered outcome stays one alert when the leader changes
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_in_doubt_age_seconds{cluster="a", instance="a1", service="bank"}', values: 0 60 0 0}
+      - {series: 'assent_service_in_doubt_age_seconds{cluster="a", instance="a2", service="bank"}', values: 0 0 120 0}
+      - {series: 'assent_service_in_doubt_age_seconds{cluster="b", instance="b1", service="bank"}', values: 59x3}
+    alert_rule_test:
+      - {alertname: AssentOutcomeNotDelivered, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentOutcomeNotDelivered
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: not_delivered, severity: critical, service: bank}
+            exp_annotations:
+              summary: "bank has not acknowledged a decision for 2m 0s"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentoutcomenotdelivered
+      - {alertname: AssentOutcomeNotDelivered, eval_time: 3m, exp_alerts: []}
+
+  - name: replicas report the same hazard
+    interval: 1m
+    input_series:
+      - {series: 'assent_hazards_open{cluster="a", instance="a1"}', values: 0 1 0}
+      - {series: 'assent_hazards_open{cluster="a", instance="a2"}', values: 0 1 0}
+      - {series: 'assent_hazards_open{cluster="b", instance="b1"}', values: 0x2}
+    alert_rule_test:
+      - {alertname: AssentHazardOpen, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentHazardOpen
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: hazard, severity: critical}
+            exp_annotations:
+              summary: "A transaction has a hazard that a person must resolve"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assenthazardopen
+      - {alertname: AssentHazardOpen, eval_time: 2m, exp_alerts: []}
+
+  - name: stuck undos of all leaders add up
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_stuck_undos{cluster="a", instance="a1", service="bank"}', values: 0 1 0}
+      - {series: 'assent_service_stuck_undos{cluster="a", instance="a2", service="bank"}', values: 0 2 0}
+      - {series: 'assent_service_stuck_undos{cluster="b", instance="b1", service="bank"}', values: 0x2}
+    alert_rule_test:
+      - {alertname: AssentUndoStuck, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentUndoStuck
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: undo_stuck, severity: critical, service: bank}
+            exp_annotations:
+              summary: "bank keeps failing to undo 3 of its actions"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentundostuck
+      - {alertname: AssentUndoStuck, eval_time: 2m, exp_alerts: []}
+
+  - name: a shard has no leader; in b one node is cut off, in c the leader is not scraped
+    interval: 1m
+    input_series:
+      - {series: 'assent_shards{cluster="a", instance="a1"}', values: 2x3}
+      - {series: 'assent_shards_leading{cluster="a", instance="a1"}', values: 2 1 1 2}
+      - {series: 'assent_shards_without_leader{cluster="a", instance="a1"}', values: 0 1 1 0}
+      - {series: 'assent_shards{cluster="b", instance="b1"}', values: 2x3}
+      - {series: 'assent_shards_leading{cluster="b", instance="b1"}', values: 2x3}
+      - {series: 'assent_shards_without_leader{cluster="b", instance="b2"}', values: 2x3}
+      - {series: 'assent_shards{cluster="c", instance="c1"}', values: 2x3}
+      - {series: 'assent_shards_leading{cluster="c", instance="c1"}', values: 0x3}
+      - {series: 'assent_shards_without_leader{cluster="c", instance="c1"}', values: 0x3}
+    alert_rule_test:
+      - {alertname: AssentShardWithoutLeader, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentShardWithoutLeader
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: no_leader, severity: critical}
+            exp_annotations:
+              summary: "A shard has no leader, so its transactions wait"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentshardwithoutleader
+      - {alertname: AssentShardWithoutLeader, eval_time: 3m, exp_alerts: []}
+
+  - name: a node is down; b only restarts one, and c is not Assent
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="a", instance="a1", job="assent"}', values: 1x5}
+      - {series: 'up{cluster="a", instance="a2", job="assent"}', values: 1 0x3 1}
+      - {series: 'assent_members{cluster="a", instance="a1", state="down", job="assent"}', values: 0 1x3 0}
+      - {series: 'up{cluster="b", instance="b1", job="assent"}', values: 1x3 0 1}
+      - {series: 'up{cluster="c", instance="c1", job="other"}', values: 0x5}
+    alert_rule_test:
+      - {alertname: AssentNodeDown, eval_time: 3m, exp_alerts: []}
+      - alertname: AssentNodeDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_down, severity: warning, job: assent, instance: a2}
+            exp_annotations:
+              summary: "a2 does not answer"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentnodedown
+      - {alertname: AssentNodeDown, eval_time: 5m, exp_alerts: []}
+
+  - name: only the nodes miss one
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="a", instance="a1", job="assent"}', values: 1x4}
+      - {series: 'assent_members{cluster="a", instance="a1", state="down", job="assent"}', values: 1x3 0}
+      - {series: 'assent_members{cluster="b", instance="b1", state="up", job="assent"}', values: 3x4}
+    alert_rule_test:
+      - alertname: AssentNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_down, severity: warning, job: assent}
+            exp_annotations:
+              summary: "Some nodes do not hear each other"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentnodedown
+      - {alertname: AssentNodeDown, eval_time: 4m, exp_alerts: []}
+
+  - name: all nodes are down
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="a", instance="a1", job="assent"}', values: 0 0 1}
+      - {series: 'up{cluster="a", instance="a2", job="assent"}', values: 0x2}
+      - {series: 'up{cluster="b", instance="b1", job="assent"}', values: 1x2}
+    alert_rule_test:
+      - {alertname: AssentNodeDown, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentNodeDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_down, severity: critical, job: assent}
+            exp_annotations:
+              summary: "No node answers"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentnodedown
+      - {alertname: AssentNodeDown, eval_time: 2m, exp_alerts: []}
+
+  - name: the others report a diverged node until it is removed
+    interval: 1m
+    input_series:
+      - {series: 'assent_member_diverged{cluster="a", instance="a1", node="n3"}', values: _ 1 stale}
+      - {series: 'assent_member_diverged{cluster="a", instance="a2", node="n3"}', values: _ 1 stale}
+    alert_rule_test:
+      - {alertname: AssentReplicaDiverged, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentReplicaDiverged
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_diverged, severity: critical, node: n3}
+            exp_annotations:
+              summary: "The state of node n3 differed from the leader's"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentreplicadiverged
+      - {alertname: AssentReplicaDiverged, eval_time: 2m, exp_alerts: []}
+
+  - name: a log is slow and busy, or very slow
+    interval: 1m
+    input_series:
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a1", le="0.128"}', values: 0x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a1", le="0.256"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a1", le="+Inf"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_count{cluster="a", instance="a1"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a2", le="1.024"}', values: 0x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a2", le="2.048"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a2", le="+Inf"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_count{cluster="a", instance="a2"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_bucket{cluster="b", instance="b1", le="0.032"}', values: 0x8}
+      - {series: 'assent_append_seconds_bucket{cluster="b", instance="b1", le="0.064"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_bucket{cluster="b", instance="b1", le="+Inf"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_count{cluster="b", instance="b1"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_bucket{cluster="b", instance="b2", le="0.128"}', values: 0x8}
+      - {series: 'assent_append_seconds_bucket{cluster="b", instance="b2", le="0.256"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_bucket{cluster="b", instance="b2", le="+Inf"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_count{cluster="b", instance="b2"}', values: 0+20x8}
+    alert_rule_test:
+      - {alertname: AssentLogSlow, eval_time: 4m, exp_alerts: []}
+      - alertname: AssentLogSlow
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: log_slow, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 is slow to write its log"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentlogslow
+          - exp_labels: {cluster: a, finding: log_slow, severity: warning, instance: a2}
+            exp_annotations:
+              summary: "a2 is slow to write its log"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentlogslow
+
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - {series: 'assent_disk_free_bytes{cluster="a", instance="a1"}', values: 3072 3072 1024 4096}
+      - {series: 'assent_disk_min_free_bytes{cluster="a", instance="a1"}', values: 2048x3}
+      - {series: 'assent_disk_free_bytes{cluster="b", instance="b1"}', values: 4096x3}
+      - {series: 'assent_disk_min_free_bytes{cluster="b", instance="b1"}', values: 2048x3}
+    alert_rule_test:
+      - alertname: AssentDiskLow
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: disk_low, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 has 3kiB of disk space left"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentdisklow
+      - alertname: AssentDiskLow
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: disk_low, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 has 1kiB of disk space left"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentdisklow
+          - exp_labels: {cluster: a, finding: disk_low, severity: critical, instance: a1}
+            exp_annotations:
+              summary: "a1 refuses new transactions for lack of disk space"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentdisklow
+      - {alertname: AssentDiskLow, eval_time: 3m, exp_alerts: []}
+
+  - name: a certificate nears its end, and is renewed
+    interval: 1m
+    input_series:
+      - {series: 'assent_certificate_expiry_timestamp_seconds{cluster="a", instance="a1", use="api"}', values: 1209600 1209600 172800 9999999}
+    alert_rule_test:
+      - {alertname: AssentCertificateExpires, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentCertificateExpires
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
+            exp_annotations:
+              summary: "The api certificate of a1 has less than 14 days left"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
+      - alertname: AssentCertificateExpires
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
+            exp_annotations:
+              summary: "The api certificate of a1 has less than 14 days left"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
+          - exp_labels: {cluster: a, finding: certificate_expires, severity: critical, instance: a1, use: api}
+            exp_annotations:
+              summary: "The api certificate of a1 has less than 2 days left"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
+      - {alertname: AssentCertificateExpires, eval_time: 3m, exp_alerts: []}
+
+  - name: the latest backup that any node knows of counts (the test begins at time 0)
+    interval: 1m
+    input_series:
+      - {series: 'assent_backup_timestamp_seconds{cluster="a", instance="a1"}', values: -172800x6 400}
+      - {series: 'assent_backup_timestamp_seconds{cluster="b", instance="b1"}', values: -172800x7}
+      - {series: 'assent_backup_timestamp_seconds{cluster="b", instance="b2"}', values: 1x7}
+    alert_rule_test:
+      - {alertname: AssentBackupOld, eval_time: 5m, exp_alerts: []}
+      - alertname: AssentBackupOld
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: backup_old, severity: warning}
+            exp_annotations:
+              summary: "The last backup is 2d 0h 6m 0s old"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentbackupold
+      - {alertname: AssentBackupOld, eval_time: 7m, exp_alerts: []}
+
+  - name: a new cluster needs no backup yet
+    interval: 1m
+    input_series:
+      - {series: 'assent_backup_timestamp_seconds{cluster="a", instance="a1"}', values: 0x6 400}
+      - {series: 'process_start_time_seconds{cluster="a", instance="a1"}', values: -172800x7}
+      - {series: 'assent_backup_timestamp_seconds{cluster="b", instance="b1"}', values: 0x7}
+      - {series: 'process_start_time_seconds{cluster="b", instance="b1"}', values: 0x7}
+    alert_rule_test:
+      - alertname: AssentBackupOld
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: backup_old, severity: info}
+            exp_annotations:
+              summary: "No backup is known"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentbackupold
+      - {alertname: AssentBackupOld, eval_time: 7m, exp_alerts: []}
+
+  - name: refusals go on; b has one burst
+    interval: 1m
+    input_series:
+      - {series: 'assent_overload_refusals_total{cluster="a", instance="a1", reason="OVERLOADED"}', values: 0+9x6 54x3}
+      - {series: 'assent_overload_refusals_total{cluster="b", instance="b1", reason="OVERLOADED"}', values: 0 500x8}
+    alert_rule_test:
+      - {alertname: AssentOverloaded, eval_time: 5m, exp_alerts: []}
+      - alertname: AssentOverloaded
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: overload, severity: warning, reason: OVERLOADED}
+            exp_annotations:
+              summary: "Requests are refused with OVERLOADED"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentoverloaded
+      - {alertname: AssentOverloaded, eval_time: 9m, exp_alerts: []}
+
+  - name: replicas report the same queue
+    interval: 1m
+    input_series:
+      - {series: 'assent_lock_longest_queue{cluster="a", instance="a1"}', values: 100x5 0}
+      - {series: 'assent_lock_longest_queue{cluster="b", instance="b1"}', values: 99x6}
+      - {series: 'assent_lock_longest_queue{cluster="b", instance="b2"}', values: 99x6}
+    alert_rule_test:
+      - {alertname: AssentKeyQueueLong, eval_time: 4m, exp_alerts: []}
+      - alertname: AssentKeyQueueLong
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: key_queue, severity: warning}
+            exp_annotations:
+              summary: "100 transactions wait for one key"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentkeyqueuelong
+      - {alertname: AssentKeyQueueLong, eval_time: 6m, exp_alerts: []}
+
+  - name: operations keep coming without keys; b has had one
+    interval: 1m
+    input_series:
+      - {series: 'assent_undeclared_key_operations_total{cluster="a", instance="a1", service="bank"}', values: 0+1x16 16x3}
+      - {series: 'assent_undeclared_key_operations_total{cluster="b", instance="b1", service="bank"}', values: 0 1x18}
+    alert_rule_test:
+      - {alertname: AssentServiceDeclaresNoKeys, eval_time: 15m, exp_alerts: []}
+      - alertname: AssentServiceDeclaresNoKeys
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: no_keys, severity: info, service: bank}
+            exp_annotations:
+              summary: "bank is used without keys, so its transactions run one at a time"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentservicedeclaresnokeys
+      - {alertname: AssentServiceDeclaresNoKeys, eval_time: 19m, exp_alerts: []}
+
+  - name: a node is left unprotected
+    interval: 1m
+    input_series:
+      - {series: 'assent_unprotected{cluster="a", instance="a1"}', values: 1x15 0}
+      - {series: 'assent_unprotected{cluster="b", instance="b1"}', values: 0x16}
+    alert_rule_test:
+      - {alertname: AssentUnprotected, eval_time: 14m, exp_alerts: []}
+      - alertname: AssentUnprotected
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: unprotected, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 can be reached without TLS or a login"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentunprotected
+      - {alertname: AssentUnprotected, eval_time: 16m, exp_alerts: []}
