@@ -102,11 +102,14 @@ func (w *world) deadlock(service string, keys [2]string) {
 		ids[i] = tx.ID
 		must(w.t, lock(w.t.Context(), tx.ID, 1, key))
 	}
-	var both sync.WaitGroup
-	for i, id := range ids {
-		both.Go(func() { _ = lock(w.t.Context(), id, 2, keys[1-i]) }) // one of them loses
-	}
-	both.Wait()
+	var younger sync.WaitGroup
+	younger.Go(func() { _ = lock(w.t.Context(), ids[1], 2, keys[0]) }) // one of the two loses
+	eventually(w.t, "the younger waits", func() bool {
+		tx, err := w.Transaction(w.t.Context(), ids[1])
+		return err == nil && tx.WaitsFor != nil
+	})
+	_ = lock(w.t.Context(), ids[0], 2, keys[1])
+	younger.Wait()
 }
 
 func TestEmptyPages(t *testing.T) {
@@ -280,7 +283,7 @@ func TestClusterPage(t *testing.T) {
 	b := newTab(t)
 	b.arrive(w.console+"cluster", "Every shard has a leader. All 3 nodes are up", "up to date", "Move lead", "Drain")
 	must(t, w.nodes[2].Close())
-	b.see("Every shard has a leader. 1 of 3 nodes is down. 3 shards cannot lose another")
+	b.see("Every shard has a leader. 1 of 3 nodes is down. If another fails, 3 shards may stop")
 	w.service("bank")
 	b.await(`/n3\s+down, \d+ entr(y|ies) behind/.test(document.getElementById("shard-0").innerText)`)
 	b.inspect("cluster")

@@ -118,10 +118,19 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 // Redacted is a copy in which all that services have said has gone through redact.
 func (s *Snapshot) Redacted(redact func(service, said string) string) *Snapshot {
 	c := *s
-	c.Services, c.Findings = slices.Clone(s.Services), slices.Clone(s.Findings)
-	for i := range c.Services {
-		v := &c.Services[i]
-		v.Health.LastError = redact(v.Name, v.Health.LastError)
+	c.Findings = slices.Clone(s.Findings)
+	copied := false // only if need be: there may be thousands of services, and every page asks
+	for i := range s.Services {
+		v := &s.Services[i]
+		if v.Health.LastError == "" {
+			continue
+		}
+		if said := redact(v.Name, v.Health.LastError); said != v.Health.LastError {
+			if !copied {
+				c.Services, copied = slices.Clone(s.Services), true
+			}
+			c.Services[i].Health.LastError = said
+		}
 	}
 	for i := range c.Findings {
 		f := &c.Findings[i]
