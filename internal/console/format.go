@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
+	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -14,6 +15,7 @@ var functions = template.FuncMap{
 	"capital": capital,
 	"clock":   clock,
 	"count":   count,
+	"heading": heading,
 	"id":      idLink,
 	"link":    link,
 	"listOf":  listOf,
@@ -40,6 +42,18 @@ func markup(format string, texts ...string) template.HTML {
 		escaped[i] = template.HTMLEscapeString(text)
 	}
 	return template.HTML(fmt.Sprintf(format, escaped...))
+}
+
+// heading keeps a line from breaking at the hyphen of a name.
+func heading(text string) (html template.HTML) {
+	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ' ' }) {
+		if strings.Contains(word, "-") {
+			html += markup(`<span class="name">%s</span> `, word)
+		} else {
+			html += markup("%s ", word)
+		}
+	}
+	return html
 }
 
 // idLink shows the end of a transaction's id, since those of one minute begin alike. Copying gives all of it.

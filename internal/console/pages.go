@@ -22,7 +22,7 @@ type view struct {
 
 // pages are all that the console serves, tabs in their order. Their functions are in the file of their name.
 var pages = []page{
-	{name: "findings", method: "ListServices", tab: "Findings", read: readFindings},
+	{name: "findings", method: "ListFindings", tab: "Findings", read: readFindings},
 	{name: "transactions", method: "ListTransactions", tab: "Transactions", read: readTransactions},
 	{name: "transaction", method: "ListTransactions", under: "transactions", read: readTransaction},
 	{name: "waits", method: "ListLocks", tab: "Waits", read: readWaits},

@@ -19,14 +19,14 @@ type debt struct {
 const postponed = "later"
 
 var (
-	owesCommit = &debt{question{"commit", "How should what was committed be recorded?", []answer{
-		{"committed", "As committed", "The changes are in its data, or you will see to that. If the service comes back, it is still told to commit."},
-		{"rolled_back", "As lost", "The changes are missing there, while the other services keep theirs. If the service comes back, it is not told."},
+	owesCommit = &debt{question{"commit", "What about the changes that it had to commit?", []answer{
+		{"committed", "Count them as committed", "They are in its data, or you will check and add them later. If the service comes back, it is still told to commit."},
+		{"rolled_back", "Count them as lost", "They stay missing there, while the other services keep theirs. If the service comes back, it is not told."},
 	}}, "committed branch ends", "committed branches end", "without the service's confirmation. Its data may lack these changes."}
 
-	owesRollback = &debt{question{"rollback", "How should what was aborted be recorded?", []answer{
-		{"rolled_back", "As rolled back", "The change is not in its data, as was decided."},
-		{"committed", "As committed by mistake", "The change is in its data, although no other service has its part."},
+	owesRollback = &debt{question{"rollback", "What about the change that it had to roll back?", []answer{
+		{"rolled_back", "It is rolled back", "The change is not in its data, as was decided."},
+		{"committed", "It was committed by mistake", "The change is in its data, although no other service has its part."},
 	}}, "aborted branch ends", "aborted branches end", "without the service's confirmation."}
 
 	owesDecision = &debt{question{"decision", "Did it commit the transactions that it had to decide alone?", []answer{
