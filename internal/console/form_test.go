@@ -147,8 +147,11 @@ func TestSettlingTellsFailuresAndKeepsToItsPreview(t *testing.T) {
 	must(t, err)
 	bank.answer("prepare", 503, "")
 	bank.answer("rollback", 503, "")
-	alone := w.submit("preparing", op("bank-b", "c"))
-	w.awaitFailures(alone)
+	alone, err := w.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{op("bank-b", "c")}, Wait: wire.WaitNone, Timeout: wire.MaxTimeout})
+	must(t, err)
+	if r := w.request("settle?branch=1&id="+alone.ID, nil); !strings.Contains(r.body, "Your answer becomes the decision") {
+		t.Errorf("the form for a transaction in one phase: %+v", r)
+	}
 
 	b := newTab(t)
 	b.tolerate("status of 409")
@@ -163,7 +166,7 @@ func TestSettlingTellsFailuresAndKeepsToItsPreview(t *testing.T) {
 	b.see("1 step failed", "You settled 3 branches", ids[0][28:], "1 transaction is still open")
 	b.inspect("failures")
 	w.reach(ids[1], "hazard")
-	w.reach(alone, "aborted")
+	w.reach(alone.ID, "aborted")
 	w.reach(booked, "aborted")
 	w.reach(later, "preparing")
 }

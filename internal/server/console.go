@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/assent-tx/assent/internal/console"
 	"github.com/assent-tx/assent/internal/reason"
@@ -88,6 +89,20 @@ type consoleAPI struct {
 }
 
 func (a consoleAPI) Changed() { a.snapshots.Expire() }
+
+// Transaction soon settles for the current state: the answer about one that commits in one phase
+// waits for its service, which may be gone.
+func (a consoleAPI) Transaction(ctx context.Context, id string) (t wire.Transaction, err error) {
+	for _, wait := range []time.Duration{time.Second, 15 * time.Second} {
+		short, cancel := context.WithTimeout(ctx, wait)
+		t, err = a.guard.Transaction(short, id)
+		cancel()
+		if err == nil || problemOf(err).code.http < http.StatusInternalServerError {
+			break
+		}
+	}
+	return t, err
+}
 
 // Rollback is audited by its own name, also where it is a step of settling.
 func (a consoleAPI) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
