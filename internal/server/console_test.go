@@ -14,12 +14,19 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
+func browse(s *Server, path, accept string) *httptest.ResponseRecorder {
+	r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+	r.Header.Set("Accept", accept)
+	s.Handler().ServeHTTP(w, r)
+	return w
+}
+
 func TestConsoleCanBeTurnedOff(t *testing.T) {
 	for off, want := range map[bool][3]int{false: {303, 200, 404}, true: {404, 404, 404}} {
 		reg := prometheus.NewRegistry()
 		s := orPanic(New(Config{Coordinator: &fake{}, Registerer: reg, Gatherer: reg, NoConsole: off}))
 		t.Cleanup(s.Close)
-		if got := [3]int{ask(t, s, "GET", "/", "", "Accept", "text/html").Code, ask(t, s, "GET", "/console/", "").Code, ask(t, s, "GET", "/", "").Code}; got != want {
+		if got := [3]int{browse(s, "/", "text/html").Code, browse(s, "/console/", "*/*").Code, browse(s, "/", "*/*").Code}; got != want {
 			t.Errorf("off %t: %v, want %v", off, got, want)
 		}
 	}
@@ -35,9 +42,13 @@ func TestConsoleTakesACertificateAndAudits(t *testing.T) {
 		if line := `"event":"` + want + `","identity":"` + who + `","by":"certificate","address":"` + r.RemoteAddr + `","method":"WakeService"`; !strings.Contains(s.lines.String(), line) {
 			t.Errorf("no %s in %s", line, &s.lines)
 		}
-		if cookie := w.Header().Get("Set-Cookie"); want == "action" && !strings.Contains(cookie, "; Secure") {
-			t.Errorf("the cookie under TLS is %q", cookie)
-		}
+	}
+
+	r, w := httptest.NewRequest("POST", "https://localhost/console/login", strings.NewReader("token="+strings.TrimPrefix(s.bearer["read"], "Bearer "))), httptest.NewRecorder()
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	s.Handler().ServeHTTP(w, r)
+	if !strings.Contains(w.Header().Get("Set-Cookie"), "; Secure") {
+		t.Errorf("no secure cookie under TLS: status %d", w.Code)
 	}
 }
 
@@ -52,7 +63,7 @@ func (p *protectedAs) Cluster(context.Context) (wire.Cluster, error) {
 
 func TestConsoleWarnsOfOpenNodes(t *testing.T) {
 	for protection, want := range map[string]bool{wire.ProtectionNone: true, wire.ProtectionUpgrading: true, wire.ProtectionLoopback: false, wire.ProtectionFull: false} {
-		page := ask(t, newServer(t, &protectedAs{protection: protection}, Limits{}), "GET", "/console/", "").Body.String()
+		page := browse(newServer(t, &protectedAs{protection: protection}, Limits{}), "/console/", "*/*").Body.String()
 		if strings.Contains(page, `class="banner"`) != want {
 			t.Errorf("protection %s: want a banner: %t", protection, want)
 		}
