@@ -15,7 +15,7 @@ import (
 )
 
 // refreshEvery is the pace of the console's script.
-const refreshEvery = 2 * time.Second
+const refreshEvery = 4 * time.Second
 
 // viewedPages are dealt out to the viewers in turn.
 var viewedPages = []string{"findings", "transactions", "waits", "services", "cluster"}

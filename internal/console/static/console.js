@@ -1,8 +1,8 @@
 // Keeps a page current while somebody looks at it. Every page also works without this.
 
-const REFRESH_MS = 2000;
+const REFRESH_MS = 4000;
 const PATIENCE_MS = 10000;
-const OLD_MS = 6000;
+const OLD_MS = 10000;
 
 let shownAt = Date.now();
 let trouble = "";
