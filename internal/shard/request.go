@@ -36,8 +36,8 @@ func refusal(code reason.Code, subject string) *reason.Error {
 	case reason.ServiceDraining:
 		return reason.New(code, "wait until it is removed, then register it again", "service %q is being removed", subject)
 	case reason.InvalidService:
-		return reason.New(code, "wait until no transaction is open at the service, or remove it first",
-			"isolation and capabilities of service %q cannot change while transactions are open there", subject)
+		return reason.New(code, "remove the service and register it anew; with one shard it is enough that no transaction is open there",
+			"isolation and capabilities of service %q cannot change while transactions may be open there", subject)
 	case reason.IdentityMismatch:
 		return reason.New(code, "give this one another name; if the data behind the service has been replaced for good, remove the service first: assent service delete "+subject,
 			"service %q is registered with other data behind it", subject)
