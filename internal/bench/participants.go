@@ -32,7 +32,7 @@ type Participants struct {
 	stripes [64]stripe
 
 	clusterKeys []signature.ClusterKey // nil: calls are not checked
-	serviceKeys sync.Map               // derived from them, by the names of services
+	serviceKeys signature.Derived
 }
 
 const (

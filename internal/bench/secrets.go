@@ -96,16 +96,9 @@ func (p *Participants) verify(r *http.Request, body []byte) error {
 	if p.clusterKeys == nil {
 		return nil
 	}
-	known, ok := p.serviceKeys.Load(r.URL.RawQuery)
-	if !ok {
-		known = signature.Derive(p.clusterKeys, r.URL.RawQuery)
-	}
-	keys := known.([]signature.Key)
+	keys := p.serviceKeys.Of(p.clusterKeys, r.URL.RawQuery)
 	if _, err := signature.Verify(r.Header, keys, body); err != nil {
 		return err
-	}
-	if !ok {
-		p.serviceKeys.Store(r.URL.RawQuery, keys)
 	}
 	return signature.VerifySubject(r.Header, keys, signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: r.Header.Get("Assent-Action")})
 }

@@ -54,8 +54,8 @@ func (s Subject) id() string {
 // Sign adds a signature by each key to the header of a call, which must be complete otherwise.
 func Sign(h http.Header, keys []Key, s Subject, at time.Time, body []byte) {
 	id, seconds := s.id(), strconv.FormatInt(at.Unix(), 10)
-	h[idHeader], h[timeHeader] = []string{id}, []string{seconds}
-	h[signatureHeader] = []string{signatures(keys, id, seconds, body)}
+	values := []string{id, seconds, signatures(keys, id, seconds, body)} // one allocation
+	h[idHeader], h[timeHeader], h[signatureHeader] = values[0:1:1], values[1:2:2], values[2:]
 	if s.Action != "" {
 		h[actionHeader] = []string{signatures(keys, ofHeaders+id, seconds, told(h))}
 	}

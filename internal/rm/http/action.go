@@ -15,24 +15,28 @@ import (
 // coordinator's stands in headers. The status alone says whether it was done, so that every POST
 // endpoint that keeps Idempotency-Key can be one; the body is what it has returned.
 
+// actionHeaders is about how many headers a call of an action has in all: a map that grows costs more.
+const actionHeaders = 24
+
 // actionHeader adds what a call of an action says besides its body. Who keeps records of it, as the
 // SDK does, knows by this whose call it is, whether it is outdated, and what may be forgotten.
 func actionHeader(h http.Header, c *rm.Call) {
-	for name, value := range map[string]string{
-		"Assent-Transaction": c.Txn.String(),
-		"Assent-Branch":      strconv.FormatUint(uint64(c.Branch), 10),
-		"Assent-Service":     c.Service,
-		"Assent-Action":      c.Action,
-		"Assent-Cluster":     c.Cluster,
-		"Assent-Identity":    c.Identity,
-		"Assent-Token":       c.Token,
-		"Assent-Term":        strconv.FormatUint(c.Term, 10),
-		"Assent-Attempt":     strconv.FormatUint(uint64(c.Attempt), 10),
-		"Assent-Shard":       strconv.FormatUint(uint64(c.Shard), 10),
-		"Assent-Shards":      strconv.FormatUint(uint64(c.Shards), 10),
-	} {
-		if value != "" {
-			h[name] = []string{value}
+	fields := [...][2]string{ // one allocation for all values
+		{"Assent-Transaction", c.Txn.String()},
+		{"Assent-Branch", strconv.FormatUint(uint64(c.Branch), 10)},
+		{"Assent-Service", c.Service},
+		{"Assent-Action", c.Action},
+		{"Assent-Cluster", c.Cluster},
+		{"Assent-Identity", c.Identity},
+		{"Assent-Token", c.Token},
+		{"Assent-Term", strconv.FormatUint(c.Term, 10)},
+		{"Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10)},
+		{"Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10)},
+		{"Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10)},
+	}
+	for i := range fields {
+		if f := &fields[i]; f[1] != "" {
+			h[f[0]] = f[1:]
 		}
 	}
 	if c.AfterCommit {

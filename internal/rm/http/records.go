@@ -2,8 +2,9 @@ package rmhttp
 
 import (
 	"encoding/binary"
+	"errors"
 	"net"
-	"time"
+	"os"
 )
 
 const recordHeaderBytes = 5 // RFC 8446, 5.1: type, version, length of what follows
@@ -13,12 +14,16 @@ const recordHeaderBytes = 5 // RFC 8446, 5.1: type, version, length of what foll
 type records struct {
 	net.Conn
 	header [recordHeaderBytes]byte
-	have   int // bytes of header; 0: the last record is whole
-	left   int // bytes of the record still to come, once the header is whole
+	have   int  // bytes of header; 0: the last record is whole
+	left   int  // bytes of the record still to come, once the header is whole
+	shut   bool // nothing is read from the socket, as if a deadline had passed; TLS survives that
 }
 
 // Read implements net.Conn.
 func (r *records) Read(p []byte) (int, error) {
+	if r.shut {
+		return 0, os.ErrDeadlineExceeded
+	}
 	n, err := r.Conn.Read(p)
 	for b := p[:n]; len(b) > 0; {
 		if r.have < recordHeaderBytes {
@@ -36,19 +41,16 @@ func (r *records) Read(p []byte) (int, error) {
 	return n, err
 }
 
-var longAgo = time.Unix(1, 0)
-
 // quiet reports whether nothing has come on an idle connection that the next answer
 // could be taken for: in the socket, in what TLS has read ahead, or in what TLS has
 // decrypted. It does not wait.
 func (c *conn) quiet() bool {
 	if c.records != nil {
-		if c.records.have > 0 || c.SetReadDeadline(longAgo) != nil {
-			return false
-		}
-		// Past the deadline nothing is read from the socket: TLS gives what it has.
 		var b [1]byte
-		if n, err := c.link.Read(b[:]); n > 0 || !isTimeout(err) || c.records.have > 0 {
+		c.records.shut = true // so TLS gives what it has
+		n, err := c.link.Read(b[:])
+		c.records.shut = false
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.records.have > 0 {
 			return false
 		}
 	}

@@ -20,7 +20,7 @@ func (t *Transport) sign(h http.Header, c *rm.Call, body []byte) bool {
 	if c.Phase.Acts() {
 		about.Action = c.Action
 	}
-	signature.Sign(h, signature.Derive(t.signingKeys(), c.Service), about, time.Now(), body)
+	signature.Sign(h, t.serviceKeys.Of(t.signingKeys(), c.Service), about, time.Now(), body)
 	return true
 }
 

@@ -66,6 +66,7 @@ type Transport struct {
 	cancel      context.CancelFunc
 	credentials map[string]Credential
 	signingKeys func() []signature.ClusterKey
+	serviceKeys signature.Derived
 
 	mu   sync.RWMutex
 	urls map[string]*url.URL // parsed once; at most maxParsedURLs
@@ -230,12 +231,13 @@ func newRequest(u *url.URL, c *rm.Call, bodyBytes int) *http.Request {
 		key = append(key, '/')
 		key = strconv.AppendUint(key, uint64(c.First), 10)
 	}
-	header := http.Header{
-		"Content-Type":    contentType,
-		"User-Agent":      userAgent,
-		"Accept-Encoding": identity,
-		"Idempotency-Key": {string(key)},
+	room := 0
+	if c.Phase.Acts() {
+		room = actionHeaders
 	}
+	header := make(http.Header, room)
+	header["Content-Type"], header["User-Agent"], header["Accept-Encoding"] = contentType, userAgent, identity
+	header["Idempotency-Key"] = []string{string(key)}
 	if c.TraceParent != "" {
 		parent, state := trace.Split(c.TraceParent)
 		header["Traceparent"] = []string{parent}

@@ -1,0 +1,18 @@
+package signature
+
+import (
+	"reflect"
+	"testing"
+)
+
+func TestDerivedFollowsRotation(t *testing.T) {
+	var d Derived
+	old, next := NewClusterKey(), NewClusterKey()
+	for step, cluster := range [][]ClusterKey{{old}, {old}, {old, next}, {next}, {old}} {
+		for _, service := range []string{"bank-a", "bank-b"} {
+			if !reflect.DeepEqual(d.Of(cluster, service), Derive(cluster, service)) {
+				t.Errorf("step %d: %s gets other keys than are derived for it", step, service)
+			}
+		}
+	}
+}
