@@ -42,7 +42,15 @@ groups:
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentoutcomenotdelivered
 
       - alert: AssentHazardOpen
-        expr: max by (job, cluster) (assent_hazards_open) > 0
+        expr: max by (job, cluster) (assent_hazards_settled_as_decided) > 0
+        labels: {severity: warning, finding: hazard}
+        annotations:
+          summary: "What was settled by hand is not resolved yet"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assenthazardopen
+
+      # Nodes of earlier versions do not tell the two apart.
+      - alert: AssentHazardOpen
+        expr: max by (job, cluster) (assent_hazards_open - assent_hazards_settled_as_decided or assent_hazards_open) > 0
         labels: {severity: critical, finding: hazard}
         annotations:
           summary: "A transaction has a hazard that a person must resolve"

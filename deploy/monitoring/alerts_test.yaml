@@ -112,6 +112,30 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assenthazardopen
       - {alertname: AssentHazardOpen, eval_time: 2m, exp_alerts: []}
 
+  - name: what was settled as decided is a warning, and hides no hazard
+    interval: 1m
+    input_series:
+      - {series: 'assent_hazards_open{cluster="a", instance="a1"}', values: 0 500 501}
+      - {series: 'assent_hazards_settled_as_decided{cluster="a", instance="a1"}', values: 0 500 500}
+    alert_rule_test:
+      - {alertname: AssentHazardOpen, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentHazardOpen
+        eval_time: 1m
+        exp_alerts:
+          - &settled
+            exp_labels: {cluster: a, finding: hazard, severity: warning}
+            exp_annotations:
+              summary: "What was settled by hand is not resolved yet"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assenthazardopen
+      - alertname: AssentHazardOpen
+        eval_time: 2m
+        exp_alerts:
+          - *settled
+          - exp_labels: {cluster: a, finding: hazard, severity: critical}
+            exp_annotations:
+              summary: "A transaction has a hazard that a person must resolve"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assenthazardopen
+
   - name: stuck undos of all leaders add up
     interval: 1m
     input_series:

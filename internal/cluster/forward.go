@@ -347,7 +347,7 @@ func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQ
 	})
 }
 
-// admitted is a shard's part of a list, also if its leader is of a version that passes over age and reason.
+// admitted is a shard's part of a list, also if its leader is of a version that passes over age, reason and hazard.
 func admitted(q wire.ListQuery, ask func(wire.ListQuery) ([]wire.Transaction, error)) (list []wire.Transaction, _ error) {
 	const largestPage = 1000
 	for size := q.PageSize; ; q.PageSize = min(2*q.PageSize, largestPage) {

@@ -58,7 +58,11 @@ func (w *world) Locks(ctx context.Context, _ wire.LockQuery) (wire.LockPage, err
 }
 
 func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
-	return wire.TransactionPage{Transactions: w.byState[q.State]}, nil
+	list := slices.DeleteFunc(slices.Clone(w.byState[q.State]), func(t wire.Transaction) bool { return !q.Admits(&t, time.Now()) })
+	if len(list) > q.PageSize {
+		return wire.TransactionPage{Transactions: list[:q.PageSize], NextPageToken: "more"}, nil
+	}
+	return wire.TransactionPage{Transactions: list}, nil
 }
 
 func ago(d time.Duration) time.Time { return time.Now().Add(-d) }
@@ -77,7 +81,7 @@ func (w *world) queue(service, key, holder string, waiters ...string) {
 
 func (w *world) has(state, id string, b wire.Branch) {
 	b.Service = "a"
-	w.byState[state] = append(w.byState[state], wire.Transaction{ID: id, Branches: []wire.Branch{{Service: "b", State: "committed"}, b}})
+	w.byState[state] = append(w.byState[state], wire.Transaction{ID: id, Hazard: b.Hazard != "", Branches: []wire.Branch{{Service: "b", State: "committed"}, b}})
 }
 
 func (w *world) stop(i int) {
@@ -117,6 +121,13 @@ var cases = []struct {
 	{"settled", "warning hazard a", "1 transaction was settled", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
 	{"hazard", "critical hazard a", "resolve h ", func(w *world) {
 		w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}})
+		w.has("hazard", "h", wire.Branch{Hazard: "unknown"})
+	}},
+	{"settled is not yet checked", "warning hazard a", "Check the data", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
+	{"hazard behind a page of settled ones", "critical hazard a", "resolve h ", func(w *world) {
+		for i := range maxHazards {
+			w.has("hazard", fmt.Sprint(i), wire.Branch{Settlement: &wire.Settlement{}})
+		}
 		w.has("hazard", "h", wire.Branch{Hazard: "unknown"})
 	}},
 	{"down", "warning node_down n3", "If one more node stops", func(w *world) { w.stop(2) }},

@@ -26,7 +26,7 @@ func (s *Snapshot) ofHazards() (all []Finding) {
 
 func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "What was settled by hand at " + service + " is not resolved yet", Outlook: stays}
-	way := Way{Case: "Nothing is left to do", Advice: "Close each transaction with a note.", Action: Resolve}
+	way := Way{Case: "Check the data", Advice: "Make sure that it matches what was settled, then write down what you found.", Action: Resolve}
 	first, differ, held := list[0], 0, false
 	for _, t := range list {
 		held = held || slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == "held" })

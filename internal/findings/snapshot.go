@@ -86,7 +86,17 @@ func (s *Snapshot) readWaits(ctx context.Context, from Source) bool {
 func (s *Snapshot) readHazards(ctx context.Context, from Source) bool {
 	var err error
 	s.hazards, err = from.Transactions(ctx, wire.ListQuery{State: "hazard", PageSize: maxHazards})
-	return err == nil
+	if err != nil || s.hazards.NextPageToken == "" {
+		return err == nil
+	}
+	// Many that were settled as decided must not hide one that ended otherwise.
+	worst, err := from.Transactions(ctx, wire.ListQuery{State: "hazard", Hazard: true, PageSize: maxHazards})
+	if err != nil {
+		return false
+	}
+	settled := slices.DeleteFunc(s.hazards.Transactions, func(t wire.Transaction) bool { return t.Hazard })
+	s.hazards.Transactions = slices.Concat(worst.Transactions, settled)
+	return true
 }
 
 func (s *Snapshot) readServices(ctx context.Context, from Source) bool {

@@ -297,6 +297,9 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 		return nil, err
 	}
 	match := func(t *txn.Txn) bool {
+		if q.Hazard && !t.Hazard() { // spares the view
+			return false
+		}
 		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) || t.Posted() && slices.Contains(states, inOutbox)
 	}
 	now := time.Now()
@@ -305,7 +308,7 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 	var list []wire.Transaction
 	for more := true; more && len(list) < size; { // some may have moved on since the index was read
 		limit := size - len(list)
-		if q.OlderThan > 0 || q.Reason != "" {
+		if q.OlderThan > 0 || q.Reason != "" || q.Hazard {
 			limit = max(limit, siftedAtOnce)
 		}
 		found := n.runners[at].index.page(q.Service, states, after, limit, q.Newest)

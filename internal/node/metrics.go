@@ -239,6 +239,7 @@ var (
 	descDoubt   = prometheus.NewDesc("assent_transactions_in_doubt", "Decided transactions that some participant has not acknowledged.", nil, nil)
 	descAge     = prometheus.NewDesc("assent_in_doubt_age_seconds", "Age of the oldest decision that is not acknowledged; 0 if there is none.", nil, nil)
 	descHazards = prometheus.NewDesc("assent_hazards_open", "Transactions with a heuristic hazard or a branch that an operator ended, until they are resolved.", nil, nil)
+	descSettled = prometheus.NewDesc("assent_hazards_settled_as_decided", "Those of assent_hazards_open in which nothing contradicts the decision.", nil, nil)
 	descPosted  = prometheus.NewDesc("assent_posted_actions", "Actions that follow a commit and are to be done yet, or whose transaction is not decided.", nil, nil)
 	descStuck   = prometheus.NewDesc("assent_stuck_undos", "Undos that have failed for a minute and are still asked for, at the shards that this node leads.", nil, nil)
 	descAppends = prometheus.NewDesc("assent_log_appends_total", "Entries appended by this node's proposals.", nil, nil)
@@ -254,7 +255,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descOpen, descDone, descDoubt, descAge, descHazards, descPosted, descStuck, descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW} {
+	for _, d := range []*prometheus.Desc{descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descPosted, descStuck, descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW} {
 		ch <- d
 	}
 }
@@ -267,7 +268,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
 	defer cancel()
-	var open, done, doubt, hazards, posted, stuck, locks, waiters, queue, leading int
+	var open, done, doubt, hazards, settled, posted, stuck, locks, waiters, queue, leading int
 	var age, w float64
 	for _, r := range n.runners {
 		err := r.run(ctx, func(sh *shard.Shard) {
@@ -275,6 +276,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			open += st.Live()
 			done += st.Done()
 			hazards += st.Hazards()
+			settled += st.SettledAsDecided()
 			posted += st.Mail()
 			stuck += sh.StuckUndos()
 			locks += st.LockOwners()
@@ -322,6 +324,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descDoubt, float64(doubt))
 	gauge(descAge, age)
 	gauge(descHazards, float64(hazards))
+	gauge(descSettled, float64(settled))
 	gauge(descPosted, float64(posted))
 	gauge(descStuck, float64(stuck))
 	gauge(descLocks, float64(locks))

@@ -71,3 +71,28 @@ func TestSettle(t *testing.T) {
 		t.Fatalf("%+v %v", closed, err)
 	}
 }
+
+func TestSettledAsDecidedIsToldFromAHazard(t *testing.T) {
+	o := startObserved(t, 1)
+	lost := newFake(t, "lost")
+	o.register(newFake(t, "a"), nil)
+	o.register(lost, nil)
+	lost.script(func(phase string) (int, string) {
+		if phase == "commit" {
+			return 500, `{}`
+		}
+		return 200, `{"vote":"yes"}`
+	})
+	var last string
+	for _, outcome := range []string{"committed", "committed", "rolled_back"} {
+		last = o.submit(wire.Submission{Operations: []wire.Operation{op("a", "x"), op("lost", "y")}}).ID
+		if _, err := o.node.Settle(t.Context(), last, "2", wire.Settlement{Outcome: outcome, Reason: "seen", Force: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o.meters("settled", map[string]float64{"hazards_open": 3, "hazards_settled_as_decided": 2})
+	page, err := o.node.Transactions(t.Context(), wire.ListQuery{State: "hazard", Hazard: true, PageSize: 1})
+	if err != nil || len(page.Transactions) != 1 || page.Transactions[0].ID != last || page.NextPageToken != "" {
+		t.Errorf("%+v %v", page, err)
+	}
+}

@@ -444,6 +444,16 @@ func (s *State) Live() int { return s.live }
 // that an operator ended.
 func (s *State) Hazards() int { return len(s.hazards) }
 
+// SettledAsDecided counts those of Hazards in which nothing contradicts the decision.
+func (s *State) SettledAsDecided() (n int) {
+	for _, id := range s.hazards {
+		if !s.txns[id].Hazard() {
+			n++
+		}
+	}
+	return n
+}
+
 // Watermark is W in Unix ms: an id at or below it without a record is expired. So are
 // some above it: see Past.
 func (s *State) Watermark() uint64 { return s.watermark }

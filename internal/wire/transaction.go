@@ -172,10 +172,14 @@ type ListQuery struct {
 
 	OlderThan time.Duration `json:"OlderThan,omitzero"` // only those that began at least so long ago
 	Reason    string        `json:"Reason,omitzero"`    // only those that were aborted for it
+	Hazard    bool          `json:"Hazard,omitzero"`    // only those with Transaction.Hazard
 }
 
-// Admits reports whether a transaction has the age and the reason that are asked for.
+// Admits reports whether a transaction has the age, the reason and the hazard that are asked for.
 func (q *ListQuery) Admits(t *Transaction, now time.Time) bool {
+	if q.Hazard && !t.Hazard {
+		return false
+	}
 	began := t.Began
 	if began.IsZero() { // it was rolled back before
 		began = t.Decided
