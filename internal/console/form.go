@@ -13,6 +13,7 @@ import (
 // form is an action before it is taken: its effects, and what the operator has to say.
 type form struct {
 	Lead      string
+	First     template.HTML // what is better done before
 	Effects   []effect
 	Questions []question
 	Fields    []field

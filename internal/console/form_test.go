@@ -263,3 +263,49 @@ func TestTransferDrainAndUndo(t *testing.T) {
 	b.confirm("back")
 	w.wantAudit("undrain", "", "back")
 }
+
+func TestNewWorkForALostServiceIsStoppedBeforeSettling(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	bank, _ := w.owingBank("a")
+	bank.Close()
+	w.awaitFailures(w.submit("preparing", op("bank-a", "b"), op("bank-b", "b")))
+
+	b := newTab(t)
+	b.open(w.console + "settle?service=bank-b")
+	b.use("Remove the service first")
+	b.see("2 open transactions")
+	b.confirm("fire")
+	b.see("bank-b takes no new work", "2 keys become free")
+	if _, err := w.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{op("bank-b", "c")}, Wait: wire.WaitNone}); err == nil {
+		t.Error("new work is taken")
+	}
+	b.click("If you are not sure")
+	b.confirm("fire")
+	b.see("The keys are free", "Check the data")
+
+	b.open(w.console + "remove?service=bank-a&back=settle%3Fservice%3Dbank-a")
+	b.confirm("retired")
+	eventually(t, "bank-a is removed", func() bool {
+		_, err := w.Service(t.Context(), "bank-a")
+		return err != nil
+	})
+}
+
+func TestABranchThatVotedNoIsSettledToo(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	bank, _ := w.owingBank()
+	bank.answer("prepare", 200, `{"vote":"no"}`)
+	bank.answer("rollback", 503, "")
+	id := w.submit("aborting", op("bank-a", "a"), op("bank-b", "a"))
+	w.awaitFailures(id)
+
+	b := newTab(t)
+	b.open(w.console + "transaction?id=" + id)
+	b.see("Settle by hand")
+	b.open(w.console + "settle?service=bank-b")
+	b.see("1 key becomes free", "1 aborted branch")
+	b.confirm("gone")
+	w.reach(id, "aborted")
+}

@@ -94,7 +94,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 	form := url.Values{"reason": {"test"}, "commit": {"committed"}, "commit.branches": {ids[0] + "/2"}}
 	for _, page := range []string{
 		"ask?service=bank-b", "address?service=bank-b", "settle?service=bank-b", "rollback?id=" + waiting,
-		"resolve", "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
+		"remove?service=bank-b", "resolve", "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
 	} {
 		for _, form := range []url.Values{nil, form} {
 			if r := w.request(page, form); !strings.HasPrefix(r.header.Get("Location"), "login?") {

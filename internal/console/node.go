@@ -34,6 +34,7 @@ type Operator interface {
 	// Changed has the next snapshot show what was done.
 	Changed()
 	Wake(ctx context.Context, service string) (wire.Waking, error)
+	DeleteService(ctx context.Context, name string) (wire.Service, error)
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
 	Rollback(ctx context.Context, id string) (wire.Transaction, error)

@@ -33,6 +33,7 @@ var pages = []page{
 
 	{name: "ask", method: "WakeService", act: ask},
 	{name: "address", method: "PutService", under: "services", read: previewAddress, act: changeAddress},
+	{name: "remove", method: "DeleteService", under: "services", read: previewRemove, act: remove},
 	{name: "settle", method: "SettleBranch", under: "transactions", read: previewSettle, act: settle},
 	{name: "rollback", method: "RollbackTransaction", under: "transactions", read: previewRollback, act: rollback},
 	{name: "resolve", method: "ResolveTransaction", under: "transactions", read: previewResolve, act: resolve},

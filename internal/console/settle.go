@@ -78,6 +78,13 @@ func previewSettle(ctx context.Context, v *visit) (view, error) {
 		f.Hidden[state] = strings.Join(o.undecided[state], " ")
 		undecided = append(undecided, o.undecided[state]...)
 	}
+	if len(undecided) > 0 && s.State == "active" {
+		const why = "If clients still send it work, that locks keys again."
+		f.First = why + " Stop them first, or have somebody with the role register remove the service."
+		if v.May("DeleteService", s.Name) {
+			f.First = markup(why+` <a href="%s">Remove the service first…</a>`, v.Form("remove", "service", s.Name))
+		}
+	}
 	f.add(counted(len(undecided), "undecided transaction that needs this service is", "undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
 	return view{Title: title, Data: f}, nil
 }
@@ -194,5 +201,5 @@ func (v *visit) stillLocked(ctx context.Context, service string) string {
 		return "The keys are free, and nothing is open at " + service + ". Next, check the data and resolve what you settled."
 	}
 	return count(len(o.ids), "transaction is", "transactions are") + " still open at " + service +
-		". If new ones keep coming, stop its clients or run “assent service delete " + service + "”, then settle again."
+		". If new ones keep coming, stop its clients or remove the service, then settle again."
 }

@@ -20,7 +20,7 @@ const postponed = "later"
 
 var (
 	owesCommit = &debt{question{"commit", "What about the changes that it had to commit?", []answer{
-		{"committed", "Count them as committed", "They are in its data, or you will check and add them later. If the service comes back, it is still told to commit."},
+		{"committed", "Count them as committed", "If you are not sure, choose this, and check its data later. If the service comes back, it is still told to commit."},
 		{"rolled_back", "Count them as lost", "They stay missing there, while the other services keep theirs. If the service comes back, it is not told."},
 	}}, "committed branch ends", "committed branches end", "without the service's confirmation. Its data may lack these changes."}
 
@@ -58,7 +58,7 @@ func debtOf(t *wire.Transaction, b *wire.Branch) *debt {
 		return nil
 	case b.State == "committing":
 		return owesCommit
-	case b.State == "rolling_back":
+	case b.State == "rolling_back", refusedAndOwes(t, b):
 		return owesRollback
 	case b.State == "undoing", b.State == "stuck":
 		return owesUndo
@@ -66,6 +66,17 @@ func debtOf(t *wire.Transaction, b *wire.Branch) *debt {
 		return owesAction
 	}
 	return nil
+}
+
+// refusedAndOwes: a branch that voted no is told to roll back too, and is "refused" before and after it confirms.
+// It has not confirmed if that call fails, or if the transaction waits for no other branch.
+func refusedAndOwes(t *wire.Transaction, b *wire.Branch) bool {
+	if b.State != "refused" || b.Action != "" || b.Settlement != nil || t.State != "aborting" {
+		return false
+	}
+	return b.LastError != "" || !slices.ContainsFunc(t.Branches, func(other wire.Branch) bool {
+		return other.State != "refused" && debtOf(t, &other) != nil
+	})
 }
 
 // undecidedStates are in the order of rolling back: who waits must not get the keys of who prepares.

@@ -24,6 +24,9 @@ type branch struct{ *wire.Branch }
 
 // Owes reports whether its service has been asked and has not answered.
 func (b branch) Owes() bool {
+	if b.State == "refused" { // it is told to roll back too
+		return b.Action == "" && b.Settlement == nil && b.LastError != ""
+	}
 	return slices.Contains([]string{"executing", "preparing", "committing", "rolling_back", "acting", "undoing", "stuck"}, b.State)
 }
 

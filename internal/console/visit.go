@@ -42,6 +42,7 @@ func (v *visit) Here() string {
 //
 //	ask       service (POST only)
 //	address   service
+//	remove    service
 //	settle    service, or id and branch
 //	rollback  id
 //	resolve   id, service, or nothing for all

@@ -118,6 +118,11 @@ var cases = []struct {
 		w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: "disk full"})
 		w.queue("a", "k", "h", "t")
 	}},
+	{"one branch that voted no", "critical not_delivered a", "disk full", func(w *world) {
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdue)}
+		w.has("in_doubt", "h", wire.Branch{State: "refused", LastError: "disk full"})
+		w.queue("a", "k", "h", "t")
+	}},
 	{"settled", "warning hazard a", "1 transaction was settled", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
 	{"hazard", "critical hazard a", "resolve h ", func(w *world) {
 		w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}})

@@ -137,7 +137,7 @@ func (s *Snapshot) owing(kind Kind, v *wire.Service, w *waits) Finding {
 	var ids []string
 	for _, t := range s.samples[name].Transactions {
 		for _, b := range t.Branches {
-			if b.Service == name && (b.State == "stuck" || b.State == "committing" || b.State == "rolling_back") {
+			if b.Service == name && (b.State == "stuck" || b.State == "committing" || b.State == "rolling_back" || b.State == "refused" && b.LastError != "") {
 				ids = append(ids, t.ID)
 				if f.Said == "" { // each call that succeeds clears that of the service
 					f.Said = b.LastError

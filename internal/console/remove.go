@@ -1,0 +1,46 @@
+package console
+
+import (
+	"context"
+	"time"
+
+	"github.com/assent-tx/assent/internal/reason"
+)
+
+// removePatience limits the wait for open transactions: those of a lost service never end by themselves.
+const removePatience = 3 * time.Second
+
+func previewRemove(ctx context.Context, v *visit) (view, error) {
+	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	if err != nil {
+		return view{}, err
+	}
+	title := "Remove " + s.Name
+	if s.State != "active" {
+		return nothingToDo(title, "%s already takes no new work.", s.Name)
+	}
+	f := &form{
+		Lead:   "New transactions that need it are refused at once, so they lock no keys. If it comes back, it has to register again.",
+		Button: "Remove service", Final: true,
+	}
+	f.add(effect{N: 1, Text: "registration is removed as soon as nothing is open there."})
+	f.add(counted(s.OpenTransactions, "open transaction still has", "open transactions still have", "to end or be settled."))
+	return view{Title: title, Data: f}, nil
+}
+
+func remove(ctx context.Context, v *visit) (told, error) {
+	brief, cancel := context.WithTimeout(ctx, removePatience)
+	defer cancel()
+	name := v.Query.Get("service")
+	s, err := v.api.DeleteService(brief, name)
+	if err != nil && !refusedAs(err, reason.PermissionDenied) { // the answer of a leader at another node may come too late
+		if now, unread := v.api.Service(ctx, name); unread == nil && now.State == "draining" {
+			err = nil
+		}
+	}
+	if s.State == "removed" {
+		v.Query.Del("back") // that page was about the service
+		return told{Text: "You removed " + name + "."}, err
+	}
+	return told{Text: name + " takes no new work.", More: "It is removed when nothing is open there."}, err
+}
