@@ -32,8 +32,8 @@ const (
 // pool keeps connections to participants and sends requests over them: one at a
 // time on each, written and read by the goroutine that asks. http.Transport
 // starts two goroutines for each connection and hands every request to both,
-// which costs a coordinator on two cores a third of its throughput. The format
-// is still net/http's: Request.Write and ReadResponse. HTTP/1.1, no proxy, no
+// which costs a coordinator on two cores a third of its throughput. Answers
+// are still read by net/http's ReadResponse. HTTP/1.1, no proxy, no
 // redirects, no compression.
 type pool struct {
 	cfg    Config
@@ -153,7 +153,7 @@ func (p *pool) exchange(c *conn, req *http.Request, try *queue.Attempt) (*respon
 		return fail(&brokenBeforeAnswerError{err})
 	}
 	begun := time.Now()
-	writeErr := req.Write(c.bw)
+	writeErr := write(c.bw, req)
 	if writeErr == nil {
 		writeErr = c.bw.Flush()
 	}

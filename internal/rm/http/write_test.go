@@ -1,0 +1,57 @@
+package rmhttp
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/rm"
+)
+
+// TestWriteAsTheLibrary: a server reads the same request, whichever of the two has written it.
+func TestWriteAsTheLibrary(t *testing.T) {
+	for _, target := range []string{"http://hotel/book", "https://[::1]:8443", "http://[fe80::1%25eth0]/a%2Fb?c=d", "http://bücher.example/ä ö"} {
+		u, err := url.Parse(target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, value := range []string{"plain", " blanks ", "two\r\nLines: 1", "ü", strings.Repeat("long", 2000)} {
+			for _, body := range []string{"", "1", strings.Repeat("x", 10_000)} {
+				request := func() *http.Request {
+					req := newRequest(u, &rm.Call{Phase: rm.Do, Action: "book", Identity: value}, len(body))
+					req.Body = io.NopCloser(strings.NewReader(body))
+					return req
+				}
+				got := asRead(t, func(w *bufio.Writer) error { return write(w, request()) })
+				want := asRead(t, func(w *bufio.Writer) error { return request().Write(w) })
+				if got != want {
+					t.Errorf("%.500q\ninstead of\n%.500q", got, want)
+				}
+			}
+		}
+	}
+}
+
+func asRead(t *testing.T, send func(*bufio.Writer) error) string {
+	t.Helper()
+	var sent bytes.Buffer
+	w := bufio.NewWriter(&sent)
+	if err := errors.Join(send(w), w.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	req, err := http.ReadRequest(bufio.NewReader(&sent))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := httputil.DumpRequest(req, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
