@@ -55,6 +55,9 @@ func (c *serveCmd) limits() server.Limits {
 
 func (c *serveCmd) shard() shard.Config {
 	s := shard.DefaultConfig()
+	if c.Peer == "" { // appends overlap to hide the way to other nodes; one disk syncs them in turn anyway
+		s.OverlapCommands *= 4
+	}
 	s.MaxOpenTransactions = c.MaxOpenTransactions
 	s.MaxWaitingRequests = c.MaxWaitingRequests
 	s.MaxKeyWaiters = c.MaxKeyWaiters
