@@ -83,7 +83,7 @@ func (n *Node) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 		return wire.Transaction{}, err
 	}
 	token := shard.Token(n.tokens.Add(1))
-	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(nil, b), Locks: b.Locks, Wait: wait}, &shard.Cancel{ID: id})
+	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Wait: wait}, &shard.Cancel{ID: id})
 	return n.computed(&rep)
 }
 

@@ -3,6 +3,7 @@ package rest
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 )
@@ -13,5 +14,15 @@ func TestPayloadsAreWrittenAsTheyAre(t *testing.T) {
 	sent, err := Encode(&SubmitBody{Operations: []OperationBody{{Service: "a", Payload: jsontext.Value(payload)}}})
 	if err != nil || !strings.Contains(string(sent), payload) {
 		t.Errorf("sent is %s, %v", sent, err)
+	}
+}
+
+func TestTimeHasMilliseconds(t *testing.T) {
+	for _, ns := range []int{0, 999_999, 7e6, 120e6, 999_999_999} {
+		at := time.Date(2026, 1, 1, 0, 30, 0, ns, time.FixedZone("", 3600))
+		got, err := Encode(Time{at})
+		if want := at.UTC().Format(`"2006-01-02T15:04:05.000Z07:00"`); err != nil || string(got) != want {
+			t.Errorf("%s, %v; want %s", got, err, want)
+		}
 	}
 }

@@ -71,11 +71,12 @@ type Time struct{ time.Time }
 // TimeOf is t in an answer.
 func TimeOf(t time.Time) Time { return Time{t} }
 
-const timeLayout = "2006-01-02T15:04:05.000Z07:00"
-
 // MarshalJSONTo writes the time as text.
 func (t Time) MarshalJSONTo(enc *jsontext.Encoder) error {
-	return enc.WriteToken(jsontext.String(t.UTC().Format(timeLayout)))
+	// Package time is fast for this layout alone, so the milliseconds are put in before its Z.
+	text := t.UTC().AppendFormat(append(enc.AvailableBuffer(), '"'), time.RFC3339)
+	ms := t.Nanosecond() / 1e6
+	return enc.WriteValue(append(text[:len(text)-1], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z', '"'))
 }
 
 // UnmarshalJSONFrom accepts any time in RFC 3339.

@@ -331,6 +331,9 @@ func (s *Shard) fireOutbox() {
 // fullOutbox refuses new work that a service's outbox has no room for. Whoever needs none of it goes on.
 // An empty one takes any request, since waiting would make no more room.
 func (s *Shard) fullOutbox(command []byte) *reason.Error {
+	if s.st.Mail() == 0 {
+		return nil // without decoding the command
+	}
 	for _, m := range txn.CommandMail(command) {
 		actions, bytes := s.st.MailAt(m.Service)
 		if mutant.On("one-outbox-for-all") {

@@ -20,7 +20,7 @@ var Interactive = Work{1}
 
 // WorkOf is the work of the branches of a submission.
 func WorkOf(branches []txn.BeginBranch) Work {
-	var b []byte
+	b := make([]byte, 0, 256)
 	for i := range branches {
 		b = appendWork(b, branches[i].Service, uint32(len(branches[i].Ops)), &branches[i].Digest, branches[i].After)
 	}
@@ -31,7 +31,7 @@ func workOf(t *txn.Txn) Work {
 	if t.Interactive {
 		return Interactive
 	}
-	var b []byte
+	b := make([]byte, 0, 256)
 	for i := range t.Branches {
 		b = appendWork(b, t.Branches[i].Service, t.Branches[i].Count, &t.Branches[i].Digest, t.Branches[i].After)
 	}

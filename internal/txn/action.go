@@ -419,6 +419,7 @@ func (s *State) mail(t *Txn, i, by int) {
 	if b := &t.Branches[i]; b.Act != nil && b.Act.Kind == Retriable {
 		v := s.served[b.Service]
 		v.mail += by
+		s.allMail += by
 		for _, payload := range b.Ops {
 			v.mailBytes += by * (len(payload) + opBytes)
 		}
@@ -426,12 +427,7 @@ func (s *State) mail(t *Txn, i, by int) {
 }
 
 // Mail counts the actions that follow commits, of all services: see MailAt.
-func (s *State) Mail() (n int) {
-	for _, v := range s.served { // order does not matter: a sum
-		n += v.mail
-	}
-	return n
-}
+func (s *State) Mail() int { return s.allMail }
 
 // MailAt is how much is to be done at a service after commits, those that are not yet decided
 // included.

@@ -370,6 +370,8 @@ type State struct {
 	// which are kept for longer than others: it is not derived.
 	outbox map[txnid.ID]struct{}
 	sagas  doneQueue
+	// allMail is the sum of every service's mail.
+	allMail int
 	// owedBytes are those of the payloads that are kept for decided branches, up to MaxOwedBytes.
 	owedBytes int
 

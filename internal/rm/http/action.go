@@ -15,9 +15,6 @@ import (
 // coordinator's stands in headers. The status alone says whether it was done, so that every POST
 // endpoint that keeps Idempotency-Key can be one; the body is what it has returned.
 
-// actionHeaders is about how many headers a call of an action has in all: a map that grows costs more.
-const actionHeaders = 24
-
 // actionHeader adds what a call of an action says besides its body. Who keeps records of it, as the
 // SDK does, knows by this whose call it is, whether it is outdated, and what may be forgotten.
 func actionHeader(h http.Header, c *rm.Call) {

@@ -91,6 +91,9 @@ func (t *Transport) Close() {
 // bodies of answers; decoding copies what it keeps.
 var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
+// headers of requests, empty. That of an action is the largest thing that its call would allocate.
+var headers = sync.Pool{New: func() any { return http.Header{} }}
+
 const maxPooledBytes = 64 << 10
 
 // Ask implements queue.Transport.
@@ -110,6 +113,10 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	encoded := encode(c)
 	open := func() io.ReadCloser { return io.NopCloser(bytes.NewReader(encoded)) }
 	req := newRequest(u, c, len(encoded))
+	defer func() {
+		clear(req.Header)
+		headers.Put(req.Header)
+	}()
 	req.Body = open()
 	action := e.Actions[c.Action]
 	hidden, err := t.authorize(req.Header, action.Credential, u)
@@ -231,11 +238,7 @@ func newRequest(u *url.URL, c *rm.Call, bodyBytes int) *http.Request {
 		key = append(key, '/')
 		key = strconv.AppendUint(key, uint64(c.First), 10)
 	}
-	room := 0
-	if c.Phase.Acts() {
-		room = actionHeaders
-	}
-	header := make(http.Header, room)
+	header := headers.Get().(http.Header)
 	header["Content-Type"], header["User-Agent"], header["Accept-Encoding"] = contentType, userAgent, identity
 	header["Idempotency-Key"] = []string{string(key)}
 	if c.TraceParent != "" {
