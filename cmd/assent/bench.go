@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"syscall"
@@ -81,15 +82,7 @@ func (c *benchCmd) Run() error {
 		return err
 	}
 	if c.Suite {
-		suite, err := bench.RunSuite(ctx, self, c.Dir, os.Stderr)
-		if err != nil {
-			return err
-		}
-		if c.Output == "json" {
-			return printJSON(suite)
-		}
-		suite.Print(os.Stdout)
-		return nil
+		return c.print(bench.RunSuite(ctx, self, c.Dir, os.Stderr))
 	}
 	if c.Scaling {
 		scaling, err := bench.RunScaling(ctx, self, c.Dir, c.Tables, os.Stderr)
@@ -124,29 +117,13 @@ func (c *benchCmd) Run() error {
 		Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
 	}
 	if c.TLS || c.Token {
-		report, err := bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr)
-		if err != nil {
-			return err
-		}
-		if c.Output == "json" {
-			return printJSON(report)
-		}
-		report.Print(os.Stdout)
-		return nil
+		return c.print(bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr))
 	}
 	if c.Viewers > 0 {
 		if err := c.onItsOwn("--viewers"); err != nil {
 			return err
 		}
-		report, err := bench.RunViewers(ctx, cfg, c.Viewers, os.Stderr)
-		if err != nil {
-			return err
-		}
-		if c.Output == "json" {
-			return printJSON(report)
-		}
-		report.Print(os.Stdout)
-		return nil
+		return c.print(bench.RunViewers(ctx, cfg, c.Viewers, os.Stderr))
 	}
 	if c.ByHand != "" {
 		if err := c.onItsOwn("--by-hand"); err != nil {
@@ -155,15 +132,7 @@ func (c *benchCmd) Run() error {
 		if err := readDSN("--by-hand", &c.ByHand); err != nil {
 			return err
 		}
-		report, err := bench.RunByHand(ctx, cfg, c.ByHand, os.Stderr)
-		if err != nil {
-			return err
-		}
-		if c.Output == "json" {
-			return printJSON(report)
-		}
-		report.Print(os.Stdout)
-		return nil
+		return c.print(bench.RunByHand(ctx, cfg, c.ByHand, os.Stderr))
 	}
 	switch {
 	case c.Participants == "http" && len(c.DSN) > 0:
@@ -171,7 +140,11 @@ func (c *benchCmd) Run() error {
 	case c.Participants != "http" && len(c.DSN) == 0:
 		return &exitError{exitUsage, errors.New("--participants " + c.Participants + " needs databases: give --dsn once for each participant")}
 	}
-	report, err := bench.Run(ctx, cfg, os.Stderr)
+	return c.print(bench.Run(ctx, cfg, os.Stderr))
+}
+
+// print writes what a measurement has returned.
+func (c *benchCmd) print(report interface{ Print(w io.Writer) }, err error) error {
 	if err != nil {
 		return err
 	}
