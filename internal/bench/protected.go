@@ -14,19 +14,27 @@ import (
 type Protection struct {
 	TLS   bool `json:"tls"`   // from clients, between nodes, and to participants
 	Token bool `json:"token"` // clients log in, and participants check the signature of each call
+
+	plainCalls bool // no TLS to participants, whatever the others have
 }
 
-// ProtectedReport is what RunProtected found. Its two reports have no floor.
+// ProtectedReport is what RunProtected found. Its reports have no floor.
 type ProtectedReport struct {
 	Protection
 	Plain     *Report   `json:"plain"`
 	Protected *Report   `json:"protected"`
 	Ratio     float64   `json:"ratio_to_plain"` // the median of Ratios
 	Ratios    []float64 `json:"ratios"`         // of the rates in each round
+
+	// Own is the same without TLS to participants, which their registration chooses: what the
+	// coordinator's own protection costs. It is nil unless both TLS and tokens are measured.
+	Own       *Report   `json:"http_participants,omitempty"`
+	OwnRatio  float64   `json:"http_participants_ratio,omitempty"`
+	OwnRatios []float64 `json:"http_participants_ratios,omitempty"`
 }
 
-// RunProtected measures two coordinators in turns, each with participants of its own: one with a
-// protection, one without.
+// RunProtected measures coordinators in turns, each with participants of its own: with a
+// protection, and without.
 func RunProtected(ctx context.Context, cfg Config, p Protection, progress io.Writer) (*ProtectedReport, error) {
 	if cfg.Dir != "" {
 		if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
@@ -46,7 +54,14 @@ func RunProtected(ctx context.Context, cfg Config, p Protection, progress io.Wri
 	}
 	r := &ProtectedReport{Protection: p}
 	err := side(Protection{}, func(plain *run) error {
-		return side(p, func(protected *run) error { return r.measure(ctx, plain, protected, progress) })
+		return side(p, func(protected *run) error {
+			if !p.TLS || !p.Token {
+				return r.measure(ctx, progress, &turns{b: plain}, &turns{b: protected})
+			}
+			return side(Protection{TLS: true, Token: true, plainCalls: true}, func(own *run) error {
+				return r.measure(ctx, progress, &turns{b: plain}, &turns{b: protected}, &turns{b: own})
+			})
+		})
 	})
 	return r, err
 }
@@ -83,24 +98,36 @@ func (t *turns) take(ctx context.Context) error {
 
 func (t *turns) report() *Report { return t.b.report(t.rounds, t.spent, t.total) }
 
-func (r *ProtectedReport) measure(ctx context.Context, plain, protected *run, progress io.Writer) error {
-	sides := []*turns{{b: plain}, {b: protected}}
+// ratios are those of the rates in each round.
+func (t *turns) ratios(to *turns) (list []float64) {
+	for i := range t.rounds {
+		list = append(list, math.Round(t.rounds[i].txns.rate()/to.rounds[i].txns.rate()*1000)/1000)
+	}
+	return list
+}
+
+// measure takes the sides in the order of the report's fields.
+func (r *ProtectedReport) measure(ctx context.Context, progress io.Writer, sides ...*turns) error {
+	rounds := sides[0].b.cfg.Rounds
 	for _, t := range sides {
 		if err := t.b.warmUp(ctx); err != nil {
 			return fmt.Errorf("warm-up: %w", err)
 		}
 	}
-	for i := range plain.cfg.Rounds {
-		for k := range sides { // each goes first in every other round
-			if err := sides[(i+k)%2].take(ctx); err != nil {
+	for i := range rounds {
+		for k := range sides { // they take turns in going first
+			if err := sides[(i+k)%len(sides)].take(ctx); err != nil {
 				return err
 			}
 		}
 		without, with := sides[0].rounds[i].txns.rate(), sides[1].rounds[i].txns.rate()
-		r.Ratios = append(r.Ratios, math.Round(with/without*1000)/1000)
-		fmt.Fprintf(progress, "round %d of %d: %7.0f txn/s protected, %7.0f plain, ratio %.2f\n", i+1, plain.cfg.Rounds, with, without, with/without)
+		fmt.Fprintf(progress, "round %d of %d: %7.0f txn/s protected, %7.0f plain, ratio %.2f\n", i+1, rounds, with, without, with/without)
 	}
-	r.Plain, r.Protected, r.Ratio = sides[0].report(), sides[1].report(), median(r.Ratios)
+	r.Plain, r.Protected, r.Ratios = sides[0].report(), sides[1].report(), sides[1].ratios(sides[0])
+	if len(sides) > 2 {
+		r.Own, r.OwnRatios = sides[2].report(), sides[2].ratios(sides[0])
+	}
+	r.Ratio, r.OwnRatio = median(r.Ratios), median(r.OwnRatios)
 	return nil
 }
 
@@ -121,4 +148,8 @@ func (r *ProtectedReport) Print(w io.Writer) {
 	row("plain", p)
 	row(name, r.Protected)
 	fmt.Fprintf(w, "%-26s %8.2f   rounds: %v\n", "ratio_to_plain", r.Ratio, r.Ratios)
+	if r.Own != nil {
+		row("same, http participants", r.Own)
+		fmt.Fprintf(w, "%-26s %8.2f   rounds: %v\n", "http_participants_ratio", r.OwnRatio, r.OwnRatios)
+	}
 }

@@ -40,6 +40,9 @@ func newSecrets(dir string, p Protection, nodes int) (s secrets, err error) {
 		s.tls = &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: ca.Pool()}
 		s.participantFlags = []string{"--tls-cert", write("api.pem", pair.Cert), "--tls-key", write("api.key", pair.Key)}
 		s.serveFlags = append([]string{"--participant-ca", write("ca.pem", ca.Cert)}, s.participantFlags...)
+		if p.plainCalls {
+			s.participantFlags = nil
+		}
 	}
 	if p.TLS && nodes > 1 {
 		ca, pair, err := certify("peers")

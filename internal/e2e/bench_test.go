@@ -124,7 +124,8 @@ func benchReport[T any](t testing.TB, flags ...string) *T {
 // TestBenchProtected: its participants refuse a call that is not signed, so the audit passes only if all were.
 func TestBenchProtected(t *testing.T) {
 	r := benchReport[bench.ProtectedReport](t, "--tls", "--token", "--concurrency", "8", "--rounds", "2", "--duration", "400ms", "--warmup", "50ms")
-	if !r.TLS || !r.Token || r.Plain.Transactions == 0 || r.Protected.Transactions == 0 || len(r.Ratios) != 2 || r.Ratio <= 0 {
+	if !r.TLS || !r.Token || r.Plain.Transactions == 0 || r.Protected.Transactions == 0 || len(r.Ratios) != 2 || r.Ratio <= 0 ||
+		r.Own.Transactions == 0 || len(r.OwnRatios) != 2 || r.OwnRatio <= 0 {
 		t.Errorf("%+v", r)
 	}
 }
