@@ -33,6 +33,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		log.Warn(note)
 	}
 	go keepHeapFloor(ctx)
+	addSyncThread()
 
 	hosts, err := c.hosts(log)
 	if err != nil {

@@ -233,7 +233,7 @@ func (r *runner) report() {
 	old := r.status.Load()
 	h := wire.ShardHealth{Shard: r.idx, Leading: leading, Term: st.Term(), Applied: st.Applied(), Open: st.Live(), Hazards: st.Hazards()}
 	if *old != h {
-		r.status.Store(&h)
+		r.status.Store(new(h)) // so h is not allocated at every turn
 	}
 }
 

@@ -13,7 +13,7 @@ const maxKeyed = 64
 // hasher keeps HMACs for their next use: setting one up costs more than hashing a call.
 type hasher struct {
 	keyed   map[string]hash.Hash
-	scratch [256]byte
+	scratch [1024]byte
 }
 
 var hashers = sync.Pool{New: func() any { return &hasher{keyed: map[string]hash.Hash{}} }}
@@ -36,7 +36,8 @@ func macOf(key []byte, head []string, body []byte) [sha256.Size]byte {
 	for _, text := range head {
 		joined = append(joined, text...)
 	}
-	mac.Write(joined)
-	mac.Write(body)
+	n := min(len(body), cap(joined)-len(joined)) // blocks that are hashed in one go cost less
+	mac.Write(append(joined, body[:n]...))
+	mac.Write(body[n:])
 	return [sha256.Size]byte(mac.Sum(h.scratch[:0]))
 }

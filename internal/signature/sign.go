@@ -70,9 +70,9 @@ func Verify(h http.Header, keys []Key, body []byte) (time.Time, error) {
 	if !Present(h) {
 		return time.Time{}, ErrMissing
 	}
-	id, seconds := h.Get(idHeader), h.Get(timeHeader)
+	id, seconds := first(h, idHeader), first(h, timeHeader)
 	at, err := strconv.ParseInt(seconds, 10, 64)
-	if err != nil || strings.Contains(id, ".") || !fits(h.Get(signatureHeader), keys, id, seconds, body) {
+	if err != nil || strings.Contains(id, ".") || !fits(first(h, signatureHeader), keys, id, seconds, body) {
 		return time.Time{}, ErrWrong
 	}
 	return time.Unix(at, 0), nil
@@ -82,10 +82,18 @@ func Verify(h http.Header, keys []Key, body []byte) (time.Time, error) {
 // action are as they were sent.
 func VerifySubject(h http.Header, keys []Key, s Subject) error {
 	id := s.id()
-	if h.Get(idHeader) != id || s.Action != "" && !fits(h.Get(actionHeader), keys, ofHeaders+id, h.Get(timeHeader), told(h)) {
+	if first(h, idHeader) != id || s.Action != "" && !fits(first(h, actionHeader), keys, ofHeaders+id, first(h, timeHeader), told(h)) {
 		return ErrOtherCall
 	}
 	return nil
+}
+
+// first is Header.Get for a name that is canonical already.
+func first(h http.Header, name string) string {
+	if values := h[name]; len(values) > 0 {
+		return values[0]
+	}
+	return ""
 }
 
 // ofHeaders keeps the signature of headers from passing for that of a body.

@@ -85,6 +85,7 @@ func newPool(cfg Config) *pool {
 		t = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	t.NextProtos = []string{"http/1.1"}
+	t.DynamicRecordSizingDisabled = true // a part of a call is of no use to its service
 	ctx, forget := context.WithCancel(context.Background())
 	return &pool{
 		cfg: cfg, dialer: newDialer(cfg), names: discovery.NewNames(ctx, cfg.Lookup), forget: forget, tls: t,

@@ -16,7 +16,7 @@ func (t *Transport) sign(h http.Header, c *rm.Call, body []byte) bool {
 	if t.signingKeys == nil {
 		return false
 	}
-	about := signature.Subject{Key: h.Get("Idempotency-Key")}
+	about := signature.Subject{Key: h["Idempotency-Key"][0]}
 	if c.Phase.Acts() {
 		about.Action = c.Action
 	}

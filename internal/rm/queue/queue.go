@@ -29,8 +29,9 @@ type Queue struct {
 	ended    sync.Cond         // running fell to zero
 }
 
-// maxIdleWorkers are kept for the next calls, with the stacks they have grown.
-const maxIdleWorkers = 64
+// maxIdleWorkers are kept for the next calls, with the stacks they have grown. Calls come in bursts,
+// those of an append together, and TLS needs a deep stack.
+const maxIdleWorkers = 512
 
 var _ rm.Caller = (*Queue)(nil)
 
