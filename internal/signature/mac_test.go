@@ -10,10 +10,10 @@ import (
 
 func TestKeptHMACIsLikeANewOne(t *testing.T) {
 	for i := range 9 * maxKeyed {
-		key, head := []byte{byte(i / 3)}, strings.Repeat("h", i)
+		key, head, body := []byte{byte(i / 3)}, strings.Repeat("h", 2*i), strings.Repeat("body", i) // up to more than the scratch space
 		want := hmac.New(sha256.New, key)
-		want.Write([]byte(head + ".body"))
-		if got := macOf(key, []string{head, "."}, []byte("body")); !bytes.Equal(got[:], want.Sum(nil)) {
+		want.Write([]byte(head + "." + body))
+		if got := macOf(key, []string{head, "."}, []byte(body)); !bytes.Equal(got[:], want.Sum(nil)) {
 			t.Fatalf("use %d differs", i)
 		}
 	}
