@@ -117,8 +117,6 @@ var Table = map[string]Package{
 
 	"internal/login/jwttest": {Ring: Edge},
 
-	"deploy/monitoring": {Ring: Quiet}, // tests alone
-
 	"cmd/assent":      {Ring: Edge, Imports: []string{"..."}},
 	"scripts/openapi": {Ring: Quiet},
 }
