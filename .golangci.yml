@@ -171,6 +171,9 @@ linters:
           msg: write to the given io.Writer, or log with slog
         - pattern: ^os\.Exit$
           msg: return an error; main alone exits
+    gomoddirectives:
+      replace-allow-list:
+        - github.com/assent-tx/assent # deploy/ packages the checkout that it is in
     govet:
       enable:
         - nilness
@@ -196,7 +199,7 @@ linters:
       - std-error-handling
     rules:
       # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|examples|internal/(agent|bench|cluster|console|findings/(cache|snapshot)|listen|login|member|node|peer|pgtest|replog|rm|server|ledger|serveproc|telemetry|typed/renewed|e2e)|participant|discovery|rm|[^/]+\.go)
+      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|bench|cluster|console|findings/(cache|snapshot)|listen|login|member|node|peer|pgtest|replog|rm|server|ledger|serveproc|telemetry|typed/renewed|e2e)|participant|discovery|rm|[^/]+\.go)
         linters: [forbidigo]
         text: outside the edges
       - path: _test\.go$
@@ -205,7 +208,7 @@ linters:
       - linters: [exhaustive]
         text: (jsontext|reason)\.
       # A command's main exits; a node whose disk fails must not live on.
-      - path: ^(cmd/assent|examples|scripts/.*|internal/replog)/
+      - path: ^(cmd/assent|deploy/release|examples|scripts/.*|internal/replog)/
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.

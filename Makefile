@@ -12,6 +12,14 @@ SESSIONS ?= 5000
 MUTANTS  ?=
 BENCH    ?= .
 
+# Everything is compiled as a release is, so that checks, tests and packages share what has been compiled.
+export CGO_ENABLED := 0
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+
+# These tests only compute, and the race detector makes them many times slower. That shards share
+# no memory is shown by internal/sim/single, which runs with it.
+COMPUTING = /internal/(arch|compat|check|sim/(actions|cluster|exhaust|sessions|steady))$$
+
 # The linters are pinned here, and not in go.mod, so that users of the module do
 # not carry them.
 GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
@@ -20,7 +28,7 @@ GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.1
 GOFILES = $(shell find . -name '*.go' -not -path './.*/*' -not -path '*/testdata/*')
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build test lint fmt fuzz sim mutants kill kill-postgres chaos failover versions neighbours history bench proto demo
+.PHONY: help deps build release test test-deploy lint fmt fuzz sim mutants kill kill-postgres chaos failover versions neighbours history bench proto demo
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -31,7 +39,10 @@ deps: ## install what the tests need and this machine lacks (a C compiler for th
 	@scripts/install-test-deps.sh
 
 build: ## bin/assent, static
-	CGO_ENABLED=0 $(GO) build -trimpath -o bin/assent ./cmd/assent
+	$(GO) build -o bin/assent ./cmd/assent
+
+release: ## dist/: binaries, packages, image, SBOM and checksums; VERSION, TARGETS and PUSH are optional
+	$(GO) -C deploy run ./release --out ../dist --version "$(VERSION)" --targets "$(TARGETS)" --push "$(PUSH)"
 
 # Cheapest first. The tests hold a bounded share of everything below: simulated
 # seeds, the corpora of the fuzz targets, one round of kills, and at the end every
@@ -42,9 +53,16 @@ test: deps ## everything that must pass, in about half an hour on two cores
 	@unformatted="$$(gofmt -l $(GOFILES))"; test -z "$$unformatted" || { echo "gofmt -w is needed for:" $$unformatted; exit 1; }
 	$(GO) test ./internal/arch
 	$(MAKE) lint
-	$(GO) test -race -timeout 30m ./...
+	$(GO) test -timeout 30m $$($(GO) list ./... | grep -E '$(COMPUTING)')
+	$(GO) -C deploy test ./...
+	CGO_ENABLED=1 $(GO) test -race -timeout 30m ./internal/e2e $$($(GO) list ./... | grep -vE '$(COMPUTING)') # the longest first
 	$(GO) test -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
 	scripts/mutants.sh $(MUTANTS)
+
+test-deploy: ## the whole release, packages under systemd, the chart and the Compose file, with real processes
+	@scripts/install-test-deps.sh deploy
+	cd deploy && $(GOLANGCI) run --build-tags deploy ./...
+	$(GO) -C deploy test -tags deploy -count=1 -p 1 -timeout 90m ./...
 
 # The console's checkers, as package-lock.json pins them.
 NPM = internal/console/testdata
@@ -53,6 +71,7 @@ $(NPM)/node_modules/.package-lock.json: $(NPM)/package-lock.json
 
 lint: $(NPM)/node_modules/.package-lock.json ## golangci-lint, the types of the console's script, and the API definition against its generated files
 	$(GOLANGCI) run ./...
+	cd deploy && $(GOLANGCI) run ./...
 	$(NPM)/node_modules/.bin/tsc --allowJs --checkJs --noEmit --strict --noUnusedLocals --skipLibCheck --target es2022 --moduleDetection force internal/console/static/console.js
 	scripts/proto.sh --check
 
