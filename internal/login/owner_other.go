@@ -4,5 +4,5 @@ package login
 
 import "os"
 
-// keepOwner has nothing to do where files inherit their directory's permissions.
-func keepOwner(*os.File, os.FileInfo) error { return nil }
+// KeepOwner has nothing to do where files inherit their directory's permissions.
+func KeepOwner(*os.File, os.FileInfo) error { return nil }

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// keepOwner gives a file the user and group of the one that it replaces.
-func keepOwner(f *os.File, old os.FileInfo) error {
+// KeepOwner gives a file the user and group of the one that it replaces.
+func KeepOwner(f *os.File, old os.FileInfo) error {
 	stat := old.Sys().(*syscall.Stat_t)
 	return f.Chown(int(stat.Uid), int(stat.Gid))
 }

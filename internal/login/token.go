@@ -98,7 +98,7 @@ func rewrite(file, name string, apply change) (err error) {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	if old, err := os.Stat(file); err == nil { // the node must still read what root has changed
-		if err := errors.Join(keepOwner(next, old), next.Chmod(old.Mode().Perm())); err != nil {
+		if err := errors.Join(KeepOwner(next, old), next.Chmod(old.Mode().Perm())); err != nil {
 			return err
 		}
 	}
