@@ -1,0 +1,44 @@
+package packages
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+var (
+	goVersion  = regexp.MustCompile(`^v(\d+\.\d+\.\d+)(?:-([0-9A-Za-z.-]+))?(\+[0-9A-Za-z.-]+)?$`)
+	stage      = regexp.MustCompile(`^(alpha|beta|pre|rc)\.?(\d*)`)
+	commitTime = regexp.MustCompile(`(\d{14})-[0-9a-f]+$`)
+)
+
+// packageVersion writes a version so that a package manager puts it before the release that it leads to.
+func packageVersion(version, format string) (string, error) {
+	m := goVersion.FindStringSubmatch(version)
+	if m == nil {
+		return "", fmt.Errorf("%q is not a version: write it like v1.2.3 or v1.2.3-rc.1", version)
+	}
+	release, pre, build := m[1], m[2], m[3]
+	if format == "apk" {
+		return release + apkSuffix(pre) + "-r0", nil
+	}
+	if pre != "" {
+		release += "~" + pre
+	}
+	return strings.ReplaceAll(release+build, "-", "."), nil // a hyphen would begin the packager's revision
+}
+
+// apkSuffix keeps what apk can express, which is a few fixed words with numbers.
+func apkSuffix(pre string) string {
+	if pre == "" {
+		return ""
+	}
+	suffix := "_alpha"
+	if m := stage.FindStringSubmatch(pre); m != nil {
+		suffix = "_" + m[1] + m[2]
+	}
+	if m := commitTime.FindStringSubmatch(pre); m != nil {
+		suffix += "_git" + m[1]
+	}
+	return suffix
+}
