@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -110,6 +111,10 @@ func runWith(ctx context.Context, args []string, std *streams, databases config.
 		return exited
 	case err != nil:
 		fmt.Fprintf(std.err, "assent: %s\n%s --help shows what there is\n", misused(err, args), usageOf(err))
+		return exitUsage
+	}
+	if err := runsOn(runtime.GOOS, command.Selected().Path()); err != nil {
+		fmt.Fprintln(std.err, "assent:", err)
 		return exitUsage
 	}
 	if command.Selected().Name != "serve" { // which has a log

@@ -8,7 +8,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"syscall"
 )
 
 // use is what has been used up to a moment; by difference, in a stretch.
@@ -69,12 +68,8 @@ func (b *run) usage(ctx context.Context) (use, error) {
 	if u.participantsUs, err = b.work.cpuUs(); err != nil {
 		return use{}, err
 	}
-	var self syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &self); err != nil {
-		return use{}, err
-	}
-	u.clientUs = float64(self.Utime.Nano()+self.Stime.Nano()) / 1000
-	return u, nil
+	u.clientUs, err = ownCPUUs()
+	return u, err
 }
 
 // metrics reads a node's meters.

@@ -3,9 +3,7 @@ package member
 import (
 	"cmp"
 	"log/slog"
-	"math"
 	"net"
-	"syscall"
 	"time"
 
 	"github.com/assent-tx/assent/internal/listen"
@@ -38,15 +36,6 @@ func shareFiles(limit int, alone bool) files {
 	}
 	f.clients = max(limit-limit/4-ownFiles-f.tables-f.peers, leastClients)
 	return f
-}
-
-// openFiles is the limit of this process; Go has raised it as far as it may.
-func openFiles() int {
-	var r syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
-		return math.MaxInt32
-	}
-	return int(min(r.Cur, math.MaxInt32))
 }
 
 // FilesHint says what to do where connections are too few.

@@ -216,12 +216,6 @@ func (p *Process) Terminate() int {
 	return p.ExitCode()
 }
 
-// Pause stops the process, which does not know of it, until Resume.
-func (p *Process) Pause() { _ = p.cmd.Process.Signal(syscall.SIGSTOP) }
-
-// Resume lets it go on.
-func (p *Process) Resume() { _ = p.cmd.Process.Signal(syscall.SIGCONT) }
-
 // Running reports whether the process is there, paused or not.
 func (p *Process) Running() bool {
 	if p.cmd == nil {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"runtime"
 	"strings"
 	"unicode"
 )
@@ -11,14 +12,17 @@ import (
 // Path is the file or folder that was meant where no shell has read the text: without what Value takes
 // off, with ~ and variables as a shell has them. What would become a part of a name by mistake is an
 // error.
-func Path(s string) (string, error) {
+func Path(s string) (string, error) { return pathOn(runtime.GOOS, s) }
+
+func pathOn(system, s string) (string, error) {
+	onWindows := system == "windows"
 	path := Value(s)
 	bad := func(why string) (string, error) {
 		return "", fmt.Errorf("%s cannot be the path of a file: %s", quoted(s), why)
 	}
 	if rest, home := strings.CutPrefix(path, "~"); home {
 		switch dir, err := os.UserHomeDir(); {
-		case rest != "" && rest[0] != '/':
+		case rest != "" && rest[0] != '/' && (!onWindows || rest[0] != '\\'):
 			return bad("write the folder of another user in full; a name that begins with ~ is written ./~")
 		case err != nil:
 			return bad("this user has no home: HOME is not set")
@@ -39,7 +43,7 @@ func Path(s string) (string, error) {
 		return bad(fmt.Sprintf("the variable %q in it is not set", missing))
 	case strings.HasPrefix(path, "file:"), strings.Contains(path, "://"):
 		return bad("it is a URL: write the path alone")
-	case windows.MatchString(path):
+	case !onWindows && windows.MatchString(path):
 		return bad("it is one of Windows")
 	case strings.Contains(path, "$("), strings.Contains(path, "`"), unfilled.MatchString(path):
 		return bad("nothing here fills it in: write what the command or variable in it stands for")

@@ -1,0 +1,18 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+)
+
+// withLog are the commands that write a node's log, themselves or by the nodes that they start.
+var withLog = []string{"serve", "restore", "demo", "bench"}
+
+// runsOn refuses a command that could not keep its promises on an operating system.
+func runsOn(system, command string) error {
+	if system == "windows" && slices.Contains(withLog, command) {
+		return fmt.Errorf("%s does not run on Windows, where a node cannot make sure that its log survives a power cut: "+
+			"run it on Linux, in WSL 2 or in a container, and reach the nodes from here with --url", command)
+	}
+	return nil
+}

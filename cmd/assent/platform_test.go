@@ -1,0 +1,22 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestWindowsRunsNoNode(t *testing.T) {
+	for command, refused := range map[string]bool{
+		"serve": true, "restore": true, "demo": true, "bench": true, "status": false, "backup": false, "txn submit": false,
+	} {
+		if code, _, errText := assent(t, "", strings.Fields(command+" --help")...); code != exitOK {
+			t.Errorf("%s is no command: %s", command, errText)
+		}
+		if err := runsOn("windows", command); (err != nil) != refused {
+			t.Errorf("%s on Windows: %v", command, err)
+		}
+		if err := runsOn("darwin", command); err != nil {
+			t.Errorf("%s on macOS: %v", command, err)
+		}
+	}
+}

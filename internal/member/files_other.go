@@ -1,0 +1,8 @@
+//go:build !unix
+
+package member
+
+import "math"
+
+// openFiles has no limit to ask for.
+func openFiles() int { return math.MaxInt32 }
