@@ -26,6 +26,7 @@ type Spec struct {
 	Version string    // as Go writes it: v1.2.3, or a pseudo-version
 	Arch    string    // GOARCH
 	Date    time.Time // of every file
+	Notices []byte    // licences of the modules in the binary; may be empty
 }
 
 var packagers = map[string]nfpm.Packager{"deb": deb.Default, "rpm": rpm.DefaultRPM, "apk": apk.Default}
@@ -58,6 +59,14 @@ func (s Spec) write(dir, format string) (string, error) {
 		Description: "Distributed transaction coordinator", DisableGlobbing: true,
 	}
 	info.Contents = s.contents(format)
+	if len(s.Notices) > 0 {
+		notices := filepath.Join(dir, ".notices-"+s.Arch) // nfpm takes only files
+		defer os.Remove(notices)
+		if err := os.WriteFile(notices, s.Notices, 0o600); err != nil {
+			return "", err
+		}
+		info.Contents = append(info.Contents, s.content(notices, "/usr/share/doc/assent/THIRD_PARTY_LICENSES", files.TypeFile, 0o644))
+	}
 	info.Scripts = nfpm.Scripts{
 		PreInstall: s.source("scripts/preinstall.sh"), PostInstall: s.source("scripts/postinstall.sh"),
 		PreRemove: s.source("scripts/preremove.sh"), PostRemove: s.source("scripts/postremove.sh"),
@@ -78,11 +87,15 @@ func (s Spec) write(dir, format string) (string, error) {
 
 func (s Spec) source(name string) string { return filepath.Join(s.Root, "deploy", "packages", name) }
 
+func (s Spec) content(from, to, kind string, mode fs.FileMode) *files.Content {
+	return &files.Content{Source: from, Destination: to, Type: kind, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: s.Date.UTC()}}
+}
+
 // contents leaves out the directories of data and backups: what no package owns, none removes.
 func (s Spec) contents(format string) files.Contents {
 	var all files.Contents
 	add := func(from, to, kind string, mode fs.FileMode) {
-		all = append(all, &files.Content{Source: from, Destination: to, Type: kind, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: s.Date.UTC()}})
+		all = append(all, s.content(from, to, kind, mode))
 	}
 	add(s.Binary, "/usr/bin/assent", files.TypeFile, 0o755)
 	add("", "/etc/assent", files.TypeDir, 0o755)
