@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"text/tabwriter"
 	"time"
 
@@ -73,7 +74,7 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if cluster != "" && head.Cluster != cluster {
 		return &exitError{exitUsage, fmt.Errorf("a backup of cluster %s came, but %s leads to %s: name nodes of one cluster", head.Cluster, c.URL, cluster)}
 	}
-	if err := f.Sync(); err != nil {
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
 	if err := exists(); err != nil {
@@ -89,6 +90,9 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 }
 
 func syncDirectory(dir string) error {
+	if runtime.GOOS == "windows" {
+		return nil // it cannot sync a directory
+	}
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

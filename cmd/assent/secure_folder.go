@@ -8,9 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
+	"github.com/assent-tx/assent/internal/login"
 	"github.com/assent-tx/assent/internal/pki"
 )
 
@@ -107,8 +107,5 @@ func inherit(file *os.File, former string) error {
 	if filepath.Ext(former) != certExt {
 		mode &^= 0o007
 	}
-	if owner, ok := info.Sys().(*syscall.Stat_t); ok {
-		err = file.Chown(int(owner.Uid), int(owner.Gid))
-	}
-	return errors.Join(err, file.Chmod(mode))
+	return errors.Join(login.KeepOwner(file, info), file.Chmod(mode))
 }
