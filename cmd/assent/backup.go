@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -25,7 +26,9 @@ import (
 // backupCmd is `assent backup`.
 type backupCmd struct {
 	clientFlags
-	Out string `required:"" placeholder:"FILE" help:"File to write; there must be none of that name."`
+	Out  string `placeholder:"FILE" help:"File to write; there must be none of that name."`
+	Dir  string `placeholder:"DIR" help:"Instead of --out: write a file in this directory, named after the time and the cluster."`
+	Keep int    `placeholder:"N" help:"With --dir: once the backup is written, keep only the newest N of this cluster (default: all)."`
 }
 
 // Help is shown by --help.
@@ -35,6 +38,7 @@ transactions and the outcomes that are retained. The file is checked before it g
 It holds what clients submitted: keep it as safe as the data directories.
 
   assent backup --out assent-$(date +%F).backup
+  assent backup --dir /var/backups/assent --keep 48
 
 assent restore --help tells what a restored cluster does not know.`
 }
@@ -44,18 +48,11 @@ const maxBackupTime = 10 * time.Minute
 
 // Run backs up.
 func (c *backupCmd) Run(ctx context.Context, std *streams) error {
-	exists := func() error {
-		if _, err := os.Lstat(c.Out); err == nil {
-			return &exitError{exitUsage, fmt.Errorf("%s exists: it is not overwritten; name another file", c.Out)}
-		} else if !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
-		return nil
-	}
-	if err := exists(); err != nil {
+	if err := c.check(); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(c.Out), "."+filepath.Base(c.Out)+".*.tmp") // readable by its owner alone
+	dir := cmp.Or(c.Dir, filepath.Dir(c.Out))
+	f, err := os.CreateTemp(dir, ".assent-backup.*.tmp") // readable by its owner alone
 	if err != nil {
 		return err
 	}
@@ -77,16 +74,44 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := exists(); err != nil {
+	file := cmp.Or(c.Out, filepath.Join(dir, backupName(head)))
+	if err := nameIsFree(file); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), c.Out); err != nil {
+	if err := os.Rename(f.Name(), file); err != nil {
 		return err
 	}
-	if err := syncDirectory(filepath.Dir(c.Out)); err != nil {
+	if err := syncDirectory(dir); err != nil {
 		return err
 	}
-	return showBackup(std.out, c.Output, c.Out, head, shards)
+	if err := pruneBackups(dir, head, c.Keep); err != nil {
+		return fmt.Errorf("%s is written, but older backups could not be removed: %w", file, err)
+	}
+	return showBackup(std.out, c.Output, file, head, shards)
+}
+
+func (c *backupCmd) check() error {
+	switch {
+	case (c.Out == "") == (c.Dir == ""):
+		return &exitError{exitUsage, errors.New("say where the backup goes, with either --out FILE or --dir DIR")}
+	case c.Keep < 0, c.Keep > 0 && c.Dir == "":
+		return &exitError{exitUsage, errors.New("--keep needs --dir and a number of backups, such as 48")}
+	case c.Out != "":
+		return nameIsFree(c.Out)
+	}
+	if info, err := os.Stat(c.Dir); err != nil || !info.IsDir() {
+		return &exitError{exitUsage, fmt.Errorf("%s is not a directory that can be used: make it, or name another", c.Dir)}
+	}
+	return nil
+}
+
+func nameIsFree(file string) error {
+	if _, err := os.Lstat(file); err == nil {
+		return &exitError{exitUsage, fmt.Errorf("%s exists: it is not overwritten; name another file", file)}
+	} else if !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 func syncDirectory(dir string) error {
