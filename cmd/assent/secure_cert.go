@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +19,8 @@ type secureCertCmd struct {
 	Node    string `xor:"holder" placeholder:"NAME[=HOST]" help:"A node, written as for init. A new one gets a folder."`
 	Client  string `xor:"holder" placeholder:"NAME[=SAN]" help:"A client, which logs in with it; under NAME, unless a DNS name or a URI follows."`
 	Service string `xor:"holder" placeholder:"NAME[=HOST]" help:"A service, which serves https with it."`
+	Data    string `placeholder:"DIR" help:"For a new node: its data directory (default: data, in its folder)."`
+	Join    string `placeholder:"HOST:PORT" help:"For a new node: the peer address of a running one, written into its settings."`
 }
 
 // Help is shown by --help.
@@ -27,10 +30,12 @@ with a new key, for the names that it has; the former one stays valid until it e
 names are joined with "+".
 
   assent secure cert secure --node n1
-  assent secure cert secure --node n4=10.0.0.4
+  assent secure cert secure --node n4=10.0.0.4 --join 10.0.0.1:7072
   assent secure cert secure --client shop
   assent secure cert secure --service bank-a=bank-a.example.com+10.0.1.7`
 }
+
+var errNoNewNode = &exitError{exitUsage, errors.New("--data and --join are only for a new --node: leave them out")}
 
 // Run issues one holder's certificates.
 func (c *secureCertCmd) Run(std *streams) error {
@@ -39,6 +44,12 @@ func (c *secureCertCmd) Run(std *streams) error {
 	}
 	if c.Node+c.Client+c.Service == "" {
 		return &exitError{exitUsage, errors.New("say whose certificate it is, with --node, --client or --service")}
+	}
+	if c.Node == "" && c.Data+c.Join != "" {
+		return errNoNewNode
+	}
+	if host, port, _ := net.SplitHostPort(c.Join); c.Join != "" && (host == "" || port == "") {
+		return &exitError{exitUsage, fmt.Errorf("--join is %q: write HOST:PORT, such as 10.0.0.1:7072", c.Join)}
 	}
 	general, err := c.authority(generalCA)
 	if err != nil {
@@ -128,6 +139,9 @@ func (c *secureCertCmd) node(files folder, general *pki.Authority) (string, erro
 		return "", &exitError{exitUsage, err}
 	}
 	if _, err := os.Stat(filepath.Join(c.Dir, n.name)); err == nil {
+		if c.Data+c.Join != "" {
+			return "", errNoNewNode
+		}
 		return "Copy them to the node's folder on its machine (scp -p). No restart is needed.", nil
 	}
 	for _, name := range []string{generalCA + certExt, peerCA + certExt} {
@@ -135,8 +149,14 @@ func (c *secureCertCmd) node(files folder, general *pki.Authority) (string, erro
 			return "", err
 		}
 	}
-	files[filepath.Join(n.name, settingsFile)] = []byte(n.securitySettings() + dataSetting("") + n.addressSettings(true))
+	settings := n.securitySettings() + dataSetting(c.Data) + n.addressSettings(true)
+	how, flags := " with the peer address of a running node", fmt.Sprint(" --join HOST:", restPort+peerOffset)
+	if c.Join != "" {
+		settings += fmt.Sprintf("join: %q\n", c.Join)
+		how, flags = "", ""
+	}
+	files[filepath.Join(n.name, settingsFile)] = []byte(settings)
 	// The copies that init has left here may hold tokens and keys that were withdrawn since.
-	return fmt.Sprintf("Add %s and %s from a running node, and copy the folder to the new machine (scp -rp).\nStart it there with the peer address of a running node:\n\n  assent serve --config %s --join HOST:%d",
-		identitiesFile, signingKeysFile, shellWord(filepath.Join(c.Dir, n.name, settingsFile)), restPort+peerOffset), nil
+	return fmt.Sprintf("Add %s and %s from a running node, and copy the folder to the new machine (scp -rp).\nStart it there%s:\n\n  assent serve --config %s%s",
+		identitiesFile, signingKeysFile, how, shellWord(filepath.Join(c.Dir, n.name, settingsFile)), flags), nil
 }

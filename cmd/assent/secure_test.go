@@ -378,3 +378,23 @@ func TestProtectionIsThatOfTheWorstListener(t *testing.T) {
 		}
 	}
 }
+
+func TestSettingsOfANewNode(t *testing.T) {
+	s := newSecured(t)
+	add := []string{"secure", "cert", s.dir, "--node=n9=127.0.0.9", "--data=/var/lib/assent", "--join=127.0.0.1:7072"}
+	s.run(add...)
+	for _, want := range []string{`data: "/var/lib/assent"`, `join: "127.0.0.1:7072"`} {
+		if got := s.read("n9/assent.yaml"); !strings.Contains(got, want) {
+			t.Errorf("no %s in:\n%s", want, got)
+		}
+	}
+	for _, args := range [][]string{
+		add, // no longer new
+		{"secure", "cert", s.dir, "--client=shop", "--data=/var/lib/assent"},
+		{"secure", "cert", s.dir, "--node=n8=127.0.0.8", "--join=127.0.0.1"},
+	} {
+		if code, _, errText := assent(t, "", args...); code != exitUsage || !strings.Contains(errText, "--join") {
+			t.Errorf("%v: exit code %d: %s", args, code, errText)
+		}
+	}
+}
