@@ -59,19 +59,14 @@ func (s Spec) write(dir, format string) (string, error) {
 		Description: "Distributed transaction coordinator", DisableGlobbing: true,
 	}
 	info.Contents = s.contents(format)
-	if len(s.Notices) > 0 {
-		notices := filepath.Join(dir, ".notices-"+s.Arch) // nfpm takes only files
-		defer os.Remove(notices)
-		if err := os.WriteFile(notices, s.Notices, 0o600); err != nil {
-			return "", err
-		}
-		info.Contents = append(info.Contents, s.content(notices, "/usr/share/doc/assent/THIRD_PARTY_LICENSES", files.TypeFile, 0o644))
+	scratch, err := os.MkdirTemp("", "assent-package-")
+	if err != nil {
+		return "", err
 	}
-	info.Scripts = nfpm.Scripts{
-		PreInstall: s.source("scripts/preinstall.sh"), PostInstall: s.source("scripts/postinstall.sh"),
-		PreRemove: s.source("scripts/preremove.sh"), PostRemove: s.source("scripts/postremove.sh"),
+	defer os.RemoveAll(scratch)
+	if err := errors.Join(s.addScripts(info, scratch), s.addNotices(info, scratch)); err != nil {
+		return "", err
 	}
-	info.APK.Scripts.PostUpgrade = info.Scripts.PostInstall
 	info.Deb.Predepends = []string{"passwd"}
 	info.RPM.BuildHost = "localhost"
 	if format == "rpm" {
@@ -83,6 +78,31 @@ func (s Spec) write(dir, format string) (string, error) {
 	}
 	file := filepath.Join(dir, fmt.Sprintf("assent_%s_%s.%s", strings.TrimPrefix(s.Version, "v"), s.Arch, format))
 	return file, os.WriteFile(file, content.Bytes(), 0o644)
+}
+
+// addScripts gives nfpm dated copies, since it writes the times of these files into an apk.
+func (s Spec) addScripts(info *nfpm.Info, scratch string) error {
+	err := os.CopyFS(scratch, os.DirFS(s.source("scripts")))
+	dated := func(name string) string {
+		file := filepath.Join(scratch, name)
+		err = errors.Join(err, os.Chtimes(file, s.Date, s.Date))
+		return file
+	}
+	info.Scripts = nfpm.Scripts{
+		PreInstall: dated("preinstall.sh"), PostInstall: dated("postinstall.sh"),
+		PreRemove: dated("preremove.sh"), PostRemove: dated("postremove.sh"),
+	}
+	info.APK.Scripts.PostUpgrade = info.Scripts.PostInstall
+	return err
+}
+
+func (s Spec) addNotices(info *nfpm.Info, scratch string) error {
+	if len(s.Notices) == 0 {
+		return nil
+	}
+	file := filepath.Join(scratch, "notices")
+	info.Contents = append(info.Contents, s.content(file, "/usr/share/doc/assent/THIRD_PARTY_LICENSES", files.TypeFile, 0o644))
+	return os.WriteFile(file, s.Notices, 0o600)
 }
 
 func (s Spec) source(name string) string { return filepath.Join(s.Root, "deploy", "packages", name) }

@@ -23,6 +23,10 @@ func packageVersion(version, format string) (string, error) {
 		return release + apkSuffix(pre) + "-r0", nil
 	}
 	if pre != "" {
+		// rpm sorts digits after letters, but the commits "0.TIME-HASH" come before "rc.1".
+		if strings.HasPrefix(pre, "0.") {
+			release += "~"
+		}
 		release += "~" + pre
 	}
 	return strings.ReplaceAll(release+build, "-", "."), nil // a hyphen would begin the packager's revision
