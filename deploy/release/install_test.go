@@ -1,0 +1,67 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/zip"
+)
+
+const modulePath = "github.com/assent-tx/assent"
+
+// Both ways lead to the same version, since Go compiles each version anew.
+func TestGoInstall(t *testing.T) {
+	repo, commit := repository(t)
+	version := "v0.0.0-20260304050607-" + commit[:12]
+	command(t, repo, nil, "go", "list", "-deps", mainPackage) // fetches the libraries, if no build has yet
+
+	install := func(t *testing.T, query string, env ...string) {
+		bin := t.TempDir()
+		command(t, bin, slices.Concat(gitEnv, env, []string{
+			"GOBIN=" + bin, "GOMODCACHE=" + moduleCache(t), "GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0",
+			"GOSUMDB=off", "GOTOOLCHAIN=local", "GIT_ALLOW_PROTOCOL=file",
+		}), "go", "install", modulePath+"/cmd/assent@"+query)
+		try(t, bin, version, commit[:12])
+	}
+	t.Run("git", func(t *testing.T) {
+		install(t, "main", "GOPROXY=file://"+t.TempDir(), "GONOPROXY="+modulePath,
+			"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+repo+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+modulePath)
+	})
+	t.Run("proxy", func(t *testing.T) {
+		var packed strings.Builder
+		must(t, zip.CreateFromDir(&packed, module.Version{Path: modulePath, Version: version}, repo))
+		proxy, info := t.TempDir(), fmt.Sprintf(`{"Version":%q,"Time":%q}`, version, commitDate)
+		for name, text := range map[string]string{
+			"@latest":                 info,
+			"@v/list":                 "",
+			"@v/" + version + ".info": info,
+			"@v/" + version + ".mod":  read(t, repo, "go.mod"),
+			"@v/" + version + ".zip":  packed.String(),
+		} {
+			write(t, filepath.Join(proxy, modulePath), name, text)
+		}
+		install(t, "latest", "GOPROXY=file://"+proxy, "GONOPROXY=none")
+	})
+}
+
+// moduleCache borrows the libraries of the user's cache, and keeps to itself what is fetched of Assent.
+func moduleCache(t *testing.T) string {
+	t.Helper()
+	users, own := command(t, ".", nil, "go", "env", "GOMODCACHE"), t.TempDir()
+	for _, dir := range []string{".", "github.com", "cache/download", "cache/download/github.com"} {
+		must(t, os.MkdirAll(filepath.Join(own, dir), 0o755))
+		entries, err := os.ReadDir(filepath.Join(users, dir))
+		must(t, err)
+		for _, e := range entries {
+			if !slices.Contains([]string{"cache", "github.com", "assent-tx"}, e.Name()) {
+				must(t, os.Symlink(filepath.Join(users, dir, e.Name()), filepath.Join(own, dir, e.Name())))
+			}
+		}
+	}
+	return own
+}
