@@ -4,6 +4,7 @@ import (
 	"flag"
 	"go/ast"
 	"go/token"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -31,8 +32,11 @@ func TestArchitecture(t *testing.T) {
 	if len(tree.Dirs) < 10 || tree.Dirs["internal/arch"] == nil {
 		t.Fatalf("only %d packages below %s: not the module's root?", len(tree.Dirs), *root)
 	}
-	t.Run("imports", func(t *testing.T) { report(t, Imports(tree, Table, Libraries)) })
-	t.Run("clock", func(t *testing.T) { report(t, Clock(tree, Table)) })
+	// deploy is a module of its own, which nothing here can import: it has no rings.
+	product := &Tree{Fset: tree.Fset, Dirs: maps.Clone(tree.Dirs)}
+	maps.DeleteFunc(product.Dirs, func(dir string, _ []*File) bool { return under(dir, "deploy") })
+	t.Run("imports", func(t *testing.T) { report(t, Imports(product, Table, Libraries)) })
+	t.Run("clock", func(t *testing.T) { report(t, Clock(product, Table)) })
 	t.Run("names", func(t *testing.T) { report(t, Names(tree)) })
 	t.Run("comments", func(t *testing.T) { report(t, Comments(tree)) })
 	t.Run("skips", func(t *testing.T) { report(t, Skips(tree)) })
