@@ -157,7 +157,9 @@ func (p *Process) Launch(env ...string) error {
 	args = append(args, p.extra...)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = logFile, logFile
-	cmd.Env = append(os.Environ(), env...)
+	// The container image sets ASSENT_SECURE for real nodes, not for those of a demo or a benchmark.
+	inherited := slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "ASSENT_SECURE=") })
+	cmd.Env = append(inherited, env...)
 	cmd.SysProcAttr = attributes()
 	if err := cmd.Start(); err != nil {
 		return err
