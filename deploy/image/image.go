@@ -24,6 +24,7 @@ const (
 // Spec says what goes into the image. The same Spec gives the same digest.
 type Spec struct {
 	Binaries        map[string]string // static programs for Linux, by GOARCH
+	Notices         []byte            // the licences of the modules in them
 	Version, Commit string
 	Date            time.Time
 }
@@ -52,7 +53,7 @@ func Build(s Spec) (v1.ImageIndex, error) {
 }
 
 func (s Spec) image(arch string, base v1.Layer) (v1.Image, error) {
-	binary, err := programLayer(s.Binaries[arch])
+	binary, err := programLayer(s.Binaries[arch], s.Notices)
 	if err != nil {
 		return nil, err
 	}

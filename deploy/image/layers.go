@@ -28,7 +28,7 @@ func baseLayer() (v1.Layer, error) {
 	})
 }
 
-func programLayer(file string) (v1.Layer, error) {
+func programLayer(file string, notices []byte) (v1.Layer, error) {
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
@@ -37,6 +37,10 @@ func programLayer(file string) (v1.Layer, error) {
 		{path: "/usr/", mode: 0o755},
 		{path: "/usr/bin/", mode: 0o755},
 		{path: program, mode: 0o755, content: content},
+		{path: "/usr/share/", mode: 0o755},
+		{path: "/usr/share/doc/", mode: 0o755},
+		{path: "/usr/share/doc/assent/", mode: 0o755},
+		{path: "/usr/share/doc/assent/THIRD_PARTY_LICENSES", mode: 0o644, content: notices},
 	})
 }
 

@@ -1,0 +1,32 @@
+package image
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/deploy/image/imagetest"
+	"github.com/assent-tx/assent/deploy/internal/deploytest"
+)
+
+func TestPulledImageRuns(t *testing.T) {
+	deploytest.OnNetwork(t, func(n *deploytest.Network) {
+		s, image := spec(t), startRegistry(t, "")+"/assent:test"
+		s.Binaries[runtime.GOARCH] = n.Binary
+		check(t, Push(t.Context(), image, must(Build(s))))
+		img := pull(image, runtime.GOARCH)
+		host, container := n.Host("container"), imagetest.Unpack(t, img)
+		run := func(args ...string) (string, error) {
+			c := container
+			c.Command = append(c.Command, args...)
+			return host.Run(c)
+		}
+
+		if out, err := run(must(img.ConfigFile()).Config.Cmd...); err == nil || !strings.Contains(out, "assent secure init") {
+			t.Errorf("without settings it must refuse to serve, and say what to do: %v\n%s", err, out)
+		}
+		out, err := run("demo", "--transfers", "200", "--kills", "1", "--every", "100ms")
+		check(t, err) // the exit code is that of its audit
+		t.Log(out)
+	})
+}
