@@ -128,6 +128,7 @@ type running struct {
 	identity replog.Identity
 	begun    time.Time
 	caughtUp atomic.Bool // the copy of the registry has been current once
+	wasReady atomic.Bool // so has every replica that votes
 }
 
 // New makes a cluster of a node that has not started.
@@ -241,8 +242,8 @@ func (c *Cluster) ClusterID() string {
 
 func notStarted() *reason.Error { return wire.NotStarted() }
 
-// Health tells whether requests are welcome at this node: its copy of the registry was
-// current once, and every shard has a leader that it knows.
+// Health tells whether requests are welcome at this node: its copy of the registry and its
+// voting replicas were current once, and every shard has a leader that it knows.
 func (c *Cluster) Health() wire.Health {
 	r := c.running.Load()
 	if r == nil {
@@ -273,6 +274,13 @@ func (c *Cluster) Health() wire.Health {
 			if c.unheard.Load() {
 				h.Message += "; it takes no part until enough other nodes have said what they know of its data directory"
 			}
+		}
+	}
+	if h.Ready && !r.wasReady.Load() { // who restarts nodes in turn takes the next one on this word
+		if c.isBehind(r) {
+			h.Ready, h.Message = false, "a replica of this node is not current yet"
+		} else {
+			r.wasReady.Store(true)
 		}
 	}
 	if text := c.missingText(r); !h.Ready && text != "" {

@@ -82,6 +82,9 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 			ids[name] = h.Member
 		}
 		if len(ids) == len(names) && c.self.Name == names[0] {
+			if c.existsAtHint(ctx) {
+				return Founding{}, ErrNotCountedIn
+			}
 			want.Founders = nil
 			for _, name := range names {
 				want.Founders = append(want.Founders, ids[name])
@@ -96,6 +99,15 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 			return Founding{}, fmt.Errorf("waiting for the nodes of a new cluster: %w; missing: %q", err, silent)
 		}
 	}
+}
+
+// existsAtHint reports whether a cluster answers at --join: it may have outlived the directories of all its founders.
+func (c *Cluster) existsAtHint(ctx context.Context) bool {
+	if c.cfg.Hint == "" {
+		return false
+	}
+	h, err := c.hello(ctx, c.cfg.Hint)
+	return err == nil && h.Founding.Cluster != ""
 }
 
 func pause(ctx context.Context, d time.Duration) error {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/peer"
+	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -292,6 +293,21 @@ func (c *Cluster) isCaughtUp(r *running) bool {
 		if o := &s.Shards[i]; o.Shard == 0 && o.Leading && applied >= o.Applied {
 			r.caughtUp.Store(true)
 			return true
+		}
+	}
+	return false
+}
+
+// isBehind reports whether this node votes in a shard, other than the registry's, whose leader has
+// told of more than is applied here.
+func (c *Cluster) isBehind(r *running) bool {
+	votes := func(m replog.Replica) bool { return m.Voter && m.Member == c.self.Member }
+	for of := uint32(1); of < r.node.Shards(); of++ {
+		s, _ := c.statusOf(c.leader(of))
+		for i := range s.Shards {
+			if o := &s.Shards[i]; o.Shard == of && slices.ContainsFunc(o.Members, votes) && r.log.Group(of).Stats().AppliedIndex < o.Applied {
+				return true
+			}
 		}
 	}
 	return false

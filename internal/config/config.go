@@ -63,7 +63,7 @@ type Serve struct {
 
 	Peer            string        `group:"cluster" placeholder:"ADDR" help:"Address for the other nodes of the cluster; without it the node is alone."`
 	Cluster         []string      `group:"cluster" placeholder:"NAME=HOST:PORT" help:"All nodes of a new cluster, this one among them, by their --node and --peer; the same at each. Only the first start needs it."`
-	Join            string        `group:"cluster" placeholder:"HOST:PORT" help:"Join the cluster of the node whose --peer this is. Only the first start needs it."`
+	Join            string        `group:"cluster" placeholder:"HOST:PORT" help:"Join the cluster of the node whose --peer this is. Only the first start needs it. With --cluster: unless this node is named there and the cluster is yet to be made."`
 	Replicas        int           `group:"cluster" placeholder:"N" help:"Nodes that vote on each shard of a new cluster: 3 survive one failure, 5 two (default 3). Later: assent cluster replicas."`
 	ElectionTimeout time.Duration `group:"cluster" default:"500ms" help:"Silence of a leader after which another one is elected; up to twice that (random)."`
 	AcceptOldData   bool          `group:"cluster" name:"accept-old-data" help:"Take part with a data directory that was put back to an earlier state. What this node acknowledged since is lost, unless another one has it."`
@@ -337,10 +337,8 @@ func (s *Serve) validateCluster() error {
 		return fmt.Errorf("--replicas is %d: use an odd number; an even one survives no more failures than the odd one below it", s.Replicas)
 	case s.Peer == "" && (len(founders) > 0 || s.Join != ""):
 		return errors.New("--cluster and --join need --peer, the address that other nodes reach this one at")
-	case len(founders) > 0 && s.Join != "":
-		return errors.New("--cluster makes a new cluster and --join enters one: give one of them")
-	case len(founders) > 0 && founders[s.Node] == "":
-		return fmt.Errorf("--cluster does not name this node: add %s=%s, or correct --node", s.Node, s.Peer)
+	case len(founders) > 0 && founders[s.Node] == "" && s.Join == "":
+		return fmt.Errorf("--cluster does not name this node: add %s=%s, correct --node, or give --join if the cluster runs already", s.Node, s.Peer)
 	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
 		return errors.New("--peer-cert, --peer-key and --peer-ca go together")
 	}

@@ -49,6 +49,16 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
+func TestNodeThatIsNoFounderNeedsJoin(t *testing.T) {
+	args := []string{"--data=d", "--node=n2", "--peer=:7072", "--cluster=n1=n1:7072"}
+	if _, err := parse(t, args...); err == nil || !strings.Contains(err.Error(), "--join") {
+		t.Errorf("without --join: %v", err)
+	}
+	if _, err := parse(t, append(args, "--join=n1:7072")...); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestPrecedence(t *testing.T) {
 	path := write(t, "data: from-file\nmax-keys: 1\nmax-operations: 1\nretention: 1m\nhttp: 127.0.0.1:1\nmax-request-bytes: 2MiB\n")
 	t.Setenv("ASSENT_MAX_KEYS", "2")

@@ -39,8 +39,8 @@ type Config struct {
 
 	// Of a new cluster, which a new directory becomes part of.
 	Shards   uint32            // 0: 1, or what the cluster has. It is an error if that has another number
-	Founders map[string]string // all its nodes, this one among them: where the others reach them, by name
-	Join     string            // address of a node of a cluster that runs, instead
+	Founders map[string]string // all its nodes: where the others reach them, by name
+	Join     string            // address of a node of a cluster that runs, for who is no founder or comes too late
 
 	// Addresses to listen on, as host:port. Without HTTP there is no API, without GRPC none
 	// of that kind, and without Peer the node is alone.

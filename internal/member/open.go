@@ -46,12 +46,14 @@ func (m *Member) Found(ctx context.Context) (cluster.Founding, error) {
 	want := cluster.Founding{Shards: max(c.Shards, 1), Replicas: cmp.Or(c.Cluster.Replicas, 3)}
 	var err error
 	switch {
-	case c.Join != "":
-		c.Logger.Info("joining a cluster", "asking", c.Join)
-		want, err = m.Join(ctx, c.Join)
-	case len(c.Founders) > 1:
+	case c.onlyJoins():
+		want, err = m.join(ctx)
+	case len(c.Founders) > 1 || c.Join != "":
 		c.Logger.Info("forming a cluster", "nodes", len(c.Founders))
 		want, err = m.Form(ctx, c.Founders, want)
+		if c.Join != "" && errors.Is(err, cluster.ErrNotCountedIn) {
+			want, err = m.join(ctx)
+		}
 	case m.Port != nil && len(c.Founders) == 0:
 		return want, errors.New("the directory is new, and so is not part of the cluster that this node may have been in: give --join HOST:PORT to become part of one, " +
 			"after 'assent cluster remove' of a lost one, or --cluster to begin a new one, with this node alone or with others")
@@ -62,6 +64,14 @@ func (m *Member) Found(ctx context.Context) (cluster.Founding, error) {
 		err = fmt.Errorf("the cluster has %d shards, not --shards %d: leave the flag out, or give every node the same", want.Shards, c.Shards)
 	}
 	return want, err
+}
+
+// onlyJoins reports whether the node is to enter a cluster, and never to make one.
+func (c *Config) onlyJoins() bool { return c.Join != "" && c.Founders[c.Name] == "" }
+
+func (m *Member) join(ctx context.Context) (cluster.Founding, error) {
+	m.cfg.Logger.Info("joining a cluster", "asking", m.cfg.Join)
+	return m.Join(ctx, m.cfg.Join)
 }
 
 // follow opens the log and executes what it says.
@@ -75,7 +85,7 @@ func (m *Member) follow(f cluster.Founding) error {
 	if m.Port == nil && len(members) > 1 {
 		return errors.New("this node is one of several: start it with the --peer address that the others know")
 	}
-	if m.cfg.Join != "" && m.identity.Shards != 0 && !m.identity.Joined && len(m.identity.Founders) == 0 && len(members) < 2 {
+	if m.cfg.onlyJoins() && m.identity.Shards != 0 && !m.identity.Joined && len(m.identity.Founders) == 0 && len(members) < 2 {
 		return fmt.Errorf("data directory %s holds a cluster of its own: leave --join out to go on with it, or join with an empty directory", m.cfg.Data)
 	}
 	if err := m.Node.Start(m.Log); err != nil {

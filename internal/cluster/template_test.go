@@ -1,0 +1,75 @@
+package cluster_test
+
+import (
+	"bytes"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/reason"
+)
+
+// TestSameFlagsAtEveryNode: with --cluster and --join, founders make one cluster and the others
+// enter it. A founder that has lost its directory asks to join, and makes no second one.
+func TestSameFlagsAtEveryNode(t *testing.T) {
+	for name, number := range map[string]int{"one founder": 1, "three founders": 3} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 1)
+			for _, name := range []string{"n1", "n2", "n3", "n4"} {
+				w.add(name)
+			}
+			founders, first, last := w.members[:number], w.members[0], w.members[3]
+			var all sync.WaitGroup
+			for _, m := range w.members {
+				all.Go(func() {
+					if err := m.start(1, founders, first.peer); err != nil {
+						t.Error(m.name, err)
+					}
+				})
+			}
+			if all.Wait(); t.Failed() {
+				return
+			}
+			w.await("one cluster with three voters", func() bool {
+				v, err := last.Cluster(t.Context())
+				return err == nil && len(v.Members) == 4 && len(v.Shards[0].Voters) == 3 && len(v.Shards[0].Learners) == 1 && last.Health().Ready
+			})
+			w.serve(last, "bank-a")
+			first.stop()
+			first.dir += "-empty"
+			if err := first.start(1, founders, last.peer); code(err) != reason.MemberInUse {
+				t.Fatalf("with an empty directory: %v", err)
+			}
+		})
+	}
+}
+
+// TestNotReadyWhileAReplicaIsBehind: the next node of an upgrade is stopped when this one is ready.
+func TestNotReadyWhileAReplicaIsBehind(t *testing.T) {
+	w := newWorld(t, 2)
+	stays, _, late := w.add("n1"), w.add("n2"), w.add("n3")
+	var cut atomic.Bool
+	late.listen = late.peer
+	late.peer = between(t, late.listen, func(greeting []byte) bool { return !cut.Load() || !bytes.Contains(greeting, []byte(`"shard":1`)) }, 0)
+	w.startAll()
+	w.serve(stays, "bank-a", "bank-b")
+	late.stop()
+	cut.Store(true)
+	for i := range 20 { // at either shard
+		w.submit(stays, transfer(node.NewID().String(), 1+i, 1+i, 1))
+	}
+	if err := late.start(2, nil, ""); err != nil {
+		t.Fatal(err)
+	}
+	w.await("it says what it lacks", func() bool {
+		h := late.Health()
+		if h.Ready {
+			t.Fatal("it is ready without the log of shard 1")
+		}
+		return strings.Contains(h.Message, "a replica of this node is not current")
+	})
+	cut.Store(false)
+	w.await("it is ready", func() bool { return late.Health().Ready })
+}
