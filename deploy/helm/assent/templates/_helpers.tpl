@@ -1,0 +1,47 @@
+{{- define "assent.labels" -}}
+app.kubernetes.io/name: assent
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "assent.secret" -}}
+{{ .Values.secretName | default .Release.Name }}
+{{- end }}
+
+{{/* The rest of the limit is for what Go does not count, such as the program itself. */}}
+{{- define "assent.goMemoryLimit" -}}
+{{- $limit := .Values.resources.limits.memory -}}
+{{ mulf (regexFind "[0-9.]+" $limit) (ternary 1024 1 (hasSuffix "Gi" $limit)) 0.8 | int }}MiB
+{{- end }}
+
+{{/* Nothing here depends on the number of replicas, so that scaling restarts no pod. */}}
+{{- define "assent.args" -}}
+{{- $name := .Release.Name -}}
+{{- $domain := printf "$(POD_NAMESPACE).svc.%s" .Values.clusterDomain -}}
+{{- $nodes := printf "%s-nodes.%s" $name $domain -}}
+- serve
+- --config=/etc/assent/settings/assent.yaml
+- --node=$(POD_NAME)
+# Below the top of the volume, whose owner and mode are not the node's to choose.
+- --data=/var/lib/assent/data
+- --shutdown-timeout={{ .Values.shutdownSeconds }}s
+- --http=:7070
+- --grpc=:7071
+- --peer=:7072
+- --advertise-http=https://$(POD_NAME).{{ $nodes }}:7070
+- --advertise-grpc=$(POD_NAME).{{ $nodes }}:7071
+- --advertise-peer=$(POD_NAME).{{ $nodes }}:7072
+# The first three found the cluster. All others join it, at any node that is ready.
+{{- range until 3 }}
+- --cluster={{ $name }}-{{ . }}={{ $name }}-{{ . }}.{{ $nodes }}:7072
+{{- end }}
+- --join={{ $name }}.{{ $domain }}:7072
+- --secure=true
+- --tls-cert=/etc/assent/secret/api.pem
+- --tls-key=/etc/assent/secret/api.key
+- --client-ca=/etc/assent/secret/ca.pem
+- --identities=/etc/assent/secret/identities.yaml
+- --peer-cert=/etc/assent/secret/peer.pem
+- --peer-key=/etc/assent/secret/peer.key
+- --peer-ca=/etc/assent/secret/peer-ca.pem
+- --signing-keys=/etc/assent/secret/signing.keys
+{{- end }}

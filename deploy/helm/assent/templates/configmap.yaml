@@ -1,0 +1,14 @@
+{{- range keys .Values.settings }}
+  {{- if contains (printf "- --%s=" .) (include "assent.args" $) }}
+    {{- fail (printf "settings.%s would have no effect, because the chart sets that flag: leave it out" .) }}
+  {{- end }}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}
+  labels:
+    {{- include "assent.labels" . | nindent 4 }}
+data:
+  assent.yaml: |
+    {{- toYaml .Values.settings | nindent 4 }}

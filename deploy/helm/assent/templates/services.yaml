@@ -1,0 +1,30 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels:
+    {{- include "assent.labels" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "assent.labels" . | nindent 4 }}
+  ports:
+    - {name: https, port: 7070}
+    - {name: grpc, port: 7071}
+    - {name: peer, port: 7072}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-nodes
+  labels:
+    {{- include "assent.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # No node is ready before the others have reached it by its name.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "assent.labels" . | nindent 4 }}
+  ports:
+    - {name: https, port: 7070}
+    - {name: grpc, port: 7071}
+    - {name: peer, port: 7072}

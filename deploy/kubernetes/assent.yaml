@@ -1,0 +1,203 @@
+# Three nodes. They need a Secret and an image: see ../helm/assent/README.md.
+# Made from the chart by: go -C deploy test -tags deploy ./kubernetes -run Plain -update
+---
+# Source: assent/templates/disruptionbudget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: assent
+  labels:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: assent
+      app.kubernetes.io/instance: "assent"
+
+---
+# Source: assent/templates/configmap.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: assent
+  labels:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+data:
+  assent.yaml: |
+    log-format: json
+    participant-ca: /etc/assent/secret/ca.pem
+    participant-cert: /etc/assent/secret/peer.pem
+    participant-key: /etc/assent/secret/peer.key
+
+---
+# Source: assent/templates/services.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: assent
+  labels:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+spec:
+  selector:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+  ports:
+    - {name: https, port: 7070}
+    - {name: grpc, port: 7071}
+    - {name: peer, port: 7072}
+---
+# Source: assent/templates/services.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: assent-nodes
+  labels:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+spec:
+  clusterIP: None
+  # No node is ready before the others have reached it by its name.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+  ports:
+    - {name: https, port: 7070}
+    - {name: grpc, port: 7071}
+    - {name: peer, port: 7072}
+
+---
+# Source: assent/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: assent
+  labels:
+    app.kubernetes.io/name: assent
+    app.kubernetes.io/instance: "assent"
+spec:
+  replicas: 3
+  serviceName: assent-nodes
+  # No founder is ready before all of them run. Updates still go one by one.
+  podManagementPolicy: Parallel
+  # For so long, the cluster's DNS may still tell some nodes a pod's former address.
+  minReadySeconds: 30
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: assent
+      app.kubernetes.io/instance: "assent"
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: assent
+        app.kubernetes.io/instance: "assent"
+      annotations:
+        checksum/settings: "6953ea6632a1a06d857244bef48984f530587f71b331663bd2ccb9413e9ef3d4"
+    spec:
+      automountServiceAccountToken: false
+      # Their variables would begin with ASSENT_, as settings do.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: assent
+                  app.kubernetes.io/name: assent
+              topologyKey: kubernetes.io/hostname
+      containers:
+        - name: assent
+          image: "assent:latest"
+          imagePullPolicy: IfNotPresent
+          args:
+            - serve
+            - --config=/etc/assent/settings/assent.yaml
+            - --node=$(POD_NAME)
+            # Below the top of the volume, whose owner and mode are not the node's to choose.
+            - --data=/var/lib/assent/data
+            - --shutdown-timeout=10s
+            - --http=:7070
+            - --grpc=:7071
+            - --peer=:7072
+            - --advertise-http=https://$(POD_NAME).assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7070
+            - --advertise-grpc=$(POD_NAME).assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7071
+            - --advertise-peer=$(POD_NAME).assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
+            # The first three found the cluster. All others join it, at any node that is ready.
+            - --cluster=assent-0=assent-0.assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
+            - --cluster=assent-1=assent-1.assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
+            - --cluster=assent-2=assent-2.assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
+            - --join=assent.$(POD_NAMESPACE).svc.cluster.local:7072
+            - --secure=true
+            - --tls-cert=/etc/assent/secret/api.pem
+            - --tls-key=/etc/assent/secret/api.key
+            - --client-ca=/etc/assent/secret/ca.pem
+            - --identities=/etc/assent/secret/identities.yaml
+            - --peer-cert=/etc/assent/secret/peer.pem
+            - --peer-key=/etc/assent/secret/peer.key
+            - --peer-ca=/etc/assent/secret/peer-ca.pem
+            - --signing-keys=/etc/assent/secret/signing.keys
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: GOMEMLIMIT
+              value: 819MiB
+          ports:
+            - {name: https, containerPort: 7070}
+            - {name: grpc, containerPort: 7071}
+            - {name: peer, containerPort: 7072}
+          readinessProbe:
+            httpGet: {scheme: HTTPS, port: 7070, path: /readyz}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # It also passes while the node reads its log or waits for others.
+          livenessProbe:
+            httpGet: {scheme: HTTPS, port: 7070, path: /healthz}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          lifecycle:
+            # Until the Service sends no new connections here.
+            preStop: {sleep: {seconds: 5}}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/assent}
+            - {name: settings, mountPath: /etc/assent/settings, readOnly: true}
+            - {name: secret, mountPath: /etc/assent/secret, readOnly: true}
+      volumes:
+        - name: settings
+          configMap:
+            name: assent
+        - name: secret
+          secret:
+            secretName: "assent"
+            defaultMode: 288 # 0440: a node refuses keys that every user can read
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 10Gi

@@ -1,0 +1,152 @@
+//go:build deploy
+
+// Package kubernetes_test checks the Helm chart, and the plain manifests that it makes.
+package kubernetes_test
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+	policy "k8s.io/api/policy/v1"
+	strict "sigs.k8s.io/json"
+)
+
+const chart = "../helm/assent"
+
+var update = flag.Bool("update", false, "write assent.yaml from the chart")
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// helm returns what it wrote to standard error as the error.
+func helm(t *testing.T, args ...string) (string, error) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "helm", append(args, "--kube-version=1.30.0")...)
+	if cmd.Err != nil {
+		t.Fatal("install helm (https://helm.sh/docs/intro/install/):", cmd.Err)
+	}
+	out, err := cmd.Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = errors.New(string(out) + string(exit.Stderr))
+	}
+	return string(out), err
+}
+
+type manifests struct {
+	set      apps.StatefulSet
+	settings core.ConfigMap
+	budget   policy.PodDisruptionBudget
+	services []*core.Service
+}
+
+func render(t *testing.T, release string, flags ...string) *manifests {
+	t.Helper()
+	text, err := helm(t, append([]string{"template", release, chart}, flags...)...)
+	check(t, err)
+	return decode(t, text)
+}
+
+// decode refuses unknown and repeated fields, as the API server does.
+func decode(t *testing.T, text string) *manifests {
+	t.Helper()
+	m := &manifests{}
+	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
+		var document map[string]any
+		err := documents.Decode(&document)
+		if errors.Is(err, io.EOF) {
+			return m
+		}
+		check(t, err)
+		var into any
+		switch kind := [2]any{document["apiVersion"], document["kind"]}; kind {
+		case [2]any{"apps/v1", "StatefulSet"}:
+			into = &m.set
+		case [2]any{"v1", "ConfigMap"}:
+			into = &m.settings
+		case [2]any{"policy/v1", "PodDisruptionBudget"}:
+			into = &m.budget
+		case [2]any{"v1", "Service"}:
+			service := &core.Service{}
+			into, m.services = service, append(m.services, service)
+		default:
+			t.Fatal("no type for", kind)
+		}
+		asJSON, err := json.Marshal(document)
+		check(t, err)
+		faults, err := strict.UnmarshalStrict(asJSON, into)
+		check(t, errors.Join(append(faults, err)...))
+	}
+}
+
+func TestLint(t *testing.T) {
+	_, err := helm(t, "lint", "--strict", chart)
+	check(t, err)
+}
+
+func TestPlainManifestsAreThoseOfTheChart(t *testing.T) {
+	const command = "go -C deploy test -tags deploy ./kubernetes -run Plain -update"
+	if *update {
+		text, err := helm(t, "template", "assent", chart)
+		check(t, err)
+		head := "# Three nodes. They need a Secret and an image: see " + chart + "/README.md.\n# Made from the chart by: " + command + "\n"
+		check(t, os.WriteFile("assent.yaml", []byte(head+text), 0o644))
+	}
+	plain, err := os.ReadFile("assent.yaml")
+	check(t, err)
+	if !reflect.DeepEqual(decode(t, string(plain)), render(t, "assent")) { // versions of helm differ in blank lines
+		t.Error("assent.yaml differs from the chart: run", command)
+	}
+}
+
+func TestValues(t *testing.T) {
+	m := render(t, "tx", "--values=testdata/values.yaml")
+	template := m.set.Spec.Template
+	pod, c := template.Spec, template.Spec.Containers[0]
+	claim := m.set.Spec.VolumeClaimTemplates[0].Spec
+	apart := pod.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution[0].PodAffinityTerm
+	for what, holds := range map[string]bool{
+		"image":             c.Image == "registry.example.com/assent:1.2.3" && c.ImagePullPolicy == core.PullAlways && len(pod.ImagePullSecrets) == 1,
+		"secret":            pod.Volumes[1].Secret.SecretName == "keys",
+		"settings":          strings.Contains(m.settings.Data["assent.yaml"], "transactions-retained: 2000000\n"),
+		"their checksum":    template.Annotations["checksum/settings"] != render(t, "tx").set.Spec.Template.Annotations["checksum/settings"],
+		"grace period":      slices.Contains(c.Args, "--shutdown-timeout=60s") && *pod.TerminationGracePeriodSeconds > 60+c.Lifecycle.PreStop.Sleep.Seconds,
+		"memory":            slices.Contains(c.Env, core.EnvVar{Name: "GOMEMLIMIT", Value: "2048MiB"}),
+		"storage":           *claim.StorageClassName == "ssd" && claim.Resources.Requests.Storage().String() == "50Gi",
+		"domain":            slices.Contains(c.Args, "--advertise-peer=$(POD_NAME).tx-nodes.$(POD_NAMESPACE).svc.example.test:7072"),
+		"anti-affinity":     maps.Equal(apart.LabelSelector.MatchLabels, template.Labels),
+		"disruption budget": maps.Equal(m.budget.Spec.Selector.MatchLabels, template.Labels) && m.budget.Spec.MaxUnavailable.IntValue() == 1,
+		"scheduling":        len(pod.NodeSelector) == 1 && len(pod.Tolerations) == 1 && len(pod.TopologySpreadConstraints) == 1,
+		"extras":            len(template.Annotations) == 2 && len(c.Env) == 4 && len(c.VolumeMounts) == 4 && len(pod.Volumes) == 3,
+	} {
+		if !holds {
+			t.Error("not as the values say:", what)
+		}
+	}
+}
+
+func TestBadValuesAreRefused(t *testing.T) {
+	for value, named := range map[string]string{
+		"replicas=2": "replicas", "replicaCount=5": "replicaCount", "resources.limits.memory=1G": "memory",
+		"antiAffinity=soft": "antiAffinity", "settings.secure=false": "settings.secure",
+	} {
+		if _, err := helm(t, "template", "assent", chart, "--set", value); err == nil || !strings.Contains(err.Error(), named) {
+			t.Errorf("%s: %v", value, err)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+//go:build deploy && linux
+
+package kubernetes_test
+
+import (
+	"bytes"
+	"crypto/tls"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/rest"
+)
+
+// TestLifeOfACluster follows the chart's README while clients move money. No transfer may fail.
+func TestLifeOfACluster(t *testing.T) {
+	deploytest.OnNetwork(t, func(n *deploytest.Network) {
+		k := &kubernetes{Network: n, t: t, pods: map[string]*pod{}, claims: map[string]string{}, secrets: map[string]map[string]string{}, projected: t.TempDir()}
+		o := &operator{kubernetes: k, dir: t.TempDir(), desk: n.Host("desk")}
+		o.follow("Install")
+		o.follow("First call")
+		l := startLoad(o)
+		works := func(nodes, voters int) {
+			t.Helper()
+			o.awaitCluster(nodes, voters)
+			l.goesOn()
+		}
+		works(3, 3)
+
+		t.Log("The leader's machine fails")
+		leader, _, _ := strings.Cut(o.status().Placement[0].Leader, "@")
+		o.losePod(leader)
+		l.goesOn()
+		o.rollOut()
+		works(3, 3)
+
+		o.followKeeping(0, "Upgrade")
+		works(3, 3)
+		o.followKeeping(3, "Renew certificates")
+		o.checkCertificates()
+
+		o.loseVolume("assent-1")
+		o.followKeeping(2, "A lost volume")
+		works(3, 3)
+
+		o.followKeeping(3, "Grow")
+		works(5, 5)
+		o.followKeeping(3, "Shrink")
+		works(3, 3)
+
+		o.growOverKeptVolumes()
+		o.follow("Grow again")
+		o.rollOut()
+		works(5, 3)
+
+		t.Log("All pods come back at new addresses")
+		for name := range o.pods {
+			o.losePod(name)
+		}
+		o.rollOut()
+		works(5, 3)
+		l.audit()
+
+		o.follow("Backup")
+		o.restore()
+		o.awaitCluster(5, 3)
+		o.run("assent service get bank-a")
+	})
+}
+
+// followKeeping checks that so many pods run through it.
+func (o *operator) followKeeping(want int, heading string) {
+	o.t.Helper()
+	kept := maps.Clone(o.pods)
+	o.follow(heading)
+	maps.DeleteFunc(kept, func(_ string, p *pod) bool { return !p.runs() })
+	if len(kept) != want {
+		o.t.Fatalf("%d pods kept running, want %d", len(kept), want)
+	}
+}
+
+func (o *operator) status() (c rest.Cluster) {
+	check(o.t, json.Unmarshal([]byte(o.run("assent cluster status -o json")), &c))
+	return c
+}
+
+func (o *operator) awaitCluster(nodes, voters int) {
+	o.t.Helper()
+	o.Await(fmt.Sprintf("%d nodes and %d voters", nodes, voters), func() error {
+		c := o.status()
+		good := len(c.Nodes) == nodes && len(c.Placement[0].Voters) == voters
+		for _, n := range c.Nodes {
+			good = good && n.State == "up" && n.Protection == "full" && n.HTTP == "https://"+n.Name+"."+o.set.Spec.ServiceName+domain+":7070"
+		}
+		if !good {
+			return fmt.Errorf("%+v", c)
+		}
+		return o.observe()
+	})
+}
+
+// checkCertificates: every pod serves the one that is in the Secret.
+func (o *operator) checkCertificates() {
+	want, _ := pem.Decode([]byte(o.secrets["assent"]["api.pem"]))
+	for _, p := range o.pods {
+		o.Await("the new certificate", func() error {
+			conn, err := tls.Dial("tcp", p.Address+":7070", &tls.Config{InsecureSkipVerify: true})
+			check(o.t, err)
+			defer conn.Close()
+			if !bytes.Equal(conn.ConnectionState().PeerCertificates[0].Raw, want.Bytes) {
+				return fmt.Errorf("%s serves another one", p.Name)
+			}
+			return nil
+		})
+	}
+}
+
+// loseVolume: the pod must end, and say what to do.
+func (o *operator) loseVolume(name string) {
+	o.losePod(name)
+	delete(o.claims, "data-"+name)
+	o.scale()
+	if p := o.pods[name]; p.Wait() == nil || !strings.Contains(p.Output(), "assent cluster remove "+name) {
+		o.t.Fatal("with an empty volume:", p.Output())
+	}
+	o.Await("the other pods", o.pods[o.forwarded].ready)
+}
+
+// growOverKeptVolumes: the removed nodes must stay out, and say why.
+func (o *operator) growOverKeptVolumes() {
+	o.upgrade("--set", "replicas=5")
+	o.Await("two pods that know of their removal", func() error {
+		if said := fmt.Sprint(o.observe()); strings.Count(said, "was removed from the cluster") != 2 {
+			return fmt.Errorf("the probes say: %s", said)
+		}
+		return nil
+	})
+}
+
+// restore begins again from the backup, with nothing else.
+func (o *operator) restore() {
+	for name := range o.pods {
+		o.losePod(name)
+	}
+	clear(o.claims)
+	backup := filepath.Join(o.dir, "assent.backup")
+	check(o.t, os.Chown(backup, 65532, 65532))
+	_, err := o.desk.Run(deploytest.Container{
+		Command: strings.Fields(entrypoint + " restore --from assent.backup --data /var/lib/assent/data --node assent-0"), UID: 65532, GID: 65532,
+		Mounts: []deploytest.Mount{
+			{Source: o.Binary, Target: entrypoint}, {Source: backup, Target: "/assent.backup"}, {Source: o.attach("data-assent-0"), Target: "/var/lib/assent"},
+		},
+	})
+	check(o.t, err)
+	o.rollOut()
+}

@@ -1,0 +1,114 @@
+//go:build deploy && linux
+
+package kubernetes_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/assent-tx/assent/deploy/internal/deploytest"
+)
+
+// operator types the commands of the chart's README. Those for Kubernetes go to its stand-in.
+type operator struct {
+	*kubernetes
+	dir       string
+	desk      *deploytest.Host
+	forwarded string // the pod that 127.0.0.1 leads to
+	env       []string
+	values    []string // flags of helm
+}
+
+// follow runs the commands under a heading.
+func (o *operator) follow(heading string) {
+	o.t.Helper()
+	o.t.Log(heading)
+	readme, err := os.ReadFile(chart + "/README.md")
+	check(o.t, err)
+	block := regexp.MustCompile("(?s)\n## " + heading + "\n.*?```sh\n(.*?)```").FindSubmatch(readme)
+	if block == nil {
+		o.t.Fatal("the README has no commands under", heading)
+	}
+	for line := range strings.Lines(string(block[1])) {
+		o.do(line)
+	}
+}
+
+func (o *operator) do(line string) {
+	o.t.Helper()
+	var args []string
+	is := func(command string) bool {
+		rest, ok := strings.CutPrefix(line, command)
+		args = strings.Fields(rest)
+		return ok
+	}
+	const kubectl = "kubectl -n " + namespace + " "
+	switch {
+	case is("export "):
+		o.env = append(o.env, args...)
+	case is("helm -n assent install assent deploy/helm/assent "), is("helm -n assent upgrade assent deploy/helm/assent --reset-then-reuse-values "):
+		o.upgrade(args...)
+	case is("kubectl create namespace " + namespace):
+	case is(kubectl + "create secret generic "):
+		o.putSecret(args[0], strings.TrimPrefix(args[1], "--from-file="))
+	case is(kubectl + "rollout status statefulset/assent "):
+		o.rollOut()
+	case is(kubectl + "port-forward pod/"):
+		o.forwarded = args[0]
+	case is(kubectl + "delete pvc "):
+		for _, name := range args {
+			delete(o.claims, name)
+		}
+	case is(kubectl + "delete pod "):
+		for _, name := range args {
+			if o.pods[name] != nil {
+				o.deletePod(name)
+			}
+		}
+	default:
+		o.run(line)
+	}
+}
+
+func (o *operator) upgrade(values ...string) {
+	o.values = append(o.values, values...)
+	o.manifests = render(o.t, "assent", o.values...)
+	o.scale()
+}
+
+func (o *operator) putSecret(name, dir string) {
+	files, err := filepath.Glob(filepath.Join(o.dir, dir, "*"))
+	check(o.t, err)
+	o.secrets[name] = map[string]string{}
+	for _, file := range files {
+		if strings.HasSuffix(file, "ca.key") {
+			o.t.Error("the pods get the key of an authority:", file)
+		}
+		content, err := os.ReadFile(file)
+		check(o.t, err)
+		o.secrets[name][filepath.Base(file)] = string(content)
+	}
+	if o.manifests != nil {
+		o.projectVolumes()
+	}
+}
+
+func (o *operator) shell(line string) deploytest.Container {
+	return deploytest.Container{
+		Command: []string{"sh", "-ec", line}, Dir: "/home", Env: append([]string{"PATH=/opt:/usr/bin:/bin"}, o.env...),
+		Mounts: append(deploytest.System(), deploytest.Mount{Source: o.Binary, Target: "/opt/assent"}, deploytest.Mount{Source: o.dir, Target: "/home"}),
+	}
+}
+
+func (o *operator) run(line string) string {
+	o.t.Helper()
+	host := o.desk
+	if p := o.pods[o.forwarded]; p != nil {
+		host = p.Host
+	}
+	out, err := host.Run(o.shell(line))
+	check(o.t, err)
+	return out
+}
