@@ -10,6 +10,7 @@ mkdir -p usr etc/systemd/system dev proc sys run root var/log var/lib/dpkg/info 
 mkdir -m 1777 tmp var/tmp
 mount -t overlay overlay -o "lowerdir=/usr,upperdir=$1.upper,workdir=$1.work" usr
 ln -s usr/bin usr/sbin usr/lib usr/lib64 .
+ln -s ../run var/run
 rm -f usr/sbin/policy-rc.d
 mknod -m 666 dev/null c 1 3
 
