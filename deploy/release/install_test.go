@@ -14,7 +14,8 @@ import (
 
 const modulePath = "github.com/assent-tx/assent"
 
-// Both ways lead to the same version, since Go compiles each version anew.
+// Go compiles each version of a module anew. To save time, both ways lead to the same one, and it is
+// compiled without optimization and debugging data.
 func TestGoInstall(t *testing.T) {
 	repo, commit := repository(t)
 	version := "v0.0.0-20260304050607-" + commit[:12]
@@ -25,7 +26,7 @@ func TestGoInstall(t *testing.T) {
 		command(t, bin, slices.Concat(gitEnv, env, []string{
 			"GOBIN=" + bin, "GOMODCACHE=" + moduleCache(t), "GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0",
 			"GOSUMDB=off", "GOTOOLCHAIN=local", "GIT_ALLOW_PROTOCOL=file",
-		}), "go", "install", modulePath+"/cmd/assent@"+query)
+		}), "go", "install", "-gcflags="+modulePath+"/...=-N -l -dwarf=false", "-ldflags=-s", modulePath+"/cmd/assent@"+query)
 		try(t, bin, version, commit[:12])
 	}
 	t.Run("git", func(t *testing.T) {
