@@ -19,12 +19,13 @@ const modulePath = "github.com/assent-tx/assent"
 func TestGoInstall(t *testing.T) {
 	repo, commit := repository(t)
 	version := "v0.0.0-20260304050607-" + commit[:12]
-	command(t, repo, nil, "go", "list", "-deps", mainPackage) // fetches the libraries, if no build has yet
+	command(t, repo, nil, "go", "list", "-buildvcs=false", "-deps", mainPackage) // fetches the libraries, if no build has yet
+	users := command(t, repo, nil, "go", "env", "GOMODCACHE")
 
 	install := func(t *testing.T, query string, env ...string) {
 		bin := t.TempDir()
 		command(t, bin, slices.Concat(gitEnv, env, []string{
-			"GOBIN=" + bin, "GOMODCACHE=" + moduleCache(t), "GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0",
+			"GOBIN=" + bin, "GOMODCACHE=" + moduleCache(t, users), "GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0",
 			"GOSUMDB=off", "GOTOOLCHAIN=local", "GIT_ALLOW_PROTOCOL=file",
 		}), "go", "install", "-gcflags="+modulePath+"/...=-N -l -dwarf=false", "-ldflags=-s", modulePath+"/cmd/assent@"+query)
 		try(t, bin, version, commit[:12])
@@ -48,12 +49,15 @@ func TestGoInstall(t *testing.T) {
 		}
 		install(t, "latest", "GOPROXY=file://"+proxy, "GONOPROXY=none")
 	})
+	if left, err := filepath.Glob(filepath.Join(users, "cache/download", modulePath, "@v", version+"*")); left != nil || err != nil {
+		t.Errorf("left in the user's module cache: %v, %v", left, err)
+	}
 }
 
 // moduleCache borrows the libraries of the user's cache, and keeps to itself what is fetched of Assent.
-func moduleCache(t *testing.T) string {
+func moduleCache(t *testing.T, users string) string {
 	t.Helper()
-	users, own := command(t, ".", nil, "go", "env", "GOMODCACHE"), t.TempDir()
+	own := t.TempDir()
 	for _, dir := range []string{".", "github.com", "cache/download", "cache/download/github.com"} {
 		must(t, os.MkdirAll(filepath.Join(own, dir), 0o755))
 		entries, err := os.ReadDir(filepath.Join(users, dir))

@@ -17,15 +17,19 @@ available by its name: go mod download MODULE@VERSION. That of Go is at https://
 
 var licenceFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)[\w-]*(\.md|\.txt)?$`)
 
-// notices are the licence texts of Go and of the modules in a target's binary.
-func notices(ctx context.Context, root string, t target) ([]byte, error) {
+// notices are the licence texts of Go and of the modules in the targets' binaries.
+func notices(ctx context.Context, root string, targets ...target) ([]byte, error) {
 	const format = "{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}}\t{{.Dir}}\t{{$.Dir}}{{end}}{{end}}"
-	list, err := output(ctx, root, t.env(), "go", "list", "-deps", "-f", format, mainPackage)
-	if err != nil {
-		return nil, err
+	var lines []string
+	for _, t := range targets {
+		list, err := output(ctx, root, t.env(), "go", "list", "-buildvcs=false", "-deps", "-f", format, mainPackage)
+		if err != nil {
+			return nil, err
+		}
+		lines = append(lines, strings.Split(list, "\n")...)
 	}
 	files := map[string]string{} // by heading
-	for line := range strings.SplitSeq(list, "\n") {
+	for _, line := range lines {
 		fields := strings.Split(line, "\t")
 		name, top, dir := fields[0], fields[1], fields[2]
 		found, err := licencesAbove(dir, top)

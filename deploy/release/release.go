@@ -41,15 +41,16 @@ func release(ctx context.Context, o options, log io.Writer) error {
 		return err
 	}
 
-	spec := image.Spec{Binaries: map[string]string{}, Version: s.version, Commit: s.commit, Date: s.date}
+	// Of all targets, so that a file is the same whichever others are made with it.
+	licences, err := notices(ctx, s.root, allTargets...)
+	if err != nil {
+		return err
+	}
+	spec := image.Spec{Binaries: map[string]string{}, Version: s.version, Commit: s.commit, Date: s.date, Notices: licences}
 	for _, t := range targets {
 		fmt.Fprintln(log, "building", s.version, "for", t)
 		binary := filepath.Join(work, t.os+"_"+t.arch)
 		if err := t.build(ctx, s, binary); err != nil {
-			return err
-		}
-		licences, err := notices(ctx, s.root, t)
-		if err != nil {
 			return err
 		}
 		if err := pack(stage, s, t, binary, licences); err != nil {

@@ -50,7 +50,7 @@ func TestAFailedReleaseChangesNothing(t *testing.T) {
 		"no image to push":         {root: empty, targets: "darwin/arm64", push: serveRegistry(t) + "/assent"},
 		"commit these changes":     {root: changed, version: "v1.2.3"},
 		"in a git checkout":        {root: t.TempDir()},
-		"go build":                 {root: empty},
+		"cannot find main module":  {root: empty},
 	} {
 		o.out = t.TempDir()
 		write(t, o.out, "assent_1", "")
