@@ -1,0 +1,55 @@
+#!/bin/sh
+# Makes all keys, tokens and passwords at the first "docker compose up".
+# Each folder in /keys is a volume that only one other container sees.
+set -eu
+umask 077
+
+cd /authority
+if [ -e complete ]; then
+	exit
+fi
+rm -rf secure # of a run that was interrupted; no container has started with it
+
+password() { od -An -N16 -tx1 /dev/urandom | tr -d ' \n'; }
+
+# identity NAME ROLE
+identity() {
+	assent token new "$1" --role "$2" --identities secure/identities.yaml >"/keys/$1/token"
+	cp secure/ca.pem "/keys/$1"
+}
+
+certificate() {
+	assent secure cert secure --service "$1=$1" >/dev/null
+	cp "secure/services/$1.pem" "/keys/$1/tls.pem"
+	cp "secure/services/$1.key" "/keys/$1/tls.key"
+}
+
+# The identities below replace the one whose token this prints.
+assent secure init secure --nodes n1=n1,n2=n2,n3=n3 --data /var/lib/assent >/dev/null
+identity admin admin
+identity prometheus read
+for node in n1 n2 n3; do
+	identity $node read # for its health check
+done
+
+for bank in bank-a bank-b; do
+	identity $bank register:$bank
+	certificate $bank
+	assent service key $bank --signing-keys secure/n1/signing.keys >/keys/$bank/service.key
+	password >/keys/postgres/$bank
+	echo "postgres://$bank:$(cat /keys/postgres/$bank)@postgres/$bank?sslmode=verify-full&sslrootcert=/keys/ca.pem" >/keys/$bank/dsn
+done
+
+for node in n1 n2 n3; do
+	cp secure/identities.yaml secure/$node
+	cp secure/$node/* /keys/$node
+done
+certificate postgres
+password >/keys/postgres/password
+password >/keys/grafana/password
+
+chown -R 65532:65532 /keys/admin /keys/n? /keys/bank-?
+chown -R 999:999 /keys/postgres
+chown -R 65534:65534 /keys/prometheus
+chown -R 472:0 /keys/grafana
+touch complete
