@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the tests need and this machine lacks. Nothing is installed, and
 # nothing printed, where all is there. Debian and its kin; elsewhere it says what
-# to install.
+# to install. With the argument "deploy": for `make test-deploy` as well.
 set -euo pipefail
 
 missing=()
@@ -26,6 +26,18 @@ command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chrom
 [ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
 command -v node >/dev/null || missing+=(nodejs)
 command -v npm >/dev/null || missing+=(npm)
+# The package makes a user, and systemd rates its units.
+command -v useradd >/dev/null || [ -x /usr/sbin/useradd ] || missing+=(passwd)
+command -v systemd-analyze >/dev/null || missing+=(systemd)
+# Processes run as the users of their containers.
+[ "$(id -u)" -eq 0 ] || command -v newuidmap >/dev/null || missing+=(uidmap)
+if [ "${1:-}" = deploy ]; then
+	command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
+	command -v pgrep >/dev/null || missing+=(procps)
+	command -v rpm >/dev/null || missing+=(rpm)
+	command -v busybox >/dev/null || missing+=(busybox)
+	command -v qemu-aarch64 >/dev/null || missing+=(qemu-user)
+fi
 # Modules are fetched over TLS.
 [ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki ] || [ -n "${SSL_CERT_FILE:-}" ] || missing+=(ca-certificates)
 

@@ -57,18 +57,22 @@ func TestArchitecturePageNamesPackages(t *testing.T) {
 }
 
 func TestGoMod(t *testing.T) {
-	cmd := exec.Command("go", "mod", "edit", "-json")
-	cmd.Dir = *root
-	mod, err := cmd.Output()
-	if err != nil {
-		t.Fatal(err)
+	read := func(dir string) []byte {
+		mod, err := exec.Command("go", "-C", filepath.Join(*root, dir), "mod", "edit", "-json").Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return mod
 	}
+	mod := read(".")
 	report(t, Replaces(mod))
 	page, err := os.ReadFile(filepath.Join(*root, "docs", "DEPENDENCIES.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	report(t, Dependencies(mod, page))
+	product, deploy, _ := strings.Cut(string(page), "\n## In `deploy/`")
+	report(t, Dependencies(mod, []byte(product)))
+	report(t, Dependencies(read("deploy"), []byte(deploy)))
 }
 
 // The pure ring is checked with types, to know what is a map or a channel.
