@@ -171,9 +171,6 @@ linters:
           msg: write to the given io.Writer, or log with slog
         - pattern: ^os\.Exit$
           msg: return an error; main alone exits
-    gomoddirectives:
-      replace-allow-list:
-        - github.com/assent-tx/assent # deploy/ packages the checkout that it is in
     govet:
       enable:
         - nilness
@@ -204,6 +201,10 @@ linters:
         text: outside the edges
       - path: _test\.go$
         linters: [forbidigo, noctx, exhaustive, interfacebloat, usestdlibvars]
+      # This module packages the checkout that it is in.
+      - path: ^deploy/go\.mod$
+        linters: [gomoddirectives]
+        text: local replacement
       # Open lists: who switches over them picks.
       - linters: [exhaustive]
         text: (jsontext|reason)\.
