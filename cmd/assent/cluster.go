@@ -301,11 +301,13 @@ func (c *clusterRemoveCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
+	member := c.Name
 	return c.await(ctx, &c.clientFlags, std, answer, c.Name+" is being removed", func(v *rest.Cluster) string {
-		n := nodeOf(v, c.Name)
+		n := nodeOf(v, member)
 		if n == nil {
 			return ""
 		}
+		member = n.ID // its replacement may take the name at once
 		_, replicas := shardsOf(v, n.ID)
 		return "it has replicas of shards " + replicas
 	})

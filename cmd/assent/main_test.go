@@ -97,6 +97,11 @@ func TestClusterWait(t *testing.T) {
 	if code != 0 || len(f.requests) != 4 || f.requests[1] != "GET /v1/cluster" || strings.Contains(out, "goes on by itself") {
 		t.Errorf("exit code %d, asked %q\n%s%s", code, f.requests, out, errText)
 	}
+	replaced := strings.NewReplacer("n3@3", "n3@4", "leaving", "up").Replace(aCluster)
+	_, url = startFake(t, answer{200, aCluster}, answer{200, replaced})
+	if code, _, errText := assent(t, "", "cluster", "remove", "n3", "--wait", "--within", "5s", "--url", url); code != 0 {
+		t.Errorf("a new node took the name: exit code %d\n%s", code, errText)
+	}
 	_, url = startFake(t, answer{200, aCluster})
 	if code, _, errText := assent(t, "", "cluster", "drain", "n1", "--wait", "--within", "1ms", "--url", url); code != 3 || !strings.Contains(errText, "it leads shards 0") {
 		t.Errorf("exit code %d\n%s", code, errText)
