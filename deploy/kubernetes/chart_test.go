@@ -144,6 +144,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 	for value, named := range map[string]string{
 		"replicas=2": "replicas", "replicaCount=5": "replicaCount", "resources.limits.memory=1G": "memory",
 		"antiAffinity=soft": "antiAffinity", "settings.secure=false": "settings.secure",
+		"settings.agents[0].postgres.service=bank": "settings.agents",
 	} {
 		if _, err := helm(t, "template", "assent", chart, "--set", value); err == nil || !strings.Contains(err.Error(), named) {
 			t.Errorf("%s: %v", value, err)

@@ -10,7 +10,7 @@ replicas: 3
 # The Secret with certificates, keys and identities. Default: the name of the release.
 secretName: ""
 
-# The nodes' configuration file: flags of `assent serve` by name, and `agents`.
+# The nodes' configuration file: flags of `assent serve` by name. Agents need pods of their own.
 settings:
   log-format: json
   participant-ca: /etc/assent/secret/ca.pem

@@ -1,3 +1,6 @@
+{{- if .Values.settings.agents }}
+  {{- fail "settings.agents would have every pod register the same service: run 'assent agent' in a pod of its own instead" }}
+{{- end }}
 {{- range keys .Values.settings }}
   {{- if contains (printf "- --%s=" .) (include "assent.args" $) }}
     {{- fail (printf "settings.%s would have no effect, because the chart sets that flag: leave it out" .) }}
