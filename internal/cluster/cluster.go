@@ -93,11 +93,12 @@ type Cluster struct {
 	self Self
 	log  *slog.Logger
 
-	running atomic.Pointer[running]
-	closing atomic.Bool
-	removed atomic.Bool // the cluster does not know this node any more
-	unheard atomic.Bool // too few have told what they know of this node's directory
-	book    book
+	running  atomic.Pointer[running]
+	closing  atomic.Bool
+	removed  atomic.Bool // from the registry
+	released atomic.Bool // and from every other shard: it may be stopped
+	unheard  atomic.Bool // too few have told what they know of this node's directory
+	book     book
 
 	notebook notebook
 
@@ -261,7 +262,10 @@ func (c *Cluster) Health() wire.Health {
 		return h
 	}
 	if c.removed.Load() {
-		h.Ready, h.Message = false, removedText
+		h.Ready, h.Message = false, "this node is being removed: keep it running while other nodes list it in 'assent cluster status'"
+		if c.released.Load() {
+			h.Message = removedText
+		}
 		return h
 	}
 	h.Ready, h.Message = c.isCaughtUp(r), "ready"

@@ -613,8 +613,12 @@ func TestRemovedNode(t *testing.T) {
 	if _, err := at.RemoveMember(t.Context(), "n3"); err != nil {
 		t.Fatal(err)
 	}
-	said := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "removed") }
+	said := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
 	w.await("it says that it was removed", said)
+	// Whoever waits for the removal may be asking this very node.
+	if v, err := gone.Cluster(t.Context()); err != nil || slices.ContainsFunc(v.Members, func(m wire.Member) bool { return m.Name == "n3" }) {
+		t.Errorf("it still lists itself: %+v, %v", v.Members, err)
+	}
 	gone.stop()
 	if err := gone.start(1, nil, ""); err != nil {
 		t.Fatal(err)

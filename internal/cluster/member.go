@@ -48,6 +48,7 @@ func (c *Cluster) keepMember() {
 		out, known := c.isLeftOut()
 		if known && !out {
 			c.removed.Store(false)
+			c.released.Store(false)
 		}
 		if !told || current && !c.isRight(list) || out && !c.removed.Load() {
 			ctx, cancel := context.WithTimeout(c.ctx, 2*time.Second)
@@ -58,13 +59,14 @@ func (c *Cluster) keepMember() {
 				told = true
 			case errors.As(err, &refused) && refused.Code == reason.UnknownMember:
 				told = true
-				if !c.removed.Swap(true) {
-					c.log.Warn(removedText)
-				}
+				c.removed.Store(true)
 			default:
 				c.log.Debug("this node could not tell where it is", "error", err)
 			}
 			cancel()
+		}
+		if c.removed.Load() && !c.isStillCounted(r) && !c.released.Swap(true) {
+			c.log.Warn(removedText)
 		}
 		c.mindReplicas(r, current)
 		select {
@@ -82,6 +84,21 @@ const removedText = "this node was removed from the cluster: stop it; to take pa
 func (c *Cluster) isLeftOut() (out, known bool) {
 	members := c.toldMembers(0)
 	return len(members) > 0 && !slices.ContainsFunc(members, func(m replog.Replica) bool { return m.Member == c.self.Member }), len(members) > 0
+}
+
+// isStillCounted reports whether a shard other than the registry's has this node as a member. Where no
+// other leader is heard, the replica here has the word.
+func (c *Cluster) isStillCounted(r *running) bool {
+	for of := uint32(1); of < r.node.Shards(); of++ {
+		members := c.toldMembers(of)
+		if members == nil {
+			members = r.log.Group(of).Members()
+		}
+		if slices.ContainsFunc(members, func(m replog.Replica) bool { return m.Member == c.self.Member }) {
+			return true
+		}
+	}
+	return false
 }
 
 // toldMembers are the members of a shard as its leader tells them; nil: none is heard.
@@ -309,6 +326,9 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 	}
 	members, missing := c.withReplicas(r, table), c.missing(r)
 	for _, m := range members {
+		if m.ID == c.self.Member && c.released.Load() { // its copy of the table ends before the record that says so
+			continue
+		}
 		v := wire.Member{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: "down", Draining: m.Draining, Level: m.Level}
 		s, up := c.statusOf(m.ID)
 		if v.Protection = s.Protection; m.ID == c.self.Member {
