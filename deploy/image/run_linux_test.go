@@ -25,7 +25,7 @@ func TestPulledImageRuns(t *testing.T) {
 		if out, err := run(must(img.ConfigFile()).Config.Cmd...); err == nil || !strings.Contains(out, "assent secure init") {
 			t.Errorf("without settings it must refuse to serve, and say what to do: %v\n%s", err, out)
 		}
-		out, err := run("demo", "--transfers", "200", "--kills", "1", "--every", "100ms")
+		out, err := run("demo", "--transfers", "200", "--kills", "1", "--every", "1ms")
 		check(t, err) // the exit code is that of its audit
 		t.Log(out)
 	})

@@ -36,7 +36,7 @@ func TestDeb(t *testing.T) {
 	for _, unit := range []string{"assent.service", "assent-backup.service"} {
 		t.Log(m.run(`systemd-analyze security --offline=true --threshold=15 "$1" >score || { cat score; false; }; tail -n 1 score`, unit))
 	}
-	m.run("chroot --userspec assent:assent / assent demo --transfers 100 --kills 1 --dir /var/lib/assent/demo")
+	m.run("chroot --userspec assent:assent / assent demo --transfers 100 --kills 1 --every 1ms --dir /var/lib/assent/demo")
 
 	m.run(`assent secure init secure; cp secure/node-1/* /etc/assent; touch /var/backups/assent/old.backup
 		find /etc/assent /var/lib/assent /var/backups/assent -type f ! -name backup.env -exec sha256sum {} + >sums
