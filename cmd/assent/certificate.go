@@ -1,10 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -22,8 +23,7 @@ import (
 // handshake, so that a renewal needs no restart.
 type certificates struct {
 	*config.Serve
-	registry prometheus.Registerer
-	log      *slog.Logger
+	*followed
 
 	// outsiders are the authorities of clients and services, by flag: what they sign is not a node.
 	outsiders map[string]func() *pki.Bundle
@@ -31,8 +31,8 @@ type certificates struct {
 }
 
 // addTLS gives a node that of its API, of its calls to services and of its port between nodes.
-func addTLS(node *member.Config, settings *config.Serve) error {
-	c := &certificates{settings, node.Registry, node.Logger, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}}
+func addTLS(node *member.Config, settings *config.Serve, files *followed) error {
+	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}}
 	node.Cluster.Certificates = c.expiries
 	if err := c.api(&node.API); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (c *certificates) api(api *server.Config) error {
 	if c.TLSCert == "" {
 		return nil
 	}
-	own, err := c.pair("api", "--tls-cert, --tls-key", c.TLSCert, c.TLSKey, true)
+	own, err := c.pair("api", "--tls-cert, --tls-key", c.TLSCert, c.TLSKey, true, nil)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (c *certificates) participants(node *member.Config) error {
 	if c.ParticipantCert == "" {
 		return nil
 	}
-	own, err := c.pair("participant", "--participant-cert, --participant-key", c.ParticipantCert, c.ParticipantKey, true)
+	own, err := c.pair("participant", "--participant-cert, --participant-key", c.ParticipantCert, c.ParticipantKey, true, nil)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,13 @@ func (c *certificates) peers(port *peer.Config) error {
 	if c.Peer == "" || c.PeerCert == "" {
 		return nil
 	}
-	own, err := c.pair("peer", "--peer-cert, --peer-key", c.PeerCert, c.PeerKey, c.Identities != "")
+	nodes, err := c.bundle("peer-ca", c.PeerCA)
+	if err != nil {
+		return err
+	}
+	own, err := c.pair("peer", "--peer-cert, --peer-key", c.PeerCert, c.PeerKey, c.Identities != "", func(cert *tls.Certificate) error {
+		return signedForNodes(cert, nodes().Pool)
+	})
 	if err != nil {
 		return err
 	}
@@ -108,10 +114,6 @@ func (c *certificates) peers(port *peer.Config) error {
 		}
 		return float64(cert.Leaf.NotAfter.Unix())
 	}))
-	nodes, err := c.bundle("peer-ca", c.PeerCA)
-	if err != nil {
-		return err
-	}
 	if err := c.nodesAlone(nodes().Certificates); err != nil {
 		return fmt.Errorf("--peer-ca: %s: %w", c.PeerCA, err)
 	}
@@ -132,6 +134,21 @@ func (c *certificates) peers(port *peer.Config) error {
 	return nil
 }
 
+// signedForNodes notices a renewal by the wrong authority. The other nodes would notice it only at their
+// next connection, which may be after all of them were renewed.
+func signedForNodes(cert *tls.Certificate, authorities *x509.CertPool) error {
+	options := x509.VerifyOptions{Roots: authorities, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+	for _, der := range cert.Certificate[1:] {
+		if between, err := x509.ParseCertificate(der); err == nil {
+			options.Intermediates.AddCert(between)
+		}
+	}
+	if _, err := cert.Leaf.Verify(options); errors.As(err, new(x509.UnknownAuthorityError)) { // an expiry has its own finding
+		return errors.New("no authority in --peer-ca has signed the certificate, so other nodes will refuse it: renew it from the folder that has the cluster's authorities")
+	}
+	return nil
+}
+
 // nodesAlone refuses authorities that sign for clients or services as well.
 func (c *certificates) nodesAlone(authorities []*x509.Certificate) error {
 	for flag, theirs := range c.outsiders {
@@ -144,9 +161,10 @@ func (c *certificates) nodesAlone(authorities []*x509.Certificate) error {
 }
 
 // pair follows a certificate and its key. While a renewal has replaced only one of them, the former
-// two count. Unless it is strict, what earlier versions started with is only warned of.
-func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool) (func() *tls.Certificate, error) {
-	latest, err := renewed(flags, c.log, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
+// two count. Unless it is strict, what earlier versions started with is only warned of. What unfit, if given,
+// objects to is used and told: the authorities may be about to follow.
+func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, unfit func(*tls.Certificate) error) (func() *tls.Certificate, error) {
+	latest, err := follow(c.followed, flags, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
 		cert, flaw := typed.KeyPair(certFile, keyFile)
 		if flaw == nil || strict {
 			return cert, flaw
@@ -160,20 +178,26 @@ func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool) (
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flags, err)
 	}
-	c.watchExpiry(use, certFile, func() time.Time { return latest().Leaf.NotAfter })
-	return latest, nil
+	if unfit != nil {
+		c.troubles[flags] = func() error { return cmp.Or(latest.Trouble(), unfit(latest.Get())) }
+		if err := c.troubles[flags](); err != nil { // such a node cannot join, and nobody sees its findings
+			c.log.Warn("a certificate is used in spite of a flaw", "flag", flags, "error", err)
+		}
+	}
+	c.watchExpiry(use, certFile, func() time.Time { return latest.Fresh().Leaf.NotAfter })
+	return latest.Fresh, nil
 }
 
 // bundle follows a file of authorities.
 func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
-	latest, err := renewed("--"+flag, c.log, []string{file}, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
+	latest, err := follow(c.followed, "--"+flag, []string{file}, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}
 	c.watchExpiry(flag, file, func() time.Time {
-		return slices.MinFunc(latest().Certificates, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+		return slices.MinFunc(latest.Fresh().Certificates, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 	})
-	return latest, nil
+	return latest.Fresh, nil
 }
 
 // watchExpiry makes it a metric and a vital. An expired certificate does not prevent the start: the node can do

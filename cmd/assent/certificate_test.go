@@ -22,7 +22,7 @@ import (
 
 func tlsOf(c *config.Serve) (*member.Config, error) {
 	node := &member.Config{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
-	return node, addTLS(node, c)
+	return node, addTLS(node, c, newFollowed(node.Registry, node.Logger))
 }
 
 // Certificates may have gone through any editor.

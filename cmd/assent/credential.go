@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"net/http"
 
 	"github.com/assent-tx/assent/internal/config"
@@ -15,7 +14,7 @@ import (
 const maxCredentialBytes = 32 << 10
 
 // actionCredentials are those of --credential. Their files are read at each call that needs them.
-func actionCredentials(c *config.Serve, log *slog.Logger) (map[string]rmhttp.Credential, error) {
+func actionCredentials(c *config.Serve, files *followed) (map[string]rmhttp.Credential, error) {
 	given, err := c.Credentials()
 	if err != nil {
 		return nil, err
@@ -23,11 +22,11 @@ func actionCredentials(c *config.Serve, log *slog.Logger) (map[string]rmhttp.Cre
 	credentials := make(map[string]rmhttp.Credential, len(given))
 	for _, g := range given {
 		flag := "--credential " + g.Name
-		header, err := renewed(flag, log, []string{g.File}, func() (http.Header, error) { return readHeaders(g.File) })
+		header, err := follow(files, flag, []string{g.File}, func() (http.Header, error) { return readHeaders(g.File) })
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", flag, err)
 		}
-		credentials[g.Name] = rmhttp.Credential{Origin: g.Origin, Header: header}
+		credentials[g.Name] = rmhttp.Credential{Origin: g.Origin, Header: header.Fresh}
 	}
 	return credentials, nil
 }

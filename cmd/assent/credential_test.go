@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/assent-tx/assent/internal/config"
 )
 
@@ -35,7 +37,7 @@ func TestCredentialFiles(t *testing.T) {
 
 	write("Authorization: Bearer one\n")
 	logged := &logBuffer{}
-	credentials, err := actionCredentials(&config.Serve{Credential: []string{"stripe@h=" + file}}, slog.New(slog.NewTextHandler(logged, nil)))
+	credentials, err := actionCredentials(&config.Serve{Credential: []string{"stripe@h=" + file}}, newFollowed(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil))))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // logins tells the API who may call, and where that is written down: in a file, or among the lines of the log.
-func (c *serveCmd) logins(api *server.Config, logOutput io.Writer, log *slog.Logger) error {
+func (c *serveCmd) logins(api *server.Config, files *followed, logOutput io.Writer, log *slog.Logger) error {
 	if c.Identities != "" {
 		ids, err := login.Open(c.Identities, log)
 		if errors.Is(err, os.ErrNotExist) {
@@ -20,6 +20,7 @@ func (c *serveCmd) logins(api *server.Config, logOutput io.Writer, log *slog.Log
 		} else if err != nil {
 			return fmt.Errorf("--identities: %w", err)
 		}
+		files.watch("--identities", ids.Trouble)
 		api.Logins = server.Logins{Identities: ids, Optional: c.AcceptPlain, SubmitRate: c.SubmitRate, SubmitBurst: c.SubmitBurst}
 		api.Trail = logOutput
 	}

@@ -15,16 +15,16 @@ import (
 )
 
 // member is the node that the flags describe.
-func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, log *slog.Logger) (member.Config, error) {
+func (c *serveCmd) member(hosts *server.Hosts, files *followed, registry *prometheus.Registry, log *slog.Logger) (member.Config, error) {
 	founders, err := c.Founders()
 	if err != nil {
 		return member.Config{}, err
 	}
-	keys, err := signingKeys(c.SigningKeys, log)
+	keys, err := signingKeys(c.SigningKeys, files)
 	if err != nil {
 		return member.Config{}, err
 	}
-	credentials, err := actionCredentials(&c.Serve, log)
+	credentials, err := actionCredentials(&c.Serve, files)
 	if err != nil {
 		return member.Config{}, err
 	}
@@ -34,7 +34,7 @@ func (c *serveCmd) member(hosts *server.Hosts, registry *prometheus.Registry, lo
 		Protection: c.protection(), Registry: registry, Logger: log,
 		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), NoConsole: c.NoConsole},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys},
-		Cluster: cluster.Config{Replicas: c.Replicas},
+		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.troubles},
 		Node: node.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,
 		},

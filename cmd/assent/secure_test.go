@@ -180,6 +180,17 @@ func TestProtectedNode(t *testing.T) {
 	s.expect("nobody", "https", nil, 401)
 	s.expect("without TLS", "http", nil, 400)
 	s.expect("the shop of another authority", "https", other.pair("clients/shop"), 401)
+	authority, err := pki.ReadAuthority(s.file("ca.pem"), s.file("ca.key"))
+	s.ok(err)
+	for says, from := range map[string]time.Duration{"expired at": -48 * time.Hour, "not valid before": 48 * time.Hour} {
+		issued, err := authority.Issue(pki.Client, time.Now().Add(from), time.Hour, "shop")
+		s.ok(err)
+		cert, err := tls.X509KeyPair(issued.Cert, issued.Key)
+		s.ok(err)
+		if code, body := s.get("https", "/v1/services", "", &cert); code != 401 || !strings.Contains(body, says) {
+			t.Errorf("%s: %d %s", says, code, body)
+		}
+	}
 	s.run("secure", "cert", s.dir, "--service", "bank=shop")
 	s.expect("a service by the shop's name", "https", s.pair("services/bank"), 401)
 	s.write("n1/ca.pem", s.read("ca.pem")+other.read("ca.pem"))

@@ -51,14 +51,15 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	defer profiles.close()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	cfg, err := c.member(hosts, registry, log)
+	files := newFollowed(registry, log)
+	cfg, err := c.member(hosts, files, registry, log)
 	if err != nil {
 		return err
 	}
-	if err := c.logins(&cfg.API, std.err, log); err != nil {
+	if err := c.logins(&cfg.API, files, std.err, log); err != nil {
 		return err
 	}
-	if err := addTLS(&cfg, &c.Serve); err != nil {
+	if err := addTLS(&cfg, &c.Serve, files); err != nil {
 		return err
 	}
 	if err := c.protectAgents(&cfg); err != nil {

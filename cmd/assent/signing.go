@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,15 +12,15 @@ import (
 )
 
 // signingKeys are asked at each call to a service. Nil without the flag: calls are not signed.
-func signingKeys(file string, log *slog.Logger) (func() []signature.ClusterKey, error) {
+func signingKeys(file string, files *followed) (func() []signature.ClusterKey, error) {
 	if file == "" {
 		return nil, nil //nolint:nilnil // not signed
 	}
-	keys, err := signature.Follow(file, signature.ReadClusterKeys, log)
+	keys, err := follow(files, "--signing-keys", []string{file}, func() ([]signature.ClusterKey, error) { return signature.ReadClusterKeys(file) })
 	if err != nil {
 		return nil, fmt.Errorf("--signing-keys: %w", err)
 	}
-	return keys, nil
+	return keys.Get, nil
 }
 
 // serviceKeyCmd is `assent service key`.

@@ -141,6 +141,14 @@ groups:
           summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} has less than 2 days left"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
 
+      - alert: AssentFileUnusable
+        expr: assent_file_unusable == 1
+        for: 1m
+        labels: {severity: warning, finding: file_unusable}
+        annotations:
+          summary: "The file of {{ $labels.flag }} at {{ $labels.instance }} is unusable"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentfileunusable
+
       - alert: AssentBackupOld
         expr: time() - max by (job, cluster) (assent_backup_timestamp_seconds != 0) > 2 * 86400
         for: 5m

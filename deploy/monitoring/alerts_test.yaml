@@ -331,6 +331,21 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentcertificateexpires
       - {alertname: AssentCertificateExpires, eval_time: 3m, exp_alerts: []}
 
+  - name: a file is half written for a moment, and later broken for longer
+    interval: 1m
+    input_series:
+      - {series: 'assent_file_unusable{cluster="a", instance="a1", flag="--identities"}', values: 1 0 1 1 0}
+    alert_rule_test:
+      - {alertname: AssentFileUnusable, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentFileUnusable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: file_unusable, severity: warning, instance: a1, flag: --identities}
+            exp_annotations:
+              summary: "The file of --identities at a1 is unusable"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/OPERATIONS.md#assentfileunusable
+      - {alertname: AssentFileUnusable, eval_time: 4m, exp_alerts: []}
+
   - name: the latest backup that any node knows of counts (the test begins at time 0)
     interval: 1m
     input_series:

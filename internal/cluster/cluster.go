@@ -70,6 +70,8 @@ type Config struct {
 	Relayed func()
 	// Certificates tell when those of this node expire, by use.
 	Certificates map[string]func() time.Time
+	// Files tell what is wrong with those of this node's settings, by flag.
+	Files map[string]func() error
 
 	Logger *slog.Logger
 }

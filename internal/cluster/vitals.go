@@ -60,6 +60,11 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	for _, use := range slices.Sorted(maps.Keys(c.cfg.Certificates)) {
 		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})
 	}
+	for _, flag := range slices.Sorted(maps.Keys(c.cfg.Files)) {
+		if err := c.cfg.Files[flag](); err != nil {
+			v.Unusable = append(v.Unusable, wire.UnusableFile{Flag: flag, Why: err.Error()})
+		}
+	}
 	return v, nil
 }
 

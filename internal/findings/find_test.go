@@ -144,6 +144,9 @@ var cases = []struct {
 	{"valid", "", "", func(w *world) { w.expires(renewSoon) }},
 	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},
 	{"expired", "critical certificate_expires n1", "expired 2 h ago", func(w *world) { w.expires(-2 * time.Hour) }},
+	{"unusable file", "warning file_unusable n2", "--identities: line 3", func(w *world) {
+		w.vitals[1].Unusable = []wire.UnusableFile{{Flag: "--identities", Why: "line 3"}}
+	}},
 	{"never backed up", "notice backup_old", "No backup", func(w *world) { w.vitals[0].Started = ago(9 * day) }},
 	{"old backup", "warning backup_old", "3 days old", func(w *world) { w.vitals[0].Backup, w.vitals[1].Backup = ago(3*day), ago(9*day) }},
 	{"overload", "warning overload", "7 were refused with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},

@@ -29,6 +29,7 @@ const (
 	LogSlow            Kind = "log_slow"
 	DiskLow            Kind = "disk_low"
 	CertificateExpires Kind = "certificate_expires"
+	FileUnusable       Kind = "file_unusable"
 	BackupOld          Kind = "backup_old"
 	Overload           Kind = "overload"
 	KeyQueue           Kind = "key_queue"
@@ -52,6 +53,7 @@ var Alerts = map[Kind]string{
 	LogSlow:            "AssentLogSlow",
 	DiskLow:            "AssentDiskLow",
 	CertificateExpires: "AssentCertificateExpires",
+	FileUnusable:       "AssentFileUnusable",
 	BackupOld:          "AssentBackupOld",
 	Overload:           "AssentOverloaded",
 	KeyQueue:           "AssentKeyQueueLong",

@@ -22,7 +22,7 @@ const (
 func (s *Snapshot) ofNodes() (all []Finding) {
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
-		all = slices.Concat(all, s.logSlow(v), diskLow(v), s.certificates(v))
+		all = slices.Concat(all, s.logSlow(v), diskLow(v), s.certificates(v), unusableFiles(v))
 	}
 	return slices.Concat(all, s.backupOld(), s.overload())
 }
@@ -86,6 +86,21 @@ func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
 	}
 	if left <= 0 {
 		f.Since, f.Cause, f.Affected[0].Text = c.Expires, which+" expired "+Span(-left)+" ago", "New connections that depend on it fail."
+	}
+	return []Finding{f}
+}
+
+func unusableFiles(v *wire.Vitals) []Finding {
+	if len(v.Unusable) == 0 {
+		return nil
+	}
+	f := Finding{
+		Kind: FileUnusable, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " has settings whose files are unusable", Outlook: stays,
+		Affected: []Affected{{Text: "What was revoked or renewed in them may not be in force, and the node may not come back after a restart."}},
+		Ways:     []Way{{Case: "A file was changed", Advice: "Correct it. The node needs no restart."}},
+	}
+	for _, file := range v.Unusable {
+		f.Affected = append(f.Affected, Affected{Text: file.Flag + ": " + file.Why})
 	}
 	return []Finding{f}
 }

@@ -42,7 +42,7 @@ type Identities struct {
 
 	mu      sync.Mutex // held while the file is read
 	text    []byte     // that table was made of
-	trouble string     // with the file, as last logged
+	trouble error      // with the file, as last logged
 }
 
 // Open reads the file. If it becomes unusable later, that is logged and its last good content stays in force.
@@ -84,14 +84,22 @@ func (ids *Identities) current(maxAge time.Duration) *table {
 	defer ids.mu.Unlock()
 	if now.Sub(*ids.readAt.Load()) >= maxAge {
 		if err := ids.read(); err == nil {
-			ids.trouble = ""
-		} else if err.Error() != ids.trouble {
-			ids.trouble = err.Error()
+			ids.trouble = nil
+		} else if ids.trouble == nil || err.Error() != ids.trouble.Error() {
+			ids.trouble = err
 			ids.log.Error("the identities file cannot be used: its last good content stays in force", "error", err)
 		}
 		ids.readAt.Store(new(now))
 	}
 	return ids.table.Load()
+}
+
+// Trouble is why the file is not in force as it is now; nil if it is.
+func (ids *Identities) Trouble() error {
+	ids.current(0)
+	ids.mu.Lock()
+	defer ids.mu.Unlock()
+	return ids.trouble
 }
 
 // find looks at the file again before it refuses, so that a new credential works at once.
@@ -132,8 +140,8 @@ func (ids *Identities) Issue(name string, roles access.Roles) string {
 
 // Certificate tells whose client certificate this is. The caller has verified its chain.
 func (ids *Identities) Certificate(leaf *x509.Certificate) (*access.Identity, error) {
-	if ids.now().After(leaf.NotAfter) { // a connection may outlive it
-		return nil, reason.New(reason.Unauthenticated, "renew it, and connect again", "the client certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339))
+	if err := ids.outOfDate(leaf); err != nil { // a connection may outlive it
+		return nil, err
 	}
 	var names []string
 	for _, uri := range leaf.URIs {
@@ -162,6 +170,24 @@ func (ids *Identities) Certificate(leaf *x509.Certificate) (*access.Identity, er
 		}
 		return who, nil
 	})
+}
+
+// Untrusted says why a client certificate is refused whose chain could not be verified.
+func (ids *Identities) Untrusted(leaf *x509.Certificate) error {
+	if err := ids.outOfDate(leaf); err != nil {
+		return err
+	}
+	return reason.New(reason.Unauthenticated, "use one that the authority in --client-ca has signed", "the client certificate is not trusted")
+}
+
+func (ids *Identities) outOfDate(leaf *x509.Certificate) error {
+	switch now := ids.now(); {
+	case now.After(leaf.NotAfter):
+		return reason.New(reason.Unauthenticated, "renew it, and connect again", "the client certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339))
+	case now.Before(leaf.NotBefore):
+		return reason.New(reason.Unauthenticated, "check the clocks of the node and of whoever issued it", "the client certificate is not valid before %s", leaf.NotBefore.UTC().Format(time.RFC3339))
+	}
+	return nil
 }
 
 func isURI(name string) bool { return strings.Contains(name, ":") }

@@ -118,7 +118,7 @@ func (s *Server) identify(ctx context.Context, v visit, r rule) (*access.Identit
 		}
 		return stranger, nil
 	case len(v.tls.VerifiedChains) == 0:
-		return nil, reason.New(reason.Unauthenticated, "use one that the authority in --client-ca has signed", "the client certificate is not trusted")
+		return nil, ids.Untrusted(v.tls.PeerCertificates[0])
 	}
 	who, err := ids.Certificate(v.tls.PeerCertificates[0])
 	if err != nil && r.strangers {

@@ -146,6 +146,9 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 	switch {
 	case err != nil, c.Has(access.Read), c.owns(&t):
 	case slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return c.Covers(access.Register, b.Service) }):
+		// Its own part: with a step, a service can give itself a branch in anybody's transaction.
+		t.Branches = slices.DeleteFunc(slices.Clone(t.Branches), func(b wire.Branch) bool { return !c.Covers(access.Register, b.Service) })
+		t.WaitsFor = nil
 	case c.Has(access.Register) && t.State == "aborted": // the record of an orphan need not have its branch
 		t = wire.Transaction{ID: t.ID, State: t.State}
 	default:

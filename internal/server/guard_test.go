@@ -153,6 +153,19 @@ func TestWhoSeesData(t *testing.T) {
 	}
 }
 
+func TestAServiceSeesItsOwnBranches(t *testing.T) {
+	f := newIndiscreet()
+	f.t.Branches = append(f.t.Branches, wire.Branch{ID: "9", Service: "elsewhere"})
+	f.t.WaitsFor = &wire.LockWait{Key: "elsewhere/k"}
+	s := newWithLogins(t, f, Logins{})
+	if got := s.expect(t, 200, "register", "GET "+someTransaction, ""); strings.Contains(got, "elsewhere") || !strings.Contains(got, "ledger-a") {
+		t.Errorf("a service: %s", got)
+	}
+	if got := s.expect(t, 200, "read", "GET "+someTransaction, ""); strings.Count(got, "elsewhere") != 2 {
+		t.Errorf("a reader: %s", got)
+	}
+}
+
 func TestBadPayloadIsNotQuoted(t *testing.T) {
 	s := newServer(t, unreachable{}, Limits{})
 	for _, payload := range []string{`{"canary":1,"canary":2}`, `{"canary":{"a":nul}}`, `{"canary":"` + "\xff" + `"}`, `"\ud800canary"`} {

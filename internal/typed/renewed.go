@@ -27,7 +27,7 @@ type Renewed[T any] struct {
 	mu     sync.Mutex // held by who looks at the files
 	looked time.Time
 	digest string // of the files before they were read last; empty: that has failed
-	said   string // the last error
+	broken error  // of the last reading
 }
 
 // Renew calls read now, when an error is returned, and whenever one of the files has changed, when
@@ -61,6 +61,14 @@ func (r *Renewed[T]) Fresh() T {
 	return *r.value.Load()
 }
 
+// Trouble is why the files cannot be read now; nil if they can.
+func (r *Renewed[T]) Trouble() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lookLocked()
+	return r.broken
+}
+
 func (r *Renewed[T]) lookLocked() {
 	r.looked = time.Now()
 	digest := digestOf(r.files)
@@ -69,12 +77,12 @@ func (r *Renewed[T]) lookLocked() {
 	}
 	value, err := r.read()
 	if err == nil {
-		r.digest, r.said = digest, ""
+		r.digest, r.broken = digest, nil
 		r.value.Store(&value)
 		return
 	}
-	if r.digest = ""; r.said != err.Error() {
-		r.said = err.Error()
+	if r.digest = ""; r.broken == nil || r.broken.Error() != err.Error() {
+		r.broken = err
 		r.failed(err)
 	}
 }

@@ -25,6 +25,7 @@ type Vitals struct {
 	LogLatency   time.Duration  `json:"LogLatency"` // 99 % of them took no longer
 	Disk         Disk           `json:"Disk"`
 	Certificates []Certificate  `json:"Certificates"`
+	Unusable     []UnusableFile `json:"Unusable"`
 	Refusals     map[string]int `json:"Refusals"` // recent ones of its API at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
 	NoKeys       map[string]int `json:"NoKeys"`   // recent operations without keys, by service
 
@@ -52,4 +53,10 @@ type Disk struct {
 type Certificate struct {
 	Use     string    `json:"Use"` // api, peer, participant, client-ca, peer-ca or participant-ca
 	Expires time.Time `json:"Expires"`
+}
+
+// UnusableFile is that of a setting, as it is now. The node had a good one when it started.
+type UnusableFile struct {
+	Flag string `json:"Flag"`
+	Why  string `json:"Why"` // holds no secret
 }

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestUnusableFilesAreTold(t *testing.T) {
+	s, other := newSecured(t), newSecured(t)
+	s.write("n1/stripe", "Authorization: Bearer 1")
+	s.serve("--credential", "stripe@h="+s.file("n1/stripe"))
+	told := func(flag, says string, want int) {
+		t.Helper()
+		if _, metrics := s.get("https", "/metrics", s.token, nil); !strings.Contains(metrics, fmt.Sprintf("assent_file_unusable{flag=%q} %d\n", flag, want)) {
+			t.Errorf("%s: the metric is not %d", flag, want)
+		}
+		for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+			_, found := s.get("https", "/v1/findings", s.token, nil)
+			if strings.Contains(found, flag) == (want == 1) && strings.Contains(found, says) {
+				return
+			}
+			if time.Now().After(end) {
+				t.Fatalf("%s, %q: %s", flag, says, found)
+			}
+		}
+	}
+
+	broken := map[string]string{
+		"--signing-keys": "signing.keys", "--tls-cert, --tls-key": "api.pem", "--client-ca": "ca.pem", "--peer-ca": "peer-ca.pem", "--credential stripe": "stripe",
+	}
+	good := map[string]string{}
+	for _, name := range broken {
+		good[name] = s.read(filepath.Join("n1", name))
+		s.write(filepath.Join("n1", name), "half")
+	}
+	s.ok(os.Chmod(s.file("n1/identities.yaml"), 0o644))
+	told("--identities", "chmod", 1)
+	for flag := range broken {
+		told(flag, "file_unusable", 1)
+	}
+	for name, text := range good {
+		s.write(filepath.Join("n1", name), text)
+	}
+	s.ok(os.Chmod(s.file("n1/identities.yaml"), 0o600))
+	told("--identities", "", 0)
+	for flag := range broken {
+		told(flag, "", 0)
+	}
+
+	s.write("n1/peer.pem", other.read("n1/peer.pem"))
+	s.write("n1/peer.key", other.read("n1/peer.key"))
+	told("--peer-cert, --peer-key", "other nodes will refuse it", 1)
+	s.write("n1/peer-ca.pem", s.read("peer-ca.pem")+other.read("peer-ca.pem"))
+	told("--peer-cert, --peer-key", "", 0)
+}
