@@ -25,8 +25,8 @@ type Action struct {
 	// Do does it. The result, a JSON value or nil, goes to the client and to Undo.
 	//
 	// An error made by No refuses, and what was written to tx is discarded. The refusal of an action
-	// with an Undo holds for ever, and aborts the transaction. Without one, the action follows the
-	// commit and has no right to refuse: it is asked again, as after any other error.
+	// with an Undo holds for ever, and aborts the transaction. An action that follows the commit, with
+	// an Undo or without, has no right to refuse: it is asked again, as after any other error.
 	Do func(ctx context.Context, tx *sql.Tx, payload json.RawMessage) (result json.RawMessage, err error)
 
 	// Undo undoes what Do has done, after the transaction was aborted. It has no right to refuse: after
@@ -125,7 +125,7 @@ func (a *Action) perform(ctx context.Context, tx *sql.Tx, c *Call) ([]json.RawMe
 		return nil, err
 	}
 	result, err := a.Do(ctx, tx, c.Operations[0])
-	if err == nil && a.Undo != nil && len(result) > maxResultsBytes {
+	if err == nil && c.mayRefuse() && len(result) > maxResultsBytes {
 		return nil, No(fmt.Sprintf("the result of the action has %d bytes, more than the limit of %d", len(result), maxResultsBytes))
 	}
 	return []json.RawMessage{result}, err
@@ -133,7 +133,7 @@ func (a *Action) perform(ctx context.Context, tx *sql.Tx, c *Call) ([]json.RawMe
 
 // mayRefuse reports whether a refusal of the call is an answer that must hold. What follows a commit
 // is asked again until it is done.
-func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil }
+func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil && !c.afterCommit }
 
 // undo undoes what the call's action has done, or leaves a tombstone.
 func (p *Participant) undo(ctx context.Context, c *Call) error {

@@ -49,8 +49,9 @@ func (h *binding) actionAt(at string, phase Phase) *Action {
 
 func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Request, a *Action, phase Phase) {
 	body := h.readBody(w, r)
+	afterCommit := r.Header.Get("Assent-When") == "after_commit"
 	// Only what the transaction can still do without may fail for a clock.
-	recent := phase == phaseDo && a.Undo != nil && r.Header.Get("Assent-When") != "after_commit"
+	recent := phase == phaseDo && a.Undo != nil && !afterCommit
 	subject := signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: path.Base(path.Dir(r.URL.Path))}
 	if body == nil || !h.door.signed(w, r, body, recent) || !h.door.about(w, r, subject) {
 		return
@@ -64,7 +65,7 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 		fail(w, http.StatusMisdirectedRequest, fmt.Sprintf("Assent-Service: %q, but this is %q", clip(c.Service, 128), h.service))
 		return
 	}
-	c.action = a
+	c.action, c.afterCommit = a, afterCommit
 	resource := h.resource.(acting) //nolint:forcetypeassert // it has the action
 	if phase == phaseUndo {
 		if err := resource.undo(ctx, c); err != nil {

@@ -192,6 +192,8 @@ func refusedAction(t *testing.T, in *hotel) {
 		t.Error(got)
 	}
 	act(t, h, mail, "note/do", `1`, 422)
+	late := id(time.Now().UnixMilli())
+	act(t, h, late, "book/do", `1`, 422, "Assent-When", "after_commit")
 	full = false
 	if got := act(t, h, tx, "book/do", `1`, 422); got != answer {
 		t.Error(got)
@@ -200,6 +202,8 @@ func refusedAction(t *testing.T, in *hotel) {
 	act(t, h, mail, "note/do", `1`, 200)
 	act(t, h, mail, "note/do", `1`, 200)
 	bookings(t, db, 1)
+	act(t, h, late, "book/do", `1`, 200, "Assent-When", "after_commit")
+	bookings(t, db, 2)
 }
 
 // Calls of two leaders may come together, also to two processes on one database.

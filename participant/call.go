@@ -44,7 +44,8 @@ type Call struct {
 	Identity       string // of the data that the call is meant for; empty: not given
 	Opened         bool   // execute: results of the branch may have been told, so it must not be begun anew
 
-	action *Action // that is to be done or undone; nil: the call is about a branch that is prepared
+	action      *Action // that is to be done or undone; nil: the call is about a branch that is prepared
+	afterCommit bool    // the action follows the commit
 }
 
 // Mismatch says why the call's operations are not those its count and digest
