@@ -90,9 +90,6 @@ func (r *runner) forgotten(c *shard.Call, identity string) txnid.ID {
 		needed.watermark = w
 		needed.byAny, needed.by = st.StillNeeded(acts)
 	}
-	if identity == "" && !acts {
-		return st.Forgotten()
-	}
 	f, registry := c.Forgotten, r.n.registry.Load()
 	if w := needed.byAny; needed.watermark > 0 && w.Less(f) {
 		f = w

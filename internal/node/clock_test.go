@@ -124,6 +124,35 @@ func TestForgottenByData(t *testing.T) {
 	services["dead"].stuck.Store(false)
 }
 
+// A saga may take weeks, and holds nothing prepared.
+func TestForgottenBesideASaga(t *testing.T) {
+	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
+	bank := &teller{}
+	srv := httptest.NewServer(bank)
+	t.Cleanup(srv.Close)
+	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) }))
+	t.Cleanup(busy.Close)
+	for _, spec := range []wire.ServiceSpec{
+		{Name: "bank", PrepareURL: srv.URL, CommitURL: srv.URL, RollbackURL: srv.URL},
+		{Name: "hotel", Actions: []wire.Action{{Name: "book", DoURL: busy.URL, UndoURL: busy.URL}}},
+	} {
+		if _, err := s.node.PutService(t.Context(), spec); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ago := 40 * time.Second
+	began := time.Now()
+	saga := s.submit(wire.Submission{
+		ID: node.NewIDAt(began.Add(-ago)).String(), Wait: wire.WaitNone, Timeout: time.Hour,
+		Operations: []wire.Operation{{Service: "hotel", Action: "book", Payload: []byte("1")}},
+	}).ID
+	s.eventually("a bank is told to forget what came after the saga", func() bool {
+		ago -= 10 * time.Millisecond
+		s.submit(wire.Submission{ID: node.NewIDAt(began.Add(-ago)).String(), Operations: []wire.Operation{op("bank", "k")}})
+		return *bank.below.Load() > saga
+	})
+}
+
 // A service that tells nothing of its data may keep its outcomes beside those of one that does:
 // versions of the SDK before identities do. So may one that this node's registry lacks yet.
 func TestForgottenBesideUnknownData(t *testing.T) {
