@@ -94,12 +94,16 @@ const minSecretBytes = 8
 func secretsOf(h http.Header) (s secrets) {
 	for name, values := range h {
 		name = strings.ToLower(name)
-		if !slices.ContainsFunc([]string{"authorization", "cookie", "key", "token", "secret", "password"}, func(part string) bool { return strings.Contains(name, part) }) {
+		if !slices.ContainsFunc([]string{"auth", "cookie", "key", "token", "secret", "password"}, func(part string) bool { return strings.Contains(name, part) }) {
 			continue
 		}
 		for _, value := range values {
-			for _, word := range strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(" \t,;=\"", r) }) {
-				if len(word) >= minSecretBytes {
+			for _, word := range strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(" \t,;", r) }) {
+				word = strings.TrimRight(word, "=")                   // the padding of base64
+				if _, named, found := strings.Cut(word, "="); found { // its name may be that of a field in a result
+					word = named
+				}
+				if word = strings.Trim(word, `"=`); len(word) >= minSecretBytes {
 					s = append(s, word)
 				}
 			}

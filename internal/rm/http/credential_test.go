@@ -144,6 +144,25 @@ func TestAnswersDoNotCarrySecretsOn(t *testing.T) {
 	}
 }
 
+func TestWhatIsHidden(t *testing.T) {
+	const answer = `{"session_id":"cs_1","account":"acct_12345","echo":"abcdefgh1234"}`
+	for header, hidden := range map[string]string{
+		"Cookie: session_id=abcdefgh1234; lang=en":  "abcdefgh1234",
+		`Authorization: Token token="abcdefgh1234"`: "abcdefgh1234",
+		"Authorization: Basic abcdefgh1234==":       "abcdefgh1234",
+		"X-Auth: abcdefgh1234":                      "abcdefgh1234",
+		"Stripe-Account: acct_12345":                "",
+	} {
+		h, err := ParseHeaders([]byte(header))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := secretsOf(h).hideIn(answer); got != strings.ReplaceAll(answer, hidden, strings.Repeat("*", len(hidden))) {
+			t.Errorf("%s: %s", header, got)
+		}
+	}
+}
+
 func TestParseHeaders(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                              "it holds no header",
