@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/txn"
 )
 
-// Actions of open transactions: what is done before the decision, and undone after an abort. What the
-// log has to say of them is in txn/action.go; what follows a commit is in outbox.go.
+// Actions of open transactions: what is done before the decision. What the
+// log has to say of them is in txn/action.go; the way back is in undo.go, and what follows a commit in outbox.go.
 //
 //	prepare, prepare --yes--> START --> do --> ACTED --> do --> ACTED, COMMIT
 //	                                                    no, timeout --> ABORT --> undo --> ACK --> undo --> ACK
@@ -113,6 +113,20 @@ func (s *Shard) abortRefused(r *run, i int, why string) {
 	s.proposeAbort(r, c)
 }
 
+// withinLimit makes no answer of a result that the log would have to keep, and cannot.
+func (s *Shard) withinLimit(ev *CallDone) *CallDone {
+	if ev.Phase != PhaseDo || len(ev.Results) != 1 || len(ev.Results[0]) <= txn.MaxActionResult {
+		return ev
+	}
+	if r := s.runs[ev.ID]; r == nil || int(ev.Branch) >= len(r.branches) || r.branches[ev.Branch].settling {
+		return ev
+	}
+	none := *ev
+	none.Answer, none.Results = Indefinite, nil
+	none.Reason = "returned " + strconv.Itoa(len(ev.Results[0])) + " bytes, more than " + strconv.Itoa(txn.MaxActionResult)
+	return &none
+}
+
 // acted takes the answer to a do. Nothing follows from it before it is in the log.
 func (s *Shard) acted(r *run, i int, ev *CallDone) {
 	b, rec := &r.branches[i], &r.t.Branches[i]
@@ -125,9 +139,6 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 		b.lastError, c.Result = ev.Reason, []byte(ev.Reason)
 	case ev.Answer != Executed || len(ev.Results) != 1:
 		s.retryLater(r, i, "answered an action with "+ev.Answer.String())
-		return
-	case len(ev.Results[0]) > txn.MaxActionResult:
-		s.retryLater(r, i, "returned "+strconv.Itoa(len(ev.Results[0]))+" bytes, more than "+strconv.Itoa(txn.MaxActionResult))
 		return
 	default:
 		c.Result = ev.Results[0]
@@ -173,99 +184,6 @@ func (s *Shard) triedEnough(r *run, i int) bool {
 		s.proposeAbort(r, c)
 	}
 	return true
-}
-
-// ---- undo
-
-// undo asks for the end of the actions of an aborted transaction, in the order in which that may be. One
-// whose do has no answer is asked for that first, by the same key: without it there may be nothing to
-// name in the undo, or the do may arrive behind it. One that leaves tombstones is undone at once.
-func (s *Shard) undo(r *run) {
-	if r.t.Abort == nil {
-		return
-	}
-	waits := r.undoWaits()
-	for i := range r.branches {
-		b, rec := &r.branches[i], &r.t.Branches[i]
-		if rec.Act == nil || rec.Fate != txn.FateFinishing || b.ackedFate != 0 {
-			continue
-		}
-		answered := rec.Act.Progress == txn.Done || rec.Act.Tombstone
-		if mutant.On("undo-without-answer") {
-			answered = true
-		}
-		switch {
-		case !answered:
-			if b.idle() && !b.answered {
-				s.call(r, i, PhaseDo)
-			}
-		case b.phase == PhaseUndo && !b.idle(), waits[i]:
-		default:
-			s.call(r, i, PhaseUndo)
-		}
-	}
-}
-
-// undoWaits tells for each branch whether an action must be undone before it. An action holds up all that
-// it came after, whatever has become of the branches between them. One that is stuck holds up only those
-// that it names, and these are as good as stuck themselves.
-func (r *run) undoWaits() []bool {
-	t, n := r.t, len(r.branches)
-	waits, named := make([]bool, n), make([]bool, n)
-	if mutant.On("undo-in-any-order") {
-		return waits
-	}
-	owes := func(i int) bool { return t.Branches[i].Act != nil && t.Branches[i].Fate == txn.FateFinishing }
-	stuck := func(i int) bool { return r.branches[i].stuck && !mutant.On("stuck-holds-everything") }
-	names := func(i int) []uint32 {
-		if !owes(i) {
-			return nil
-		}
-		return t.Branches[i].After
-	}
-	for i := range n {
-		if stuck(i) {
-			markAhead(named, i, names)
-		}
-	}
-	for i := range n {
-		if owes(i) && !stuck(i) && !named[i] {
-			markAhead(waits, i, t.Needs)
-		}
-	}
-	for i := range n {
-		waits[i] = waits[i] || named[i]
-	}
-	return waits
-}
-
-// markAhead marks the branches ahead of one, those ahead of them, and so on.
-func markAhead(marks []bool, i int, ahead func(int) []uint32) {
-	for _, j := range ahead(i) {
-		if !marks[j] {
-			marks[j] = true
-			markAhead(marks, int(j), ahead)
-		}
-	}
-}
-
-// noteStuck looks at an action that does not end though its transaction is aborted.
-func (s *Shard) noteStuck(r *run, i int) {
-	b := &r.branches[i]
-	if r.t.Branches[i].Act == nil || !r.t.Status.Decided() {
-		return
-	}
-	if b.undoFailsSinceUs == 0 {
-		b.undoFailsSinceUs = max(s.now.MonoUs, 1)
-	}
-	if b.stuck || s.now.MonoUs-b.undoFailsSinceUs < s.cfg.StuckUs {
-		return
-	}
-	if b.stuck = true; b.owesTo != nil {
-		b.owesTo.stuck++
-	}
-	s.notice(Notice{Kind: NoticeStuck, ID: r.t.ID, Service: r.t.Branches[i].Service, Text: b.lastError})
-	s.undo(r)
 }
 
 // ---- limits

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/assent-tx/assent/internal/lock"
+	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -83,10 +84,69 @@ func TestActionsAreUndoneInReverse(t *testing.T) {
 	t.Run("but a stuck one holds up only what it names", func(t *testing.T) {
 		p := newPlay(t, scenarioDefaults())
 		p.do("submit t1 undoable=a undoable=b tombstone=c after=(1); answer t1 0 done; answer t1 1 done; rollback t1")
-		p.do("answer t1 2 lost; after 61000").lacks("call undo t1/0")
-		p.do("answer t1 2 lost").shows("is stuck").shows("call undo t1/0").lacks("call undo t1/1")
+		p.do("answer t1 2 lost; after 59999").lacks("call undo t1/0")
+		p.do("after 1").shows("is stuck").shows("call undo t1/0").lacks("call undo t1/1")
 		p.do("after 61000; answer t1 2 ok").shows("call undo t1/1")
 	})
+}
+
+// A call may hang for ten minutes.
+func TestActionsAreStuckAfterAMinute(t *testing.T) {
+	const aborted = "submit t1 undoable=a undoable=b timeout=600000; answer t1 0 done; after 30000; rollback t1"
+	newPlay(t, scenarioDefaults()).do(aborted + "; after 59999").lacks("is stuck")
+	newPlay(t, scenarioDefaults()).do(aborted + "; after 60000").shows("is stuck").shows("call undo t1/0")
+
+	p := newPlay(t, scenarioDefaults()).do(aborted + "; after 59000; answer t1 1 done").shows("call undo t1/1")
+	p.do("after 59000").lacks("is stuck") // the undo has a minute of its own
+	p.do("answer t1 1 ok; after 59000").lacks("is stuck")
+	p.do("settle t1 0 rolled_back force; after 60000").lacks("is stuck")
+}
+
+// The operator has found no payment, and then the call that was under way makes one.
+func TestActionsDenyTheirSettlement(t *testing.T) {
+	const aborted = "submit t1 undoable=a; rollback t1; "
+	for story, hazard := range map[string]bool{
+		"settle t1 0 rolled_back force; answer t1 0 done":                             true,
+		"settle t1 0 rolled_back force; resolve t1; answer t1 0 done":                 true,
+		"settle t1 0 committed force; resolve t1; answer t1 0 refused":                true,
+		"settle t1 0 rolled_back force; resolve t1; answer t1 0 refused":              false,
+		"settle t1 0 rolled_back force; resolve t1; answer t1 0 lost":                 false,
+		"settle t1 0 committed force; resolve t1; answer t1 0 done":                   false,
+		"answer t1 0 done; settle t1 0 rolled_back force; resolve t1; answer t1 0 ok": false,
+	} {
+		p := newPlay(t, scenarioDefaults()).do("%s", aborted+story)
+		if got := p.sh.State().Get(testID(1)); got.Branches[0].Settled.Denied != hazard || got.Marked() != hazard {
+			t.Errorf("%s:\n%s", story, p.sh)
+		}
+		p.do("crash snapshot; lead; crash")
+	}
+
+	p := newPlay(t, scenarioDefaults()).do("submit t1 undoable=a; rollback t1")
+	p.step(&Settle{Token: 99, ID: testID(1), Reason: "not found", Force: true}) // and is not in the log yet
+	if p.do("answer t1 0 done"); !p.sh.State().Get(testID(1)).Hazard() {
+		t.Errorf("an answer behind the settlement:\n%s", p.sh)
+	}
+}
+
+func TestActionsKeepKeysUntilTheLastAtTheService(t *testing.T) {
+	p := newPlay(t, scenarioDefaults()).do("submit t1 undoable=a undoable=a X a/k; answer t1 0 done; rollback t1")
+	p.do("settle t1 1 rolled_back force").lacks("releases")
+	p.do("settle t1 0 rolled_back force").shows("releases [a/k]")
+}
+
+func TestActionsWithAHugeResultHaveNoAnswer(t *testing.T) {
+	p := newPlay(t, scenarioDefaults()).do("submit t1 undoable=a; answer t1 0 done huge; after 1000; answer t1 0 done huge").shows("more than 1048576")
+	if failures := p.sh.runs[testID(1)].branches[0].failures; failures != 2 {
+		t.Errorf("%d failures count for the pause, and for its attempts", failures)
+	}
+	p.do("submit t2 follows=m; answer t2 0 done huge").shows("done in 1 call") // nothing needs its result
+}
+
+func TestCheckIsNotSettled(t *testing.T) {
+	p := newPlay(t, scenarioDefaults()).do("open t1 check=a")
+	if err := notSettled(reason.NotDecided, p.sh.State().Get(testID(1)), &Settle{}); !strings.Contains(err.Hint, "txn commit") {
+		t.Errorf("the hint %q would lose a message", err.Hint)
+	}
 }
 
 // Timeouts and delays neither begin anew with a leader, nor are they shorter once some clock was ahead.

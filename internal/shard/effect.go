@@ -337,6 +337,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 
 // callDone takes a participant's answer.
 func (s *Shard) callDone(ev *CallDone) {
+	ev = s.withinLimit(ev)
 	if s.leading && ev.Term == s.term {
 		s.heardOf(ev)
 	}
@@ -380,7 +381,7 @@ func (s *Shard) callDone(ev *CallDone) {
 		}
 		return
 	}
-	b.failures, b.lastError = 0, ""
+	b.failures, b.lastError, b.stuckAtUs = 0, "", 0
 	s.owesNothing(r, int(ev.Branch))
 	switch ev.Phase {
 	case PhaseExecute:
@@ -576,7 +577,6 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 		s.owesNothing(r, i)
 		return
 	}
-	s.noteStuck(r, i)
 	p := s.owes(r, i)
 	p.failed(s.now.MonoUs, why)
 	s.pause(r, i, s.spread(r, i, max(pause, p.pace())))

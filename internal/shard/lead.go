@@ -61,7 +61,7 @@ func newLeadership(shards uint32) leadership {
 			elsewhere: map[string]map[uint32]bool{}, lockers: map[string]txnid.ID{},
 		},
 		foreign:        newForeign(shards),
-		outbox:         outbox{boxes: map[boxName]*box{}, letters: map[ref]*letter{}},
+		outbox:         outbox{boxes: map[string][]*box{}, letters: map[ref]*letter{}},
 		kept:           keptResults{byID: map[txnid.ID]keptResult{}},
 		blockedSinceMs: map[txnid.ID]uint64{},
 	}

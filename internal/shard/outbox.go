@@ -3,6 +3,7 @@ package shard
 import (
 	"cmp"
 	"container/heap"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/mutant"
 	"github.com/assent-tx/assent/internal/reason"
@@ -10,14 +11,15 @@ import (
 )
 
 // The outbox: actions that follow a commit. Their transactions have ended, so nobody waits for them, and
-// they are repeated until they succeed. Each service has two boxes of its own: so one that is dead delays
-// no other service, and an action that always fails delays none that was not tried yet.
+// they are repeated until they succeed. Each action of a service has two boxes of its own: so one that is dead
+// delays no other, and a letter that always fails delays none that was not tried yet.
 //
 //	ended --> first box (delay) --> do --> ACTED
 //	                                  \--> second box (pause) <--> do --> ACTED
 //
 // A box whose calls succeed makes more and more at once. One whose calls get no answer makes a single
-// one, after a pause that grows.
+// one: the second box after a pause that grows, the first after a short one. No answer may be about
+// that letter alone, and there are no more first calls than a service that is well would get.
 
 const (
 	// maxLetters of a box are under way at once.
@@ -28,15 +30,15 @@ const (
 
 // outbox is what a leader knows of the actions that follow commits.
 type outbox struct {
-	boxes   map[boxName]*box
+	boxes   map[string][]*box // by service
 	letters map[ref]*letter
 	// due are the boxes that wait for a time.
 	due dueBoxes
 }
 
 type boxName struct {
-	service string
-	again   bool // the second box: its letters have failed before
+	service, action string
+	again           bool // the second box: its letters have failed before
 }
 
 // box is there while it has letters.
@@ -45,8 +47,8 @@ type box struct {
 	waiting letters // the next one first
 	calls   int     // under way
 	window  int     // that may be
-	// failures counts the calls without success since the last one that had it. Until pausedUs no other
-	// is made.
+	// failures counts the calls of a second box without success since the last one that had it. Until
+	// pausedUs no other is made.
 	failures uint32
 	pausedUs int64
 	atUs     int64 // when it is looked at next; 0: it is not among the due
@@ -102,7 +104,7 @@ type dueBoxes []*box
 func (d dueBoxes) Len() int { return len(d) }
 func (d dueBoxes) Less(i, j int) bool {
 	a, b := d[i], d[j]
-	if order := cmp.Or(cmp.Compare(a.atUs, b.atUs), cmp.Compare(a.service, b.service)); order != 0 {
+	if order := cmp.Or(cmp.Compare(a.atUs, b.atUs), cmp.Compare(a.service, b.service), cmp.Compare(a.action, b.action)); order != 0 {
 		return order < 0
 	}
 	return a.again && !b.again
@@ -144,18 +146,34 @@ func (s *Shard) post(t *txn.Txn) {
 			l.atUs += int64(due-now) * 1000
 		}
 		s.outbox.letters[at] = l
-		s.put(l, boxName{service: b.Service})
+		s.put(l, boxName{service: b.Service, action: b.Act.Name})
+	}
+}
+
+// box is nil if there is none.
+func (o *outbox) box(name boxName) *box {
+	for _, x := range o.boxes[name.service] {
+		if x.boxName == name {
+			return x
+		}
+	}
+	return nil
+}
+
+func (o *outbox) remove(x *box) {
+	if o.boxes[x.service] = slices.DeleteFunc(o.boxes[x.service], func(other *box) bool { return other == x }); len(o.boxes[x.service]) == 0 {
+		delete(o.boxes, x.service)
 	}
 }
 
 // put has a letter wait in a box.
 func (s *Shard) put(l *letter, name boxName) {
-	if l.box = s.outbox.boxes[name]; l.box == nil {
+	if l.box = s.outbox.box(name); l.box == nil {
 		l.box = &box{boxName: name, window: firstLetters}
 		if name.again { // a call has just failed
 			l.box.window, l.box.failures = 1, 1
 		}
-		s.outbox.boxes[name] = l.box
+		s.outbox.boxes[name.service] = append(s.outbox.boxes[name.service], l.box)
 	}
 	heap.Push(&l.box.waiting, l)
 	s.deliver(l.box)
@@ -179,7 +197,7 @@ func (s *Shard) deliver(x *box) {
 	}
 	switch {
 	case len(x.waiting)+x.calls == 0:
-		delete(s.outbox.boxes, x.boxName)
+		s.outbox.remove(x)
 	case len(x.waiting) > 0 && x.calls < x.window: // else the next answer goes on
 		x.atUs = max(x.waiting[0].atUs, x.pausedUs)
 		heap.Push(&s.outbox.due, x)
@@ -214,23 +232,30 @@ func (s *Shard) delivery(ev *CallDone) {
 		p.answeredUs = s.now.MonoUs
 		l.box, x.window = nil, min(2*x.window, maxLetters)
 		s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
-		s.unpauseBoxes(x.service, func(x *box) { x.failures = 0 })
+		for _, again := range [...]bool{true, false} {
+			if y := s.outbox.box(boxName{x.service, x.action, again}); y != nil {
+				y.failures, y.pausedUs = 0, 0
+				s.deliver(y)
+			}
+		}
 		return
 	}
 	l.lastError = ev.Reason
 	if ev.Answer != Indefinite {
 		l.lastError = "answered " + ev.Answer.String() + ", which what follows a commit cannot: " + ev.Reason
 	}
-	if ev.Answer == Indefinite || x.again { // a first no says nothing of the other letters
-		x.window = 1
-		x.pausedUs = s.now.MonoUs + s.pausePosted(x.failures, l)
+	switch {
+	case x.again:
+		x.window, x.pausedUs = 1, s.now.MonoUs+s.pausePosted(x.failures, l)
 		x.failures++
+	case ev.Answer == Indefinite: // a first no says nothing of the other letters
+		x.window, x.pausedUs = 1, s.now.MonoUs+retryPaceUs
 	}
 	l.atUs = s.now.MonoUs + s.pausePosted(l.failures, l)
 	l.failures++
 	p.failed(s.now.MonoUs, l.lastError)
 	s.notice(Notice{Kind: NoticeRetry, ID: ev.ID, Service: x.service, Phase: PhaseDo, Text: l.lastError, N: int(l.failures)})
-	s.put(l, boxName{x.service, true})
+	s.put(l, boxName{x.service, x.action, true})
 	s.deliver(x)
 }
 
@@ -286,7 +311,7 @@ func (s *Shard) settlePosted(ev *Settle, t *txn.Txn) {
 	service := t.Branches[ev.Branch].Service
 	command := txn.AppendSettle(nil, txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason})
 	switch {
-	case !ev.Force && !t.Held() && !s.failing(service, ref{ev.ID, int(ev.Branch)}):
+	case !ev.Force && !t.Held() && !s.failing(service, t.Branches[ev.Branch].Act.Name, ref{ev.ID, int(ev.Branch)}):
 		s.reply(Reply{Token: ev.Token, Err: answersStill(service), View: s.view(t, false)})
 	case ev.DryRun:
 		s.answer(ev.Token, s.view(t, false))
@@ -296,29 +321,19 @@ func (s *Shard) settlePosted(ev *Settle, t *txn.Txn) {
 	}
 }
 
-// failing reports whether a letter has failed, or another one has since its service last did anything.
-func (s *Shard) failing(service string, at ref) bool {
-	l, x := s.outbox.letters[at], s.outbox.boxes[boxName{service, true}]
+// failing reports whether a letter has failed, or another one has since its action was last done.
+func (s *Shard) failing(service, action string, at ref) bool {
+	l, x := s.outbox.letters[at], s.outbox.box(boxName{service, action, true})
 	return l != nil && l.failures > 0 || x != nil && x.failures > 0
 }
 
 // wakePosted asks a service at once, because it is said to be there.
 func (s *Shard) wakePosted(service string) {
-	s.unpauseBoxes(service, func(x *box) {
-		if x.again && len(x.waiting) > 0 {
+	for _, x := range slices.Clone(s.outbox.boxes[service]) { // one that turns out empty is removed
+		if x.pausedUs = 0; x.again && len(x.waiting) > 0 {
 			x.waiting[0].atUs = min(x.waiting[0].atUs, s.now.MonoUs) // it stays the first
 		}
-	})
-}
-
-// unpauseBoxes lets the boxes of a service go on, each after a change.
-func (s *Shard) unpauseBoxes(service string, change func(*box)) {
-	for _, again := range [...]bool{true, false} {
-		if x := s.outbox.boxes[boxName{service, again}]; x != nil {
-			x.pausedUs = 0
-			change(x)
-			s.deliver(x)
-		}
+		s.deliver(x)
 	}
 }
 

@@ -16,6 +16,25 @@ func TestOutboxGoesOnBesideWhatAlwaysFails(t *testing.T) {
 	}
 }
 
+func TestOutboxTriesNewActionsBehindManyThatFail(t *testing.T) {
+	p := newPlay(t, scenarioDefaults())
+	for i := 1; i <= 9; i++ {
+		p.do("submit t%d follows=m", i)
+	}
+	for i := 1; i < 9; i++ {
+		if p.do("answer t%d 0 lost; after 10", i); i >= firstLetters {
+			p.shows(fmt.Sprintf("call do t%d/0", i+1))
+		}
+	}
+}
+
+func TestOutboxKeepsActionsOfAServiceApart(t *testing.T) {
+	p := newPlay(t, scenarioDefaults())
+	p.do("submit t1 follows=(m,mail) follows=(m,mail) follows=(m,mail) follows=(m,mail) follows=(m,mail)").lacks("call do t1/4")
+	p.do("answer t1 0 lost; after 1000; submit t2 follows=(m,sms)").shows("call do t2/0") // while all mails hang
+	p.do("answer t2 0 lost; after 1000").shows("call do t2/0")
+}
+
 func TestOutboxKeepsNothingOfWhatIsOver(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("submit t1 follows=m delay=1000000")
 	for i := 2; i < 9; i++ {

@@ -117,10 +117,12 @@ type branchRun struct {
 	// starting is true while the record that it may be called is on its way into the log, and answered
 	// from when its answer is.
 	starting, answered bool
-	// undoFailsSinceUs is since when an aborted transaction asks in vain for its end; 0: it does not.
+	// settling is true from when an operator's settlement of it is on its way into the log.
+	settling bool
+	// stuckAtUs is when an aborted transaction has asked in vain for its end for too long; 0: it does not ask.
 	// stuck is true once that has been told, and what came before it waits for it no more.
-	undoFailsSinceUs int64
-	stuck            bool
+	stuckAtUs int64
+	stuck     bool
 }
 
 func (b *branchRun) saidYes() bool { return b.vote == VoteYes || b.vote == VoteReadOnly }

@@ -374,6 +374,9 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		if kind == Executed {
 			ev.Results = [][]byte{fmt.Appendf(nil, `"%s of %d"`, c.Action, c.Branch)}
 		}
+		if d.HasArg("huge") {
+			ev.Results = [][]byte{make([]byte, txn.MaxActionResult+1)}
+		}
 		ev.Undelivered = arg(2) == "unreached"
 		s.step(ev)
 	case "after":
@@ -467,6 +470,9 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			act := &txn.Action{Name: "act", Kind: txn.Undoable, InOrder: true, Tombstone: name == "tombstone"}
 			if name == "follows" {
 				act = &txn.Action{Name: "act", Kind: txn.Retriable}
+			}
+			if names := d.CmdArgs[i].Vals; len(names) > 1 {
+				act.Name = names[1]
 			}
 			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`{}`)}, Act: act})
 		case name == "after":

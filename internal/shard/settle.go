@@ -63,6 +63,7 @@ func (s *Shard) settleBranch(ev *Settle) {
 	if decides {
 		r.deciding, r.settling = true, ev // what the participant says from now on comes too late
 	}
+	b.settling = true
 	s.command(append(s.audited(ev.audit(t)), command...))
 }
 
@@ -83,15 +84,20 @@ func answersStill(service string) *reason.Error {
 	return err
 }
 
-// releasedBy is the service whose keys are free once a branch has ended. With the last one all are
-// that the transaction has: "".
-func releasedBy(t *txn.Txn, branch uint32) string {
+// noService is a name that none can have.
+const noService = "-"
+
+// releasedBy is the service whose keys are free once a branch has ended: noService while another
+// branch there has not. With the last one all are that the transaction has: "".
+func releasedBy(t *txn.Txn, branch uint32) (service string) {
 	for i := range t.Branches {
-		if f := t.Branches[i].Fate; i != int(branch) && (f == txn.FateFinishing || f == txn.FateOpen) {
-			return t.Branches[branch].Service
+		if b := &t.Branches[i]; i != int(branch) && (b.Fate == txn.FateFinishing || b.Fate == txn.FateOpen) {
+			if service = t.Branches[branch].Service; b.Service == service {
+				return noService
+			}
 		}
 	}
-	return ""
+	return service
 }
 
 // settled acts on a SETTLE that was applied. If its transaction has ended by it, nobody waits
@@ -145,6 +151,9 @@ func notSettled(why reason.Code, t *txn.Txn, ev *Settle) *reason.Error {
 		if t.OnePhase {
 			return reason.New(why, "roll it back first: then the outcome that was found decides", "transaction %s has no decision yet", t.ID)
 		}
+		if t.CheckBranch() >= 0 { // no timeout ends it, and a rollback may lose its message
+			return reason.New(why, "look whether its client's own transaction has committed; then use assent txn commit, or else txn rollback", "transaction %s waits for its check", t.ID)
+		}
 		return reason.New(why, "roll it back first, or wait for its timeout", "transaction %s has no decision yet, and nothing to settle", t.ID)
 	case reason.BranchEnded:
 		return reason.New(why, "look at the transaction: it says how", "branch %d of transaction %s has ended", n, t.ID)
@@ -167,10 +176,13 @@ func outcomeName(committed bool) string {
 // settlement is recorded behind it.
 func (s *Shard) saidAfterwards(ev *CallDone) bool {
 	t, r := s.st.Get(ev.ID), s.runs[ev.ID]
-	if !s.leading || t == nil || int(ev.Branch) >= len(t.Branches) || t.Branches[ev.Branch].Act != nil {
+	if !s.leading || t == nil || int(ev.Branch) >= len(t.Branches) {
 		return false
 	}
 	b := &t.Branches[ev.Branch]
+	if b.Act != nil {
+		return s.actedAfterwards(t, ev)
+	}
 	var settledAs, decided bool // committed
 	switch {
 	case b.Settled != nil:

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/lock"
@@ -15,9 +16,10 @@ const (
 	lockBranch = -3 // a wait for locks
 	// preparedBranch is what databases hold while actions run.
 	preparedBranch = -4
+	stuckBranch    = -5 // an action that is to be undone
 )
 
-// timer is a deadline of a transaction (noBranch, idleBranch, lockBranch) or the retry of a
+// timer is a deadline of a transaction (one of the above) or the retry of a
 // branch. It is void if the run no longer has that time.
 type timer struct {
 	atUs   int64
@@ -111,6 +113,8 @@ func (r *run) awaits(t timer) bool {
 		return r.idleCheckUs == t.atUs && r.t.Status == txn.Active
 	case preparedBranch:
 		return r.preparedDeadlineUs == t.atUs && !r.t.Status.Decided()
+	case stuckBranch:
+		return slices.ContainsFunc(r.branches, func(b branchRun) bool { return b.stuckAtUs == t.atUs })
 	}
 	return r.branches[t.branch].retryAtUs == t.atUs
 }
@@ -136,6 +140,8 @@ func (s *Shard) fireTimers() {
 			if r.awaits(t) && !r.deciding {
 				s.preparedTooLong(r)
 			}
+		case t.branch == stuckBranch:
+			s.noteStuck(r)
 		case t.branch == idleBranch:
 			if r.idleCheckUs == t.atUs {
 				s.lookIdle(r)
