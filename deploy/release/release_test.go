@@ -30,9 +30,13 @@ func TestVersionOfACheckout(t *testing.T) {
 		git(t, repo, "tag", tag)
 	}
 	want("", "v1.10.0")
+	want("v1.9.0", "v1.9.0")
 	git(t, repo, "commit", "--allow-empty", "--message=next")
 	commit = git(t, repo, "rev-parse", "HEAD")
 	want("", "v1.10.1-0.20260304050607-"+commit[:12])
+	if _, err := describe(t.Context(), repo, "v1.10.0"); err == nil || !strings.Contains(err.Error(), "another commit") {
+		t.Errorf("a second v1.10.0: %v", err)
+	}
 	write(t, repo, "new.go", "")
 	want("", "v1.10.1-0.20260304050607-"+commit[:12]+"+dirty")
 }

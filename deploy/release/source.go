@@ -36,6 +36,7 @@ func describe(ctx context.Context, root, version string) (s source, err error) {
 	commit, date, _ := strings.Cut(git("log", "-1", "--no-show-signature", "--format=%H %cI"), " ")
 	tag, before := newest(git("tag", "--points-at", "HEAD")), newest(git("tag", "--merged", "HEAD"))
 	changes := git("status", "--porcelain", "--untracked-files=normal")
+	taken := version != "" && git("tag", "--list", version) != git("tag", "--list", "--points-at", "HEAD", version)
 	if err != nil {
 		return s, fmt.Errorf("a release is made in a git checkout: %w", err)
 	}
@@ -44,6 +45,8 @@ func describe(ctx context.Context, root, version string) (s source, err error) {
 		return s, err
 	}
 	switch {
+	case taken:
+		return s, fmt.Errorf("the tag %s names another commit: check that out, or choose another version", version)
 	case version != "" && changes != "":
 		return s, fmt.Errorf("nobody could build %s again: commit these changes, or leave out the version\n%s", version, changes)
 	case version == "" && tag != "":
