@@ -142,7 +142,7 @@ func (c *secureCertCmd) node(files folder, general *pki.Authority) (string, erro
 		if c.Data+c.Join != "" {
 			return "", errNoNewNode
 		}
-		return "Copy them to the node's folder on its machine (scp -p). No restart is needed.", nil
+		return "Copy only these to the node's folder on its machine (scp -p; for a package: install -g assent -m 640).\nNo restart is needed.", nil
 	}
 	for _, name := range []string{generalCA + certExt, peerCA + certExt} {
 		if files[filepath.Join(n.name, name)], err = os.ReadFile(filepath.Join(c.Dir, name)); err != nil {

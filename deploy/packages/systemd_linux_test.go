@@ -140,6 +140,13 @@ func TestManual(t *testing.T) {
 		nodes[i+1].run(strings.ReplaceAll(d.block("Three machines 2"), "n2", name))
 	}
 	n1.await(threeVoters)
+	n1.run(d.block("Tokens and renewals 1")) // the restarts below show that the node can read it all
+	for i, name := range []string{"n2", "n3"} {
+		lab.run("cp /run/n1/etc/assent/identities.yaml /run/n1/root/shop.token /run/$1/root/; chmod 600 /run/$1/root/shop.token", name)
+		nodes[i+1].run(d.block("Tokens and renewals 2"))
+		nodes[i+1].run(`assent txn submit --token-file shop.token --op "$1"`, fmt.Sprintf(`bank={"transfer":%q,"account":1,"amount":-1}`, name))
+	}
+	n1.run(`assent status >found || true; ! grep unusable found`)
 	for _, change := range []string{"Upgrade 1", "Roll back 1"} {
 		for _, n := range nodes {
 			n.installs(d.block(change), "part of a cluster", false)
@@ -153,13 +160,16 @@ func TestManual(t *testing.T) {
 	n1.expect(d.block("Remove 1"), "Kept /var/lib/assent")
 	n1.run("! pgrep --uid assent")
 	withoutN1 := n2.pay()
-	n1.run(d.block("Get it 1") + "systemctl enable --now assent")
+	const enable = "systemctl enable --now assent assent-backup.timer"
+	n1.expect(d.block("Get it 1"), enable)
+	n1.run(enable)
 	n1.expect(withoutN1, "committed")
 
 	lab.run("cp /run/n2/var/backups/assent/$1 /run/n1/root/assent.backup", backupByTimer(n2))
 	for _, n := range nodes {
 		n.run(d.block("Restore 1"))
 	}
+	n1.run(`echo 'join: "10.0.0.2:7072"' >>/etc/assent/assent.yaml`) // as if it had once been replaced
 	n1.run(d.block("Restore 2"))
 	for _, n := range nodes[1:] {
 		n.run("systemctl start assent")

@@ -1,6 +1,7 @@
 package packages
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -8,8 +9,9 @@ import (
 
 var (
 	goVersion  = regexp.MustCompile(`^v(\d+\.\d+\.\d+)(?:-([0-9A-Za-z.-]+))?(\+[0-9A-Za-z.-]+)?$`)
-	stage      = regexp.MustCompile(`^(alpha|beta|pre|rc)\.?(\d*)`)
-	commitTime = regexp.MustCompile(`(\d{14})-[0-9a-f]+$`)
+	stage      = regexp.MustCompile(`^(alpha|beta|pre|rc)`)
+	numbers    = regexp.MustCompile(`\d+`)
+	commitTime = regexp.MustCompile(`(?:^|(?:^|\.)0\.)(\d{14})-[0-9a-f]+$`)
 )
 
 // packageVersion writes a version so that a package manager puts it before the release that it leads to.
@@ -37,12 +39,9 @@ func apkSuffix(pre string) string {
 	if pre == "" {
 		return ""
 	}
-	suffix := "_alpha"
-	if m := stage.FindStringSubmatch(pre); m != nil {
-		suffix = "_" + m[1] + m[2]
-	}
+	commit := ""
 	if m := commitTime.FindStringSubmatch(pre); m != nil {
-		suffix += "_git" + m[1]
+		pre, commit = strings.TrimSuffix(pre, m[0]), "_git"+m[1]
 	}
-	return suffix
+	return "_" + cmp.Or(stage.FindString(pre), "alpha") + strings.Join(numbers.FindAllString(pre, -1), "_p") + commit
 }

@@ -86,7 +86,7 @@ func (m *Member) follow(f cluster.Founding) error {
 		return errors.New("this node is one of several: start it with the --peer address that the others know")
 	}
 	if m.cfg.onlyJoins() && m.identity.Shards != 0 && !m.identity.Joined && len(m.identity.Founders) == 0 && len(members) < 2 {
-		return fmt.Errorf("data directory %s holds a cluster of its own: leave --join out to go on with it, or join with an empty directory", m.cfg.Data)
+		return errors.New("it holds a cluster of its own, as after a restore: leave --join out to go on with it; only a node with an empty directory can join another")
 	}
 	if err := m.Node.Start(m.Log); err != nil {
 		return err

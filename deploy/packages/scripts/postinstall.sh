@@ -52,6 +52,7 @@ elif [ -e /run/openrc/started/assent ]; then
 	not_restarted "apk leaves that to you" "rc-service assent restart"
 else
 	start="systemctl enable --now assent"
+	[ ! -e /etc/assent/backup.token ] || start="$start assent-backup.timer" # a removal has disabled it
 	[ ! -e /etc/init.d/assent ] || start="rc-update add assent && rc-service assent start"
 	echo "Assent is not running. To start it (see $manual):"
 	if [ ! -e "$config" ]; then
