@@ -15,32 +15,25 @@ import (
 // coordinator's stands in headers. The status alone says whether it was done, so that every POST
 // endpoint that keeps Idempotency-Key can be one; the body is what it has returned.
 
-// actionHeader adds what a call of an action says besides its body. Who keeps records of it, as the
+// describeAction adds what a call of an action says besides its body. Who keeps records of it, as the
 // SDK does, knows by this whose call it is, whether it is outdated, and what may be forgotten.
-func actionHeader(h http.Header, c *rm.Call) {
-	fields := [...][2]string{ // one allocation for all values
-		{"Assent-Transaction", c.Txn.String()},
-		{"Assent-Branch", strconv.FormatUint(uint64(c.Branch), 10)},
-		{"Assent-Service", c.Service},
-		{"Assent-Action", c.Action},
-		{"Assent-Cluster", c.Cluster},
-		{"Assent-Identity", c.Identity},
-		{"Assent-Token", c.Token},
-		{"Assent-Term", strconv.FormatUint(c.Term, 10)},
-		{"Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10)},
-		{"Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10)},
-		{"Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10)},
-	}
-	for i := range fields {
-		if f := &fields[i]; f[1] != "" {
-			h[f[0]] = f[1:]
-		}
-	}
+func (r *outgoing) describeAction(c *rm.Call, transaction string) {
+	r.set("Assent-Transaction", transaction)
+	r.set("Assent-Branch", strconv.FormatUint(uint64(c.Branch), 10))
+	r.set("Assent-Service", c.Service)
+	r.set("Assent-Action", c.Action)
+	r.set("Assent-Cluster", c.Cluster)
+	r.set("Assent-Identity", c.Identity)
+	r.set("Assent-Token", c.Token)
+	r.set("Assent-Term", strconv.FormatUint(c.Term, 10))
+	r.set("Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10))
+	r.set("Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10))
+	r.set("Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10))
 	if c.AfterCommit {
-		h["Assent-When"] = []string{"after_commit"}
+		r.set("Assent-When", "after_commit")
 	}
 	if !c.Forgotten.IsZero() {
-		h["Assent-Forgotten-Below"] = []string{c.Forgotten.String()}
+		r.set("Assent-Forgotten-Below", c.Forgotten.String())
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -108,10 +107,10 @@ type response struct {
 // call does not get it again from every idle connection in turn.
 //
 // Reading and writing fail after the attempt's deadline; ctx ends connecting only.
-func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *http.Request, body func() io.ReadCloser) (*response, error) {
+func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *outgoing) (*response, error) {
 	var broken *brokenBeforeAnswerError // of the first time
 	if c := p.take(req.URL); c != nil {
-		a, err := p.exchange(c, req, try)
+		a, err := p.exchange(c, &req.Request, try)
 		if err == nil {
 			return a, nil
 		}
@@ -119,7 +118,7 @@ func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *http.Requ
 			return nil, err
 		}
 		p.dropIdle(c.host) // they are as old
-		req.Body = body()
+		req.rewind()
 	}
 	ctx, cancel := context.WithDeadline(ctx, try.Deadline())
 	defer cancel()
@@ -130,7 +129,7 @@ func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *http.Requ
 	case err != nil:
 		return nil, err
 	}
-	a, err := p.exchange(c, req, try)
+	a, err := p.exchange(c, &req.Request, try)
 	if err == nil {
 		a.again = broken != nil
 	}

@@ -6,7 +6,7 @@
 // again. When a call is sent is up to rm/queue.
 //
 //   - transport.go: a call, from its URL to its result
-//   - encode.go: the body of a request
+//   - request.go, encode.go, write.go: the header of a request, its body, and its bytes
 //   - sign.go: its signature, and the answers that refuse it
 //   - conn.go, dial.go: connections, and where they may lead
 //   - records.go, quiet_*.go: whether an idle connection can serve the next call

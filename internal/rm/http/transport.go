@@ -13,14 +13,12 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/rm/queue"
 	"github.com/assent-tx/assent/internal/signature"
-	"github.com/assent-tx/assent/internal/trace"
 )
 
 // Config holds the limits of a Transport. Zero values take the defaults.
@@ -91,9 +89,6 @@ func (t *Transport) Close() {
 // bodies of answers; decoding copies what it keeps.
 var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// headers of requests, empty. That of an action is the largest thing that its call would allocate.
-var headers = sync.Pool{New: func() any { return http.Header{} }}
-
 const maxPooledBytes = 64 << 10
 
 // Ask implements queue.Transport.
@@ -111,13 +106,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		return rm.Result{Reason: rm.Printable(fmt.Sprintf("%s URL: %v", c.Phase, err), rm.MaxReasonBytes), Undelivered: true}
 	}
 	encoded := encode(c)
-	open := func() io.ReadCloser { return io.NopCloser(bytes.NewReader(encoded)) }
-	req := newRequest(u, c, len(encoded))
-	defer func() {
-		clear(req.Header)
-		headers.Put(req.Header)
-	}()
-	req.Body = open()
+	req := newRequest(u, c, encoded)
+	defer req.free()
 	action := e.Actions[c.Action]
 	hidden, err := t.authorize(req.Header, action.Credential, u)
 	if err != nil {
@@ -131,7 +121,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 			answerBuffers.Put(buf)
 		}
 	}()
-	resp, cut, err := t.answer(a, req, open, buf)
+	resp, cut, err := t.answer(a, req, buf)
 	switch {
 	case err != nil && deniesCertificate(err):
 		r = rm.Denied("see --participant-cert: " + err.Error())
@@ -204,8 +194,8 @@ func notAsAsked(resp *http.Response, bodyBytes int) string {
 
 // answer sends the request and reads what comes back. The body is in buf as far as it came, at most
 // one byte over the limit; cut says why it is not whole.
-func (t *Transport) answer(a *queue.Attempt, req *http.Request, open func() io.ReadCloser, buf *bytes.Buffer) (resp *response, cut, err error) {
-	resp, err = t.pool.roundTrip(t.ctx, a, req, open)
+func (t *Transport) answer(a *queue.Attempt, req *outgoing, buf *bytes.Buffer) (resp *response, cut, err error) {
+	resp, err = t.pool.roundTrip(t.ctx, a, req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -217,50 +207,6 @@ func (t *Transport) answer(a *queue.Attempt, req *http.Request, open func() io.R
 		resp.drop()
 	}
 	return resp, cut, nil
-}
-
-var (
-	contentType = []string{"application/json"}
-	userAgent   = []string{"assent-coordinator"}
-	identity    = []string{"identity"} // without the header a participant may answer in any encoding
-)
-
-// newRequest builds the request without the parsing and copying of
-// http.NewRequest: URL and constant headers are shared and never changed.
-func newRequest(u *url.URL, c *rm.Call, bodyBytes int) *http.Request {
-	key := make([]byte, 0, 64)
-	key = c.Txn.Append(key)
-	key = append(key, '/')
-	key = strconv.AppendUint(key, uint64(c.Branch), 10)
-	key = append(key, '/')
-	key = append(key, c.Phase.String()...)
-	if c.Phase == rm.Execute { // a branch has several
-		key = append(key, '/')
-		key = strconv.AppendUint(key, uint64(c.First), 10)
-	}
-	header := headers.Get().(http.Header)
-	header["Content-Type"], header["User-Agent"], header["Accept-Encoding"] = contentType, userAgent, identity
-	header["Idempotency-Key"] = []string{string(key)}
-	if c.TraceParent != "" {
-		parent, state := trace.Split(c.TraceParent)
-		header["Traceparent"] = []string{parent}
-		if state != "" {
-			header["Tracestate"] = []string{state}
-		}
-	}
-	if c.Phase.Acts() {
-		actionHeader(header, c)
-	}
-	return &http.Request{
-		Method:        http.MethodPost,
-		URL:           u,
-		Host:          u.Host,
-		Proto:         "HTTP/1.1",
-		ProtoMajor:    1,
-		ProtoMinor:    1,
-		Header:        header,
-		ContentLength: int64(bodyBytes),
-	}
 }
 
 // neverConnected reports whether the call certainly never left: no connection.

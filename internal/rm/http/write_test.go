@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
-	"io"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -24,9 +23,7 @@ func TestWriteAsTheLibrary(t *testing.T) {
 		for _, value := range []string{"plain", " blanks ", "two\r\nLines: 1", "ü", strings.Repeat("long", 2000)} {
 			for _, body := range []string{"", "1", strings.Repeat("x", 10_000)} {
 				request := func() *http.Request {
-					req := newRequest(u, &rm.Call{Phase: rm.Do, Action: "book", Identity: value}, len(body))
-					req.Body = io.NopCloser(strings.NewReader(body))
-					return req
+					return &newRequest(u, &rm.Call{Phase: rm.Do, Action: "book", Identity: value}, []byte(body)).Request
 				}
 				got := asRead(t, func(w *bufio.Writer) error { return write(w, request()) })
 				want := asRead(t, func(w *bufio.Writer) error { return request().Write(w) })
