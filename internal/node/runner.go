@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -57,8 +58,13 @@ type applyBatch struct {
 	done    chan error
 }
 
-// eventsPerTurn bounds how many events the loop takes before it acts on them.
-const eventsPerTurn = 256
+const (
+	// eventsPerTurn bounds how many events the loop takes in one go, before it acts on them.
+	eventsPerTurn = 256
+	// From busyClients on, who wait for their answers, it gathers more: at most yieldsPerTurn times.
+	busyClients   = 16
+	yieldsPerTurn = 2
+)
 
 // releadPause is how long a leader by the log's word waits for its LEAD.
 const releadPause = 500 * time.Millisecond
@@ -89,6 +95,7 @@ func (r *runner) loop() {
 			r.apply(b)
 		case q := <-r.inbox:
 			r.take(q)
+			r.gather()
 		case l := <-r.leadership:
 			r.lead(l)
 		case err := <-r.failed:
@@ -116,6 +123,20 @@ func (r *runner) drain() {
 		default:
 			return
 		}
+	}
+}
+
+// gather lets the goroutines run that are about to bring events. Else each of them would wake the loop
+// for a turn of its own, and appends would be smaller. Unlike a timer it takes no time from an idle core.
+func (r *runner) gather() {
+	if len(r.waiting) < busyClients {
+		return
+	}
+	for range yieldsPerTurn {
+		if runtime.Gosched(); len(r.inbox) == 0 {
+			return
+		}
+		r.drain()
 	}
 }
 
