@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/txn"
 )
 
-// Actions of open transactions: what is done before the decision. What the
-// log has to say of them is in txn/action.go; the way back is in undo.go, and what follows a commit in outbox.go.
+// Actions of open transactions: what is done before the decision. What the log has to say of them is in
+// txn/action.go; the way back is in undo.go, and what follows a commit in outbox.go.
 //
 //	prepare, prepare --yes--> START --> do --> ACTED --> do --> ACTED, COMMIT
 //	                                                    no, timeout --> ABORT --> undo --> ACK --> undo --> ACK
@@ -146,7 +146,7 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 			b.results = ev.Results
 		}
 	}
-	b.answered = true
+	b.answered, b.stuckAtUs = true, 0
 	s.command(txn.AppendActed(s.openEntry(), &c))
 	switch {
 	case r.deciding || r.t.Status.Decided():

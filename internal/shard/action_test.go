@@ -96,6 +96,8 @@ func TestActionsAreStuckAfterAMinute(t *testing.T) {
 	newPlay(t, scenarioDefaults()).do(aborted + "; after 59999").lacks("is stuck")
 	newPlay(t, scenarioDefaults()).do(aborted + "; after 60000").shows("is stuck").shows("call undo t1/0")
 
+	newPlay(t, scenarioDefaults()).do(aborted + "; after 30000; answer t1 1 yes; after 30000").shows("is stuck") // no answer to a do
+
 	p := newPlay(t, scenarioDefaults()).do(aborted + "; after 59000; answer t1 1 done").shows("call undo t1/1")
 	p.do("after 59000").lacks("is stuck") // the undo has a minute of its own
 	p.do("answer t1 1 ok; after 59000").lacks("is stuck")

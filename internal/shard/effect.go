@@ -381,7 +381,7 @@ func (s *Shard) callDone(ev *CallDone) {
 		}
 		return
 	}
-	b.failures, b.lastError, b.stuckAtUs = 0, "", 0
+	b.failures, b.lastError = 0, ""
 	s.owesNothing(r, int(ev.Branch))
 	switch ev.Phase {
 	case PhaseExecute:
