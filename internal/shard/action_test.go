@@ -130,6 +130,26 @@ func TestActionsDenyTheirSettlement(t *testing.T) {
 	}
 }
 
+// Their transactions stay open for a database. What has ended has no payload any more.
+func TestActionsThatHaveEndedAreNotAskedAgain(t *testing.T) {
+	const undoing = "submit t1 b tombstone=a after=(); rollback t1"
+	for name, story := range map[string]func(play){
+		"refused while its undo pauses": func(p play) {
+			p.do(undoing + "; answer t1 1 lost")
+			p.sh.command(txn.AppendActed(p.sh.openEntry(), &txn.Acted{ID: testID(1), Branch: 1, Refused: true}))
+			p.do("after 1")
+		},
+		"settled while its undo is under way": func(p play) { p.do(undoing + "; settle t1 1 rolled_back force; answer t1 1 lost") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPlay(t, scenarioDefaults())
+			story(p)
+			p.do("after 61000").lacks("t1/1")
+			p.lacks("is stuck")
+		})
+	}
+}
+
 func TestActionsKeepKeysUntilTheLastAtTheService(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("submit t1 undoable=a undoable=a X a/k; answer t1 0 done; rollback t1")
 	p.do("settle t1 1 rolled_back force").lacks("releases")

@@ -46,6 +46,7 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectAcked:
 		s.releaseReady(e.Txn)
 		if r := s.runs[e.ID]; r != nil && r.acts && r.t.Abort != nil {
+			s.letEndedGo(r, int(e.Branch))
 			s.undo(r)
 		}
 	case txn.EffectStarted:
@@ -559,6 +560,9 @@ func (r *run) ahead(t *txn.Txn) {
 // retryLater repeats the branch's call after a pause that doubles up to a bound, and is longer
 // if many wait for the same participant.
 func (s *Shard) retryLater(r *run, i int, why string) {
+	if s.letEndedGo(r, i) {
+		return
+	}
 	b := &r.branches[i]
 	first, most := s.cfg.FinishBackoffUs, s.cfg.MaxFinishBackoffUs
 	if s.inTime(r, i) {
@@ -589,7 +593,7 @@ func (s *Shard) retryNow(r *run, i int) {
 	b := &r.branches[i]
 	b.unpause()
 	switch {
-	case b.calling || b.ackedFate != 0:
+	case b.calling || b.ackedFate != 0, s.letEndedGo(r, i):
 	case r.t.Branches[i].Act != nil:
 		switch decided := r.t.Status.Decided(); {
 		case decided && b.phase == PhaseDo && r.t.Branches[i].Act.Tombstone: // it need not be done any more

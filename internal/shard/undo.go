@@ -81,6 +81,18 @@ func markAhead(marks []bool, i int, ahead func(int) []uint32) {
 	}
 }
 
+// letEndedGo waits no more for an action that has ended without the answer to its latest call, and
+// reports whether it is one: its do turned out refused, an operator has settled it, or it is a check
+// that came too late.
+func (s *Shard) letEndedGo(r *run, i int) bool {
+	rec := &r.t.Branches[i]
+	ended := rec.Act != nil && r.t.Status.Decided() && rec.Fate != txn.FateFinishing
+	if ended {
+		s.owesNothing(r, i)
+	}
+	return ended
+}
+
 // awaitEnd begins the time after which an action is stuck, unless it has answered by then. A timer
 // keeps it, since a single call may hang for longer.
 func (s *Shard) awaitEnd(r *run, i int) {
