@@ -280,8 +280,8 @@ func (a *auditor) ready(j *job, i int, known func(int) bool) bool {
 		o := &j.parts[k]
 		yes := known(j.answered[k])
 		if o.kind == 0 {
-			has := o.service.row(j.id, k).outcome
-			yes = has == sim.Prepared || has == sim.ReadOnly || o.byHand
+			// It may have ended since: a leader that was deposed goes on calling.
+			yes = o.prepared || o.service.row(j.id, k).outcome == sim.ReadOnly || o.byHand
 		}
 		if !yes {
 			return false

@@ -25,15 +25,16 @@ type job struct {
 
 // part is a branch.
 type part struct {
-	service *service
-	kind    txn.ActionKind // 0: it is prepared
-	after   []uint32
-	inOrder bool
-	now     bool
-	delayMs uint64
-	key     string // "": it needs no lock
-	refuses bool
-	byHand  bool // somebody has ended it there, on his own or because an operator said so
+	service  *service
+	kind     txn.ActionKind // 0: it is prepared
+	after    []uint32
+	inOrder  bool
+	now      bool
+	delayMs  uint64
+	key      string // "": it needs no lock
+	refuses  bool
+	prepared bool // it has been, at some time
+	byHand   bool // somebody has ended it there, on his own or because an operator said so
 }
 
 // begin draws a transaction, and has its client ask for it.

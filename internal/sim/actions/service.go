@@ -83,6 +83,7 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 			answer = shard.VoteNo
 		}
 		if next = sim.Voted(answer, false); next == sim.Prepared {
+			p.prepared = true
 			s.use(j, p.key)
 			s.mayBreak(p, r)
 		}
