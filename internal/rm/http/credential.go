@@ -2,6 +2,7 @@ package rmhttp
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -99,18 +100,19 @@ func secretsOf(h http.Header) (s secrets) {
 		}
 		for _, value := range values {
 			for _, word := range strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(" \t,;", r) }) {
-				word = strings.TrimRight(word, "=")                   // the padding of base64
-				if _, named, found := strings.Cut(word, "="); found { // its name may be that of a field in a result
-					word = named
-				}
-				if word = strings.Trim(word, `"=`); len(word) >= minSecretBytes {
-					s = append(s, word)
-				}
+				s = append(s, spellings(word)...)
 			}
 		}
 	}
 	slices.SortFunc(s, func(a, b string) int { return len(b) - len(a) }) // one may be part of another
 	return s
+}
+
+// spellings are a word, and each of its parts but the name in NAME=VALUE: a result may have a field of that name.
+func spellings(word string) []string {
+	_, value, _ := strings.Cut(strings.TrimRight(word, "="), "=") // base64 ends in padding
+	parts := strings.FieldsFunc(cmp.Or(value, word), func(r rune) bool { return r == '=' || r == '"' })
+	return slices.DeleteFunc(append(parts, word), func(text string) bool { return len(text) < minSecretBytes })
 }
 
 // hide replaces the secrets in an answer, also as JSON may have them. Its length stays, since that says

@@ -163,6 +163,15 @@ func TestWhatIsHidden(t *testing.T) {
 	}
 }
 
+// Nothing tells a key with = in it from a name and its value.
+func TestAKeyWithAnEqualsSignIsHidden(t *testing.T) {
+	for _, key := range []string{"abcdefgh1234=x", "abcd=efgh", "a=b=abcdefgh1234", `v1"abcdefgh1234"`} {
+		if got := secretsOf(http.Header{"X-Api-Key": {key}}).hideIn("bad key " + key); strings.Contains(got, "abcd") {
+			t.Errorf("%s: %s", key, got)
+		}
+	}
+}
+
 func TestParseHeaders(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                              "it holds no header",
