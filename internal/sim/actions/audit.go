@@ -280,8 +280,9 @@ func (a *auditor) ready(j *job, i int, known func(int) bool) bool {
 		o := &j.parts[k]
 		yes := known(j.answered[k])
 		if o.kind == 0 {
-			// It may have ended since: a leader that was deposed goes on calling.
-			yes = o.prepared || o.service.row(j.id, k).outcome == sim.ReadOnly || o.byHand
+			has := o.service.row(j.id, k).outcome
+			overtaken := o.prepared && j.decidedAt != 0 && !known(j.decidedAt) // a later leader has decided, and ended it
+			yes = has == sim.Prepared || has == sim.ReadOnly || o.byHand || overtaken
 		}
 		if !yes {
 			return false
