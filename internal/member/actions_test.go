@@ -55,20 +55,26 @@ const (
 func operations(ops ...string) string { return `"operations":[{` + strings.Join(ops, "},{") + `}]` }
 
 func newAgency(t *testing.T, change ...func(*shard.Config)) *agency {
+	return newAgencyWith(t, func(c *Config) {
+		for _, f := range change {
+			f(&c.Node.Shard)
+		}
+	})
+}
+
+func newAgencyWith(t *testing.T, change func(*Config)) *agency {
 	t.Parallel()
 	a := &agency{T: t, failing: map[string]int{}}
 	a.services = httptest.NewServer(a)
 	t.Cleanup(a.services.Close)
 	limits := shard.DefaultConfig()
 	limits.DefaultTimeoutMs, limits.MaxPreparedUs, limits.StuckUs, limits.MaxFinishBackoffUs = 60_000, 0, 1, 100_000
-	for _, f := range change {
-		f(&limits)
-	}
-	var err error
-	a.m, err = New(t.Context(), Config{
+	cfg := Config{
 		Data: t.TempDir(), Name: "n1", Shards: 2, HTTP: "127.0.0.1:0", GRPC: "127.0.0.1:0", Node: node.Config{Shard: limits, DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
-	})
-	if err != nil {
+	}
+	change(&cfg)
+	var err error
+	if a.m, err = New(t.Context(), cfg); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = a.m.Close() })

@@ -102,6 +102,10 @@ func (m *Member) nodeConfig(shards uint32) node.Config {
 	if c.LowSpace == nil {
 		c.LowSpace = func() bool { return m.Log.LowSpace() }
 	}
+	c.LowAtStart = func() bool {
+		_, free, minFree := m.Log.Space()
+		return free < minFree
+	}
 	if m.Port != nil {
 		c.Peers = m.coordinator
 	}

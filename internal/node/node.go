@@ -47,7 +47,11 @@ type Config struct {
 
 	// LowSpace reports whether the disk of the log is nearly full: then new transactions
 	// are refused where this node leads. It is asked once a second; nil: it never is.
+	// It may take seconds, in which room is made.
 	LowSpace func() bool
+	// LowAtStart reports the same without making room, and stands for LowSpace until that has
+	// answered: nobody knows how little is left. It may be nil.
+	LowAtStart func() bool
 
 	// Halting is told why a shard will refuse its next entry, which may be long in coming. It may be nil.
 	Halting func(why error)
@@ -173,6 +177,7 @@ func (n *Node) Start(log Log) error {
 		}
 	}
 	if n.cfg.LowSpace != nil {
+		n.setLowSpace(n.cfg.LowAtStart != nil && n.cfg.LowAtStart()) // before any shard leads
 		n.loops.Go(n.watchSpace)
 	}
 	for i, r := range n.runners {
@@ -192,24 +197,29 @@ func (n *Node) LowSpace() bool { return n.lowSpace.Load() }
 func (n *Node) watchSpace() {
 	tick := time.NewTicker(spaceEvery)
 	defer tick.Stop()
-	for was := false; ; {
-		if low := n.cfg.LowSpace(); low != was {
-			was = low
-			n.lowSpace.Store(low)
-			if low {
-				n.log.Error("the disk is nearly full: new transactions are refused until there is room", "hint", "make room, or lower --min-free-space where the disk is small")
-			} else {
-				n.log.Info("there is room on the disk again")
-			}
-			for _, r := range n.runners {
-				_ = r.run(context.Background(), func(sh *shard.Shard) { sh.Step(n.now(), &shard.Space{Low: low}) }) // fails when this ends
-			}
-		}
+	for {
+		n.setLowSpace(n.cfg.LowSpace())
 		select {
 		case <-tick.C:
 		case <-n.stop:
 			return
 		}
+	}
+}
+
+// setLowSpace tells the shards of a change. One goroutine at a time may call it.
+func (n *Node) setLowSpace(low bool) {
+	if low == n.lowSpace.Load() {
+		return
+	}
+	for _, r := range n.runners {
+		_ = r.run(context.Background(), func(sh *shard.Shard) { sh.Step(n.now(), &shard.Space{Low: low}) }) // fails when this ends
+	}
+	n.lowSpace.Store(low)
+	if low {
+		n.log.Error("the disk is nearly full: new transactions are refused until there is room", "hint", "make room, or lower --min-free-space where the disk is small")
+	} else {
+		n.log.Info("there is room on the disk again")
 	}
 }
 

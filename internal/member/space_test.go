@@ -1,0 +1,31 @@
+package member
+
+import (
+	"testing"
+
+	"github.com/assent-tx/assent/internal/rest"
+)
+
+// A node that starts on a nearly full disk takes nothing new while its log looks for room to give back.
+func TestStartsWithoutRoom(t *testing.T) {
+	gaveBack := make(chan struct{})
+	a := newAgencyWith(t, func(c *Config) {
+		c.Log.MinFreeBytes = 1 << 60
+		c.Node.LowSpace = func() bool {
+			select {
+			case <-gaveBack:
+			case <-t.Context().Done():
+			}
+			return false
+		}
+	})
+	booking := `{` + operations(book) + `}`
+	a.refused("OVERLOADED", transactions, booking)
+	a.called()
+
+	close(gaveBack)
+	a.await("false", func() any { return a.m.Node.LowSpace() })
+	if got := ask[rest.Transaction](a, transactions, booking); got.State != "committed" {
+		t.Errorf("with room: %+v", got)
+	}
+}
