@@ -274,13 +274,15 @@ func TestFlippedByteRefusesToStart(t *testing.T) {
 	}
 	// A torn tail is cut.
 	for _, cut := range []int{from, from + 1, from + 7, from + 19, (from + to) / 2, to - 1} {
-		torn := copyDir(t, dir)
-		write(t, filepath.Join(torn, dbName, filepath.Base(name)), sound[:cut])
-		if last, err := opens(t, torn); err != nil || last != full-1 {
-			t.Errorf("cut at %d: %d entries, %v, want %d", cut, last, err, full-1)
-		}
-		if last, err := opens(t, torn); err != nil || last != full-1 {
-			t.Errorf("cut at %d, second start: %d entries, %v, want %d", cut, last, err, full-1)
+		for _, ahead := range []int{0, zerosAhead} {
+			torn := copyDir(t, dir)
+			write(t, filepath.Join(torn, dbName, filepath.Base(name)), slices.Concat(sound[:cut], make([]byte, ahead)))
+			if last, err := opens(t, torn); err != nil || last != full-1 {
+				t.Errorf("cut at %d: %d entries, %v, want %d", cut, last, err, full-1)
+			}
+			if last, err := opens(t, torn); err != nil || last != full-1 {
+				t.Errorf("cut at %d, second start: %d entries, %v, want %d", cut, last, err, full-1)
+			}
 		}
 	}
 }
@@ -330,8 +332,11 @@ func TestDamageAfterCleanClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		found := 0
-		for i := 0; i < len(sound); i += step {
+		found, used := 0, len(sound)
+		if isWAL(name) { // and the first of the zeros ahead
+			used = min(used, len(trimZeros(sound))+2*step)
+		}
+		for i := 0; i < used; i += step {
 			bad := copyDir(t, dir)
 			content := slices.Clone(sound)
 			content[i] ^= 1 << (i % 8)
@@ -349,8 +354,8 @@ func TestDamageAfterCleanClose(t *testing.T) {
 		if found == 0 {
 			t.Errorf("%s: no flip was found", what)
 		}
-		t.Logf("%s: %d of %d flips refused, the others harmless", what, found, (len(sound)+step-1)/step)
-		for _, size := range []int{0, len(sound) / 3, len(sound) - 1} {
+		t.Logf("%s: %d of %d flips refused, the others harmless", what, found, (used+step-1)/step)
+		for _, size := range []int{0, used / 3, used - 1} {
 			cut := copyDir(t, dir)
 			write(t, filepath.Join(cut, rel), sound[:size])
 			if last, err := opens(t, cut); err == nil && last < full {
@@ -379,7 +384,7 @@ func TestLostTailIsRefusedAndKept(t *testing.T) {
 	}
 	num := walNumber(t, name)
 	boundary := 0
-	for off := 0; off < len(sound)/2; {
+	for off := 0; off < len(trimZeros(sound))/2; {
 		c, ok := walChunkAt(sound, off, num)
 		if !ok {
 			t.Fatalf("no chunk at %d", off)

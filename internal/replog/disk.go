@@ -214,6 +214,10 @@ type diskFile struct {
 	disk *disk
 	name string
 	wal  bool
+
+	// Of a write-ahead file, which one goroutine writes from its beginning.
+	written int64
+	filled  int64 // up to here no zeros are due
 }
 
 // Close keeps the file's place for the log.
@@ -229,6 +233,9 @@ func (f *diskFile) Write(p []byte) (int, error) {
 	}
 	n, err := f.File.Write(p)
 	f.disk.broken("write", f.name, err)
+	if f.wal && err == nil {
+		err = f.zeroAhead(n)
+	}
 	return n, err
 }
 

@@ -1,0 +1,64 @@
+package replog
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Small appends seldom change the size of a write-ahead file, and no zero lands on a record.
+func TestZerosAhead(t *testing.T) {
+	const appends = 2000
+	for name, c := range map[string]struct {
+		old, largest int // bytes of the file that is written again, and of an append
+		minFree      uint64
+		grows        [2]int // how often, at least and at most
+	}{
+		"new":          {largest: 1000, grows: [2]int{1, 5}},
+		"old":          {largest: 1000, old: 4 << 20},
+		"old, shorter": {largest: 1000, old: 300 << 10, grows: [2]int{1, 4}},
+		"large writes": {largest: 2 * smallWrite, grows: [2]int{1, appends / 2}},
+		"no room":      {largest: 1000, minFree: 1 << 60, grows: [2]int{appends, appends}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			d := &disk{FS: vfs.Default, dir: dir, minFree: c.minFree, fail: func(err error) { t.Error(err) }, failure: func() error { return nil }, fsyncs: new(atomic.Uint64)}
+			old, path := filepath.Join(dir, "000001.log"), filepath.Join(dir, "000002.log")
+			write(t, old, bytes.Repeat([]byte{0xff}, c.old))
+			f, err := d.ReuseForWrite(old, path, vfs.WriteCategoryUnspecified)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = f.Close() }()
+			random := rand.New(rand.NewPCG(1, 2))
+			var want []byte
+			size, grown := int64(c.old), 0
+			for i := range appends {
+				record := bytes.Repeat([]byte{byte(1 + i%200)}, 1+random.IntN(c.largest))
+				want = append(want, record...)
+				if _, err := f.Write(record); err != nil {
+					t.Fatal(err)
+				}
+				info, err := os.Stat(path)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if info.Size() != size {
+					size = info.Size()
+					grown++
+				}
+			}
+			if grown < c.grows[0] || grown > c.grows[1] {
+				t.Errorf("the file grew %d times, want %d to %d", grown, c.grows[0], c.grows[1])
+			}
+			if got, err := os.ReadFile(path); err != nil || !bytes.HasPrefix(got, want) || len(got) > max(c.old, len(want)+zerosAhead) {
+				t.Errorf("%d bytes, %v: they must begin with the %d that were written", len(got), err, len(want))
+			}
+		})
+	}
+}
