@@ -51,13 +51,20 @@ func (s Subject) id() string {
 	return s.Key + "/" + strings.ReplaceAll(s.Action, ".", "%2E")
 }
 
+// Header is what Sign needs of a call's header. An http.Header is one.
+type Header interface {
+	Values(name string) []string
+	Set(name, value string)
+}
+
 // Sign adds a signature by each key to the header of a call, which must be complete otherwise.
-func Sign(h http.Header, keys []Key, s Subject, at time.Time, body []byte) {
+func Sign(h Header, keys []Key, s Subject, at time.Time, body []byte) {
 	id, seconds := s.id(), strconv.FormatInt(at.Unix(), 10)
-	values := []string{id, seconds, signatures(keys, id, seconds, body)} // one allocation
-	h[idHeader], h[timeHeader], h[signatureHeader] = values[0:1:1], values[1:2:2], values[2:]
+	h.Set(idHeader, id)
+	h.Set(timeHeader, seconds)
+	h.Set(signatureHeader, signatures(keys, id, seconds, body))
 	if s.Action != "" {
-		h[actionHeader] = []string{signatures(keys, ofHeaders+id, seconds, told(h))}
+		h.Set(actionHeader, signatures(keys, ofHeaders+id, seconds, told(h)))
 	}
 }
 
@@ -100,10 +107,10 @@ func first(h http.Header, name string) string {
 const ofHeaders = "headers:"
 
 // told is a line for each of actionHeaders.
-func told(h http.Header) []byte {
+func told(h Header) []byte {
 	text := make([]byte, 0, 320)
 	for _, name := range actionHeaders {
-		text = append(append(text, strings.TrimSpace(strings.Join(h[name], ","))...), '\n')
+		text = append(append(text, strings.TrimSpace(strings.Join(h.Values(name), ","))...), '\n')
 	}
 	return text
 }

@@ -18,22 +18,22 @@ import (
 // describeAction adds what a call of an action says besides its body. Who keeps records of it, as the
 // SDK does, knows by this whose call it is, whether it is outdated, and what may be forgotten.
 func (r *outgoing) describeAction(c *rm.Call, transaction string) {
-	r.set("Assent-Transaction", transaction)
-	r.set("Assent-Branch", strconv.FormatUint(uint64(c.Branch), 10))
-	r.set("Assent-Service", c.Service)
-	r.set("Assent-Action", c.Action)
-	r.set("Assent-Cluster", c.Cluster)
-	r.set("Assent-Identity", c.Identity)
-	r.set("Assent-Token", c.Token)
-	r.set("Assent-Term", strconv.FormatUint(c.Term, 10))
-	r.set("Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10))
-	r.set("Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10))
-	r.set("Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10))
+	r.add("Assent-Transaction", transaction)
+	r.add("Assent-Branch", strconv.FormatUint(uint64(c.Branch), 10))
+	r.add("Assent-Service", c.Service)
+	r.add("Assent-Action", c.Action)
+	r.add("Assent-Cluster", c.Cluster)
+	r.add("Assent-Identity", c.Identity)
+	r.add("Assent-Token", c.Token)
+	r.add("Assent-Term", strconv.FormatUint(c.Term, 10))
+	r.add("Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10))
+	r.add("Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10))
+	r.add("Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10))
 	if c.AfterCommit {
-		r.set("Assent-When", "after_commit")
+		r.add("Assent-When", "after_commit")
 	}
 	if !c.Forgotten.IsZero() {
-		r.set("Assent-Forgotten-Below", c.Forgotten.String())
+		r.add("Assent-Forgotten-Below", c.Forgotten.String())
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/url"
 	"sync"
 	"time"
@@ -31,9 +30,8 @@ const (
 // pool keeps connections to participants and sends requests over them: one at a
 // time on each, written and read by the goroutine that asks. http.Transport
 // starts two goroutines for each connection and hands every request to both,
-// which costs a coordinator on two cores a third of its throughput. Answers
-// are still read by net/http's ReadResponse. HTTP/1.1, no proxy, no
-// redirects, no compression.
+// which costs a coordinator on two cores a third of its throughput. HTTP/1.1,
+// no proxy, no redirects, no compression.
 type pool struct {
 	cfg    Config
 	dialer net.Dialer
@@ -92,14 +90,6 @@ func newPool(cfg Config) *pool {
 	}
 }
 
-// response is what came back. Its body must be read before release or drop.
-type response struct {
-	*http.Response
-	conn  *conn
-	pool  *pool
-	again bool // the request was sent before, over a connection that broke
-}
-
 // roundTrip sends req, whose body is in memory, and returns when the header of the
 // answer is there. An idle connection that the participant closes just as the
 // request is written costs one replay, on a new connection: by contract a doubled
@@ -109,8 +99,8 @@ type response struct {
 // Reading and writing fail after the attempt's deadline; ctx ends connecting only.
 func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *outgoing) (*response, error) {
 	var broken *brokenBeforeAnswerError // of the first time
-	if c := p.take(req.URL); c != nil {
-		a, err := p.exchange(c, &req.Request, try)
+	if c := p.take(req.url); c != nil {
+		a, err := p.exchange(c, req, try)
 		if err == nil {
 			return a, nil
 		}
@@ -118,18 +108,17 @@ func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *outgoing)
 			return nil, err
 		}
 		p.dropIdle(c.host) // they are as old
-		req.rewind()
 	}
 	ctx, cancel := context.WithDeadline(ctx, try.Deadline())
 	defer cancel()
-	c, err := p.dial(ctx, req.URL)
+	c, err := p.dial(ctx, req.url)
 	switch {
 	case err != nil && broken != nil: // not as if nothing had been sent
 		return nil, fmt.Errorf("%w, and then: %v", broken, err) //nolint:errorlint // on purpose: see neverConnected
 	case err != nil:
 		return nil, err
 	}
-	a, err := p.exchange(c, &req.Request, try)
+	a, err := p.exchange(c, req, try)
 	if err == nil {
 		a.again = broken != nil
 	}
@@ -143,7 +132,7 @@ func (e *brokenBeforeAnswerError) Error() string { return e.err.Error() }
 func (e *brokenBeforeAnswerError) Unwrap() error { return e.err }
 
 // exchange sends req over c. c is try's until try.Leave.
-func (p *pool) exchange(c *conn, req *http.Request, try *queue.Attempt) (*response, error) {
+func (p *pool) exchange(c *conn, req *outgoing, try *queue.Attempt) (*response, error) {
 	fail := func(err error) (*response, error) {
 		try.Leave()
 		p.drop(c)
@@ -170,27 +159,20 @@ func (p *pool) exchange(c *conn, req *http.Request, try *queue.Attempt) (*respon
 		}
 		return fail(&brokenBeforeAnswerError{err})
 	}
-	for {
-		resp, err := http.ReadResponse(c.br, req) //nolint:bodyclose // release or drop ends the connection's part
-		switch {
-		case err != nil:
-			return fail(err)
-		case resp.StatusCode < 200 && resp.StatusCode != http.StatusSwitchingProtocols:
-			continue // c.left bounds how many there are
-		}
-		if writeErr != nil || resp.StatusCode < 200 {
-			resp.Close = true
-		}
-		c.left = maxBytesPerByte*rm.MaxAnswerBytes + maxHeaderBytes // the reader of the body has the exact limit
-		return &response{Response: resp, conn: c, pool: p}, nil
+	a, err := c.readResponse()
+	if err != nil {
+		return fail(err)
 	}
+	a.conn, a.pool, a.last = c, p, a.last || writeErr != nil
+	c.left = maxBytesPerByte*rm.MaxAnswerBytes + maxHeaderBytes // the reader of the body has the exact limit
+	return a, nil
 }
 
 // release gives the connection back for the next request. The body must have been
 // read to its end.
 func (a *response) release() {
 	c, p := a.conn, a.pool
-	if a.Close || c.br.Buffered() > 0 { // bytes that nobody asked for
+	if a.last || c.br.Buffered() > 0 { // bytes that nobody asked for
 		p.drop(c)
 		return
 	}

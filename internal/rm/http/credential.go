@@ -52,12 +52,13 @@ func ParseHeaders(text []byte) (http.Header, error) {
 	return h, nil
 }
 
-// authorize adds what an action's credential has to the header of its call to u, and returns what of
+// authorize adds what an action's credential has to the header of its call, and returns what of
 // it must stay secret. An error says why the call must not be sent.
-func (t *Transport) authorize(h http.Header, name string, u *url.URL) (secrets, error) {
+func (t *Transport) authorize(r *outgoing, name string) (secrets, error) {
 	if name == "" {
 		return nil, nil
 	}
+	u := r.url
 	c, has := t.credentials[name]
 	switch {
 	case !has:
@@ -67,7 +68,10 @@ func (t *Transport) authorize(h http.Header, name string, u *url.URL) (secrets, 
 	}
 	added := c.Header()
 	for name, values := range added { // order does not matter: each is set by itself
-		h[name] = values
+		r.remove(name)
+		for _, value := range values {
+			r.add(name, value)
+		}
 	}
 	return secretsOf(added), nil
 }

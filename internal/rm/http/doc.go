@@ -7,6 +7,7 @@
 //
 //   - transport.go: a call, from its URL to its result
 //   - request.go, encode.go, write.go: the header of a request, its body, and its bytes
+//   - response.go: the bytes of an answer
 //   - sign.go: its signature, and the answers that refuse it
 //   - conn.go, dial.go: connections, and where they may lead
 //   - records.go, quiet_*.go: whether an idle connection can serve the next call

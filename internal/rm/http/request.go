@@ -1,10 +1,8 @@
 package rmhttp
 
 import (
-	"bytes"
-	"io"
-	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,36 +11,27 @@ import (
 	"github.com/assent-tx/assent/internal/trace"
 )
 
-// outgoing is a call as HTTP has it. It is used again, since it is most of what a call would allocate.
+// outgoing is a call as HTTP has it: a POST. It is used again, since it is most of what a call would allocate.
 type outgoing struct {
-	http.Request
-	values []string // of its header
-	body   body
+	url           *url.URL // shared, and never changed
+	names, values []string // of its header, line by line; names are canonical
+	body          []byte
 }
 
-type body struct{ bytes.Reader }
+var requests = sync.Pool{New: func() any { return new(outgoing) }}
 
-func (*body) Close() error { return nil }
-
-var requests = sync.Pool{New: func() any { return &outgoing{Request: http.Request{Header: http.Header{}}} }}
-
-// newRequest builds the request without the parsing and copying of http.NewRequest: the URL is shared
-// and never changed. Nothing may refer to it after free.
-func newRequest(u *url.URL, c *rm.Call, encoded []byte) *outgoing {
+// newRequest builds the request of a call. Nothing may refer to it after free.
+func newRequest(u *url.URL, c *rm.Call, body []byte) *outgoing {
 	r := requests.Get().(*outgoing)
-	r.body.Reset(encoded)
-	r.Request = http.Request{
-		Method: http.MethodPost, URL: u, Host: u.Host, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: r.Header, Body: &r.body, ContentLength: int64(len(encoded)),
-	}
+	r.url, r.body = u, body
 	key := idempotencyKey(c)
 	parent, state := trace.Split(c.TraceParent)
-	r.set("Content-Type", "application/json")
-	r.set("User-Agent", "assent-coordinator")
-	r.set("Accept-Encoding", "identity") // without it a participant may answer in any encoding
-	r.set("Idempotency-Key", key)
-	r.set("Traceparent", parent)
-	r.set("Tracestate", state)
+	r.add("Content-Type", "application/json")
+	r.add("User-Agent", "assent-coordinator")
+	r.add("Accept-Encoding", "identity") // without it a participant may answer in any encoding
+	r.add("Idempotency-Key", key)
+	r.add("Traceparent", parent)
+	r.add("Tracestate", state)
 	if c.Phase.Acts() {
 		r.describeAction(c, key[:strings.IndexByte(key, '/')])
 	}
@@ -59,21 +48,36 @@ func idempotencyKey(c *rm.Call) string {
 	return string(key)
 }
 
-// set adds a header, unless its value is empty. The name must be canonical.
-func (r *outgoing) set(name, value string) {
+// add adds a line to the header, unless its value is empty.
+func (r *outgoing) add(name, value string) {
 	if value != "" {
-		r.values = append(r.values, value)
-		n := len(r.values)
-		r.Header[name] = r.values[n-1 : n : n]
+		r.names, r.values = append(r.names, name), append(r.values, value)
 	}
 }
 
-// rewind lets it be sent again.
-func (r *outgoing) rewind() { _, _ = r.body.Seek(0, io.SeekStart) } // cannot fail
+// remove takes the lines of a name out of the header.
+func (r *outgoing) remove(name string) {
+	for i := slices.Index(r.names, name); i >= 0; i = slices.Index(r.names, name) {
+		r.names, r.values = slices.Delete(r.names, i, i+1), slices.Delete(r.values, i, i+1)
+	}
+}
+
+// Set implements signature.Header.
+func (r *outgoing) Set(name, value string) {
+	r.remove(name)
+	r.add(name, value)
+}
+
+// Values implements signature.Header. What is signed stands on one line.
+func (r *outgoing) Values(name string) []string {
+	if i := slices.Index(r.names, name); i >= 0 {
+		return r.values[i : i+1]
+	}
+	return nil
+}
 
 func (r *outgoing) free() {
-	clear(r.Header)
-	r.values = r.values[:0]
-	r.body.Reset(nil)
+	clear(r.values)
+	*r = outgoing{names: r.names[:0], values: r.values[:0]}
 	requests.Put(r)
 }

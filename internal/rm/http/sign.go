@@ -12,26 +12,26 @@ import (
 )
 
 // sign signs a call whose header is complete, and reports whether this node has keys for that.
-func (t *Transport) sign(h http.Header, c *rm.Call, body []byte) bool {
+func (t *Transport) sign(r *outgoing, c *rm.Call) bool {
 	if t.signingKeys == nil {
 		return false
 	}
-	about := signature.Subject{Key: h["Idempotency-Key"][0]}
+	about := signature.Subject{Key: r.Values("Idempotency-Key")[0]}
 	if c.Phase.Acts() {
 		about.Action = c.Action
 	}
-	signature.Sign(h, t.serviceKeys.Of(t.signingKeys(), c.Service), about, time.Now(), body)
+	signature.Sign(r, t.serviceKeys.Of(t.signingKeys(), c.Service), about, time.Now(), r.body)
 	return true
 }
 
 // deniesCaller reports whether an answer is about who calls, not about the call. An action may have
 // registered 401 or 403 as its no. That holds only where no signature can be what it objects to: else a
 // wrong key would pass for "not done", and what an earlier try did would never be undone.
-func deniesCaller(resp *http.Response, read *rm.Result, signed bool) bool {
-	if resp.StatusCode != http.StatusUnauthorized && resp.StatusCode != http.StatusForbidden {
+func deniesCaller(resp *response, read *rm.Result, signed bool) bool {
+	if resp.status != http.StatusUnauthorized && resp.status != http.StatusForbidden {
 		return false
 	}
-	return read.Kind != rm.Refused || signed || resp.Header.Get("WWW-Authenticate") == signature.Challenge
+	return read.Kind != rm.Refused || signed || resp.header.Get("WWW-Authenticate") == signature.Challenge
 }
 
 // deniesCertificate reports whether a service has ended TLS because of our certificate, or the lack of one.

@@ -105,15 +105,14 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	if err != nil {
 		return rm.Result{Reason: rm.Printable(fmt.Sprintf("%s URL: %v", c.Phase, err), rm.MaxReasonBytes), Undelivered: true}
 	}
-	encoded := encode(c)
-	req := newRequest(u, c, encoded)
+	req := newRequest(u, c, encode(c))
 	defer req.free()
 	action := e.Actions[c.Action]
-	hidden, err := t.authorize(req.Header, action.Credential, u)
+	hidden, err := t.authorize(req, action.Credential)
 	if err != nil {
 		return rm.Result{Reason: rm.Printable(err.Error(), rm.MaxReasonBytes), Undelivered: true}
 	}
-	signed := t.sign(req.Header, c, encoded)
+	signed := t.sign(req, c)
 	buf := answerBuffers.Get().(*bytes.Buffer)
 	defer func() {
 		if buf.Cap() <= maxPooledBytes {
@@ -130,22 +129,22 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	case err != nil:
 		return rm.Result{Undelivered: neverConnected(err), Reason: t.describe(err, a, hidden)}
 	case cut != nil:
-		r.Reason = rm.Printable(fmt.Sprintf("status %d, body: %s", resp.StatusCode, t.describe(cut, a, hidden)), rm.MaxReasonBytes)
+		r.Reason = rm.Printable(fmt.Sprintf("status %d, body: %s", resp.status, t.describe(cut, a, hidden)), rm.MaxReasonBytes)
 	case buf.Len() > rm.MaxAnswerBytes && !c.Phase.Acts(): // of an action the status says enough
-		r.Reason = fmt.Sprintf("status %d, answer over the limit of %d bytes", resp.StatusCode, rm.MaxAnswerBytes)
+		r.Reason = fmt.Sprintf("status %d, answer over the limit of %d bytes", resp.status, rm.MaxAnswerBytes)
 	default:
 		read := Reading{Phase: c.Phase, Operations: len(c.Operations), ReadOnly: e.ReadOnly, NoStatus: e.StatusURL == "", Refused: action.Refused}
-		r = read.Read(resp.StatusCode, hidden.hide(buf.Bytes()))
+		r = read.Read(resp.status, hidden.hide(buf.Bytes()))
 		useless := r.Kind == rm.Indefinite || r.Kind == rm.Executed && action.UndoURL != "" // which needs the result
-		if why := hidden.hideIn(notAsAsked(resp.Response, buf.Len())); why != "" && useless {
-			r = rm.Result{Reason: rm.Printable(fmt.Sprintf("status %d %s", resp.StatusCode, why), rm.MaxReasonBytes)}
+		if why := hidden.hideIn(notAsAsked(resp, buf.Len())); why != "" && useless {
+			r = rm.Result{Reason: rm.Printable(fmt.Sprintf("status %d %s", resp.status, why), rm.MaxReasonBytes)}
 		}
 	}
-	if deniesCaller(resp.Response, &r, signed) {
-		return rm.Denied(unexpectedStatus(resp.StatusCode, hidden.hide(buf.Bytes())).Reason)
+	if deniesCaller(resp, &r, signed) {
+		return rm.Denied(unexpectedStatus(resp.status, hidden.hide(buf.Bytes())).Reason)
 	}
-	r.Undelivered = resp.StatusCode == http.StatusMisdirectedRequest && !resp.again
-	r.Unclear = Unclear(&r, resp.StatusCode)
+	r.Undelivered = resp.status == http.StatusMisdirectedRequest && !resp.again
+	r.Unclear = Unclear(&r, resp.status)
 	return r
 }
 
@@ -182,11 +181,11 @@ func (t *Transport) parseURL(raw string) (*url.URL, error) {
 }
 
 // notAsAsked is what the header tells of an answer that cannot be understood; empty: nothing.
-func notAsAsked(resp *http.Response, bodyBytes int) string {
-	if to := resp.Header.Get("Location"); to != "" && resp.StatusCode >= 300 && resp.StatusCode <= 399 {
+func notAsAsked(resp *response, bodyBytes int) string {
+	if to := resp.header.Get("Location"); to != "" && resp.status >= 300 && resp.status <= 399 {
 		return "to " + to + ": redirects are not followed, register the service where it is"
 	}
-	if e := resp.Header.Get("Content-Encoding"); e != "" && bodyBytes > 0 {
+	if e := resp.header.Get("Content-Encoding"); e != "" && bodyBytes > 0 {
 		return "with a body that was not asked for with Content-Encoding: " + e
 	}
 	return ""
@@ -199,9 +198,9 @@ func (t *Transport) answer(a *queue.Attempt, req *outgoing, buf *bytes.Buffer) (
 	if err != nil {
 		return nil, nil, err
 	}
-	n, cut := io.Copy(buf, io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
+	cut = resp.readBody(buf)
 	a.Leave() // before the connection can serve another
-	if cut == nil && n <= rm.MaxAnswerBytes {
+	if cut == nil && buf.Len() <= rm.MaxAnswerBytes {
 		resp.release()
 	} else {
 		resp.drop()

@@ -2,40 +2,50 @@ package rmhttp
 
 import (
 	"bufio"
+	"bytes"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 )
 
-// write is Request.Write for a request of newRequest. That method sorts and cleans the headers, which
-// takes a twentieth of a coordinator's time, so it gets only what needs cleaning.
-func write(w *bufio.Writer, req *http.Request) error {
-	uri := req.URL.RequestURI()
-	if req.ContentLength <= 0 || !printable(uri) || !printable(req.Host) || strings.Contains(req.Host, "%") {
-		return req.Write(w)
+// write is http.Request.Write. That method wants a map of the headers, and sorts and cleans them, which
+// takes a tenth of a coordinator's time, so it gets only what needs cleaning.
+func write(w *bufio.Writer, r *outgoing) error {
+	uri, host := r.url.RequestURI(), r.url.Host
+	if len(r.body) == 0 || !printable(uri) || !printable(host) || strings.Contains(host, "%") ||
+		slices.ContainsFunc(r.values, func(value string) bool { return !printable(value) }) {
+		return r.request().Write(w)
 	}
 	head := append(append(w.AvailableBuffer(), "POST "...), uri...)
-	head = append(append(head, " HTTP/1.1\r\nHost: "...), req.Host...)
-	head = strconv.AppendInt(append(head, "\r\nContent-Length: "...), req.ContentLength, 10)
-	for name, values := range req.Header { // names are ours, or those of a credential, which were checked
-		for _, value := range values {
-			if !printable(value) {
-				return req.Write(w)
-			}
-			head = append(append(head, "\r\n"...), name...)
-			head = append(append(head, ": "...), value...)
-		}
+	head = append(append(head, " HTTP/1.1\r\nHost: "...), host...)
+	head = strconv.AppendInt(append(head, "\r\nContent-Length: "...), int64(len(r.body)), 10)
+	for i, name := range r.names { // names are ours, or those of a credential, which were checked
+		head = append(append(head, "\r\n"...), name...)
+		head = append(append(head, ": "...), r.values[i]...)
 	}
 	if _, err := w.Write(append(head, "\r\n\r\n"...)); err != nil {
 		return err
 	}
-	_, err := io.Copy(w, req.Body)
+	_, err := w.Write(r.body)
 	return err
 }
 
+// request is r as the library has it.
+func (r *outgoing) request() *http.Request {
+	header := http.Header{}
+	for i, name := range r.names {
+		header.Add(name, r.values[i])
+	}
+	return &http.Request{
+		Method: http.MethodPost, URL: r.url, Host: r.url.Host, Header: header,
+		Body: io.NopCloser(bytes.NewReader(r.body)), ContentLength: int64(len(r.body)),
+	}
+}
+
 // printable reports whether a text is ASCII without control characters.
-func printable(text string) bool {
+func printable[T string | []byte](text T) bool {
 	for i := range len(text) {
 		if text[i] < ' ' || text[i] > '~' {
 			return false

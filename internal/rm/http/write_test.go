@@ -22,11 +22,11 @@ func TestWriteAsTheLibrary(t *testing.T) {
 		}
 		for _, value := range []string{"plain", " blanks ", "two\r\nLines: 1", "ü", strings.Repeat("long", 2000)} {
 			for _, body := range []string{"", "1", strings.Repeat("x", 10_000)} {
-				request := func() *http.Request {
-					return &newRequest(u, &rm.Call{Phase: rm.Do, Action: "book", Identity: value}, []byte(body)).Request
+				request := func() *outgoing {
+					return newRequest(u, &rm.Call{Phase: rm.Do, Action: "book", Identity: value}, []byte(body))
 				}
 				got := asRead(t, func(w *bufio.Writer) error { return write(w, request()) })
-				want := asRead(t, func(w *bufio.Writer) error { return request().Write(w) })
+				want := asRead(t, func(w *bufio.Writer) error { return request().request().Write(w) })
 				if got != want {
 					t.Errorf("%.500q\ninstead of\n%.500q", got, want)
 				}
