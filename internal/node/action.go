@@ -75,34 +75,6 @@ func (n *Node) tooEarly(refused *reason.Error, acts func() bool) *reason.Error {
 	return err
 }
 
-// writeAction adds to a digest which action an operation is, and when it is to run. How often it is
-// tried is left out, as the timeout is of shard.Work.
-func writeAction(op *wire.Operation, text func([]byte), count func(uint64)) {
-	text([]byte(op.Action))
-	flags := uint64(0)
-	if op.AfterCommit {
-		flags |= 1
-	}
-	if op.After != nil && op.Action != "" {
-		flags |= 2
-	}
-	count(flags)
-	count(uint64(op.Delay.Milliseconds()))
-	count(uint64(len(op.After)))
-	for _, i := range op.After {
-		count(uint64(i))
-	}
-}
-
-// actionDigest is that of an action's branch. No participant sees it: it tells one request's work from another's.
-func actionDigest(op *wire.Operation) [32]byte {
-	return digestOf(func(text func([]byte), count func(uint64)) {
-		count(0) // no payload begins like that
-		text(op.Payload)
-		writeAction(op, text, count)
-	})
-}
-
 // openChecked begins a transaction that has a check.
 func (n *Node) openChecked(ctx context.Context, c txn.Open, q *wire.Check) (wire.Transaction, *reason.Error) {
 	t, refused := n.withRegistry(ctx, func() []string { return []string{q.Service} }, func(reg *registry) (wire.Transaction, *reason.Error) {

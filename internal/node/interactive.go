@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -45,12 +44,7 @@ func (n *Node) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, e
 				"retry_of has its home at another shard than the id, and that does not know its age")
 		}
 	}
-	c.Digest = digestOf(func(text func([]byte), count func(uint64)) {
-		text([]byte("begin"))
-		count(uint64(b.Timeout.Milliseconds()))
-		count(uint64(b.IdleTimeout.Milliseconds()))
-		text([]byte(b.RetryOf))
-	})
+	c.Digest = beginningDigest(&b)
 	if b.Check != nil {
 		t, refused := n.openChecked(ctx, c, b.Check)
 		return t, asError(refused)
@@ -325,86 +319,4 @@ func (n *Node) Heartbeat(ctx context.Context, id string) (wire.Transaction, erro
 		rep.Err = reason.New(reason.NotFound, "begin it with POST /v1/transactions:begin", "no transaction %s", id)
 	}
 	return n.result(&rep)
-}
-
-// stepDigests identify the decoded request: the first is written, the second is what another
-// version may have written. One has the locks as they were named; the other, which earlier
-// versions do not know, in order.
-type stepDigests [2][32]byte
-
-func (n *Node) stepDigests(s *wire.Step) stepDigests {
-	d := stepDigests{stepDigest(s, slices.Clone[[]lockName]), stepDigest(s, sortedLocks)}
-	if n.Level() >= txn.LevelSteps {
-		d[0], d[1] = d[1], d[0]
-	}
-	return d
-}
-
-// lockName is a lock as a request names it.
-type lockName struct {
-	service, key string
-	mode         wire.LockMode
-}
-
-func sortedLocks(list []lockName) []lockName {
-	slices.SortFunc(list, func(a, b lockName) int {
-		return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.key, b.key), cmp.Compare(a.mode, b.mode))
-	})
-	return slices.Compact(list)
-}
-
-func stepDigest(s *wire.Step, order func([]lockName) []lockName) [32]byte {
-	return digestOf(func(text func([]byte), count func(uint64)) {
-		text([]byte("step"))
-		for i := range s.Operations {
-			op := &s.Operations[i]
-			if op.Acts() { // as in submissionDigest
-				text(nil)
-				writeAction(&op.Operation, text, count)
-			}
-			text([]byte(op.Service))
-			text(op.Payload)
-			now := uint64(0)
-			if op.Now {
-				now = 1
-			}
-			count(now)
-			var locks []lockName
-			for _, l := range op.Locks {
-				locks = append(locks, lockName{"", l.Key, l.Mode})
-			}
-			locks = order(locks)
-			count(uint64(len(locks)))
-			for _, l := range locks {
-				text([]byte(l.key))
-				count(uint64(l.mode))
-			}
-		}
-		var locks []lockName
-		for _, l := range s.Locks {
-			locks = append(locks, lockName{l.Service, l.Key, l.Mode})
-		}
-		locks = order(locks)
-		count(uint64(len(locks)))
-		for _, l := range locks {
-			text([]byte(l.service))
-			text([]byte(l.key))
-			count(uint64(l.mode))
-		}
-	})
-}
-
-// digestOf is the SHA-256 of texts and numbers, none of which can be taken for another.
-func digestOf(write func(text func([]byte), count func(uint64))) [32]byte {
-	h := sha256.New()
-	buf := make([]byte, 0, binary.MaxVarintLen64)
-	count := func(v uint64) {
-		buf = binary.AppendUvarint(buf[:0], v)
-		h.Write(buf)
-	}
-	write(func(b []byte) {
-		count(uint64(len(b)))
-		h.Write(b)
-	}, count)
-	return [32]byte(h.Sum(nil))
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/sha256"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/lock"
@@ -317,43 +316,6 @@ func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at pla
 		}
 	}
 	return dst, nil
-}
-
-// submissionDigest identifies the decoded request, word for word: see shard.Work for what
-// else is the same. It reads nothing but the request: defaults may change between two tries.
-func submissionDigest(s *wire.Submission) [32]byte {
-	return digestOf(func(text func([]byte), count func(uint64)) {
-		count(uint64(s.Timeout.Milliseconds()))
-		for i := range s.Operations {
-			op := &s.Operations[i]
-			if op.Acts() { // others have the digest that earlier versions give them
-				text(nil)
-				writeAction(op, text, count)
-			}
-			text([]byte(op.Service))
-			text(op.Payload)
-			count(uint64(len(op.Locks)))
-			for _, l := range op.Locks {
-				text([]byte(l.Key))
-				count(uint64(l.Mode))
-			}
-		}
-	})
-}
-
-// payloadDigest is the contract's digest: d0 is empty, di = SHA-256(d(i-1) || payload).
-func payloadDigest(ops [][]byte) [32]byte {
-	var d [32]byte
-	h := sha256.New()
-	for i, op := range ops {
-		h.Reset()
-		if i > 0 {
-			h.Write(d[:])
-		}
-		h.Write(op)
-		h.Sum(d[:0])
-	}
-	return d
 }
 
 func parseID(s string) (txnid.ID, error) {

@@ -1,0 +1,145 @@
+package node
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// Digests tell a repeated request from another with the same id. They are stored, so none may change.
+
+// words is what a digest is taken of: texts and numbers, none of which can be taken for another.
+type words []byte
+
+// usualWords is room for those of a usual request, on the stack.
+const usualWords = 512
+
+func (w words) count(v uint64) words         { return binary.AppendUvarint(w, v) }
+func (w words) millis(d time.Duration) words { return w.count(uint64(d.Milliseconds())) }
+func (w words) text(s string) words          { return append(w.count(uint64(len(s))), s...) }
+func (w words) payload(b []byte) words       { return append(w.count(uint64(len(b))), b...) }
+
+// action adds which action an operation is, and when it is to run. How often it is
+// tried is left out, as the timeout is of shard.Work.
+func (w words) action(op *wire.Operation) words {
+	flags := uint64(0)
+	if op.AfterCommit {
+		flags |= 1
+	}
+	if op.After != nil && op.Action != "" {
+		flags |= 2
+	}
+	w = w.text(op.Action).count(flags).millis(op.Delay).count(uint64(len(op.After)))
+	for _, i := range op.After {
+		w = w.count(uint64(i))
+	}
+	return w
+}
+
+// operation adds one without its locks.
+func (w words) operation(op *wire.Operation) words {
+	if op.Acts() { // others have the digest that earlier versions give them
+		w = w.text("").action(op)
+	}
+	return w.text(op.Service).payload(op.Payload)
+}
+
+// submissionDigest identifies the decoded request, word for word: see shard.Work for what
+// else is the same. It reads nothing but the request: defaults may change between two tries.
+func submissionDigest(s *wire.Submission) [32]byte {
+	w := make(words, 0, usualWords).millis(s.Timeout)
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		w = w.operation(op).count(uint64(len(op.Locks)))
+		for _, l := range op.Locks {
+			w = w.text(l.Key).count(uint64(l.Mode))
+		}
+	}
+	return sha256.Sum256(w)
+}
+
+// actionDigest is that of an action's branch. No participant sees it: it tells one request's work from another's.
+func actionDigest(op *wire.Operation) [32]byte {
+	w := make(words, 0, usualWords).count(0) // no payload begins like that
+	return sha256.Sum256(w.payload(op.Payload).action(op))
+}
+
+// payloadDigest is the contract's digest: d0 is empty, di = SHA-256(d(i-1) || payload).
+func payloadDigest(ops [][]byte) [32]byte {
+	var d [32]byte
+	h := sha256.New()
+	for i, op := range ops {
+		h.Reset()
+		if i > 0 {
+			h.Write(d[:])
+		}
+		h.Write(op)
+		h.Sum(d[:0])
+	}
+	return d
+}
+
+func beginningDigest(b *wire.Beginning) [32]byte {
+	return sha256.Sum256(make(words, 0, usualWords).text("begin").millis(b.Timeout).millis(b.IdleTimeout).text(b.RetryOf))
+}
+
+// stepDigests identify the decoded request: the first is written, the second is what another
+// version may have written. One has the locks as they were named; the other, which earlier
+// versions do not know, in order.
+type stepDigests [2][32]byte
+
+func (n *Node) stepDigests(s *wire.Step) stepDigests {
+	d := stepDigests{stepDigest(s, slices.Clone[[]lockName]), stepDigest(s, sortedLocks)}
+	if n.Level() >= txn.LevelSteps {
+		d[0], d[1] = d[1], d[0]
+	}
+	return d
+}
+
+// lockName is a lock as a request names it.
+type lockName struct {
+	service, key string
+	mode         wire.LockMode
+}
+
+func sortedLocks(list []lockName) []lockName {
+	slices.SortFunc(list, func(a, b lockName) int {
+		return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.key, b.key), cmp.Compare(a.mode, b.mode))
+	})
+	return slices.Compact(list)
+}
+
+func stepDigest(s *wire.Step, order func([]lockName) []lockName) [32]byte {
+	w := make(words, 0, usualWords).text("step")
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		now := uint64(0)
+		if op.Now {
+			now = 1
+		}
+		var locks []lockName
+		for _, l := range op.Locks {
+			locks = append(locks, lockName{"", l.Key, l.Mode})
+		}
+		locks = order(locks)
+		w = w.operation(&op.Operation).count(now).count(uint64(len(locks)))
+		for _, l := range locks {
+			w = w.text(l.key).count(uint64(l.mode))
+		}
+	}
+	var locks []lockName
+	for _, l := range s.Locks {
+		locks = append(locks, lockName{l.Service, l.Key, l.Mode})
+	}
+	locks = order(locks)
+	w = w.count(uint64(len(locks)))
+	for _, l := range locks {
+		w = w.text(l.service).text(l.key).count(uint64(l.mode))
+	}
+	return sha256.Sum256(w)
+}
