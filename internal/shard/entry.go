@@ -52,7 +52,11 @@ func (p *proposals) hurryLazy() { p.lazyUrgent = p.lazyUrgent || len(p.lazy.entr
 func (s *Shard) openEntry() []byte {
 	open := &s.proposals.open
 	if len(open.entry) == 0 {
-		open.entry = make([]byte, txn.HeaderBytes, 4096)
+		size := 4096
+		if flying := s.proposals.inFlight; len(flying) > 0 { // under load one is like the next
+			size = max(size, min(len(flying[0])*5/4, 64<<10))
+		}
+		open.entry = make([]byte, txn.HeaderBytes, size)
 	}
 	return open.entry
 }
