@@ -43,7 +43,7 @@ const (
 
 type stripe struct {
 	mu   sync.Mutex
-	seen map[[38]byte]*counts // transaction and branch as text
+	seen map[[38]byte]counts // by transaction and branch as text; no pointers, which the collector would follow while it is measured
 }
 
 type counts struct{ prepared, committed, done, other uint32 }
@@ -68,7 +68,7 @@ func (p *Participants) reset() {
 	for i := range p.stripes {
 		s := &p.stripes[i]
 		s.mu.Lock()
-		s.seen = map[[38]byte]*counts{}
+		s.seen = map[[38]byte]counts{}
 		s.mu.Unlock()
 	}
 }
@@ -132,10 +132,7 @@ func (p *Participants) count(key string) ([]byte, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.seen[id]
-	if c == nil {
-		c = &counts{}
-		s.seen[id] = c
-	}
+	defer func() { s.seen[id] = c }()
 	switch key[at+1:] {
 	case "prepare":
 		c.prepared++
@@ -145,7 +142,7 @@ func (p *Participants) count(key string) ([]byte, bool) {
 	case "do":
 		before := id
 		before[37]--
-		if id[37] == '1' || s.seen[before] != nil { // the branches of a transaction share a stripe
+		if id[37] == '1' || s.seen[before] != (counts{}) { // the branches of a transaction share a stripe
 			c.done++
 		} else {
 			c.other++
@@ -164,7 +161,7 @@ func (p *Participants) audit() Audit {
 		s.mu.Lock()
 		for id, c := range s.seen {
 			a.Branches++
-			if *c == (counts{prepared: 1, committed: 1}) || *c == (counts{done: 1}) {
+			if c == (counts{prepared: 1, committed: 1}) || c == (counts{done: 1}) {
 				a.Once++
 			} else {
 				a.Wrong++
