@@ -353,11 +353,7 @@ func (s *Shard) view(t *txn.Txn, repeated bool) *View {
 	v.Txn.Branches = append([]txn.Branch(nil), t.Branches...)
 	r := s.runs[t.ID]
 	if r == nil {
-		if k, ok := s.kept.byID[t.ID]; ok {
-			for i := range v.Branches {
-				v.Branches[i].Results = k.results[i]
-			}
-		}
+		s.kept.show(t.ID, v.Branches)
 		s.viewPosted(v)
 		return v
 	}

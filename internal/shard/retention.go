@@ -2,10 +2,9 @@ package shard
 
 import (
 	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
-// Ended transactions are kept within limits; their results as well as memory allows.
+// Ended transactions are kept within limits. For their results see results.go.
 
 // forget keeps ended transactions within their limits. By count it runs as they
 // end, by age with a timer. One FORGET is on its way at a time; forgetDone goes on.
@@ -93,42 +92,4 @@ func (s *Shard) outdatedMs() uint64 {
 		before = max(before, min(s.marks.first.logMs, now-min(keep, now)))
 	}
 	return before
-}
-
-type keptResult struct {
-	results [][][]byte
-	bytes   int
-}
-
-type keptResults struct {
-	byID  map[txnid.ID]keptResult
-	order []txnid.ID
-	bytes int
-}
-
-func (k *keptResults) keep(id txnid.ID, r *run, limitBytes int) {
-	var v keptResult
-	for i := range r.branches {
-		for _, b := range r.branches[i].results {
-			v.bytes += len(b)
-		}
-	}
-	if v.bytes == 0 || v.bytes > limitBytes {
-		return
-	}
-	for i := range r.branches {
-		v.results = append(v.results, r.branches[i].results)
-	}
-	k.byID[id] = v
-	k.order = append(k.order, id)
-	k.bytes += v.bytes
-	for k.bytes > limitBytes || len(k.order) > 2*len(k.byID)+1024 {
-		k.drop(k.order[0])
-		k.order = k.order[1:]
-	}
-}
-
-func (k *keptResults) drop(id txnid.ID) {
-	k.bytes -= k.byID[id].bytes
-	delete(k.byID, id)
 }

@@ -67,6 +67,27 @@ type Action struct {
 	Result   []byte // JSON, or nil; of a refused one its reason, as text. Kept until the branch has ended
 }
 
+// spentActions has the latest action of each name that has let go of its result. The next is
+// usually the same, and shares it: the collector visits every ended transaction that is kept.
+type spentActions map[string]*Action
+
+const maxSpentActions = 1024
+
+// without is a without its result.
+func (m spentActions) without(a *Action) *Action {
+	if b := m[a.Name]; b != nil && a.Kind == b.Kind && a.InOrder == b.InOrder && a.Now == b.Now && a.Tombstone == b.Tombstone &&
+		a.Attempts == b.Attempts && a.DelayMs == b.DelayMs && a.Progress == b.Progress {
+		return b
+	}
+	if len(m) >= maxSpentActions {
+		clear(m)
+	}
+	b := *a
+	b.Result = nil
+	m[b.Name] = &b
+	return &b
+}
+
 // MaxActionResult is the most bytes that an action may return.
 const MaxActionResult = 1 << 20
 

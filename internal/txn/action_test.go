@@ -188,3 +188,26 @@ func TestSagasAreForgotten(t *testing.T) {
 		t.Errorf("%d are kept", s.sagas.len())
 	}
 }
+
+// Actions that differ in any field but their result are not shared, whichever fields there are by now.
+func TestSpentActions(t *testing.T) {
+	plain := Action{Name: "book", Result: []byte("1")}
+	for i := range reflect.TypeFor[Action]().NumField() {
+		m, other := spentActions{}, plain
+		switch f := reflect.ValueOf(&other).Elem().Field(i); f.Kind() { //nolint:exhaustive // SetUint fails for any other
+		case reflect.String:
+			f.SetString("other")
+		case reflect.Bool:
+			f.SetBool(true)
+		case reflect.Slice:
+			f.SetBytes([]byte("2"))
+		default:
+			f.SetUint(1)
+		}
+		first, second := m.without(&plain), m.without(&other)
+		name := reflect.TypeFor[Action]().Field(i).Name
+		if other.Result = nil; !reflect.DeepEqual(*second, other) || (first == second) != (name == "Result") || plain.Result == nil {
+			t.Errorf("%s: %+v after %+v", name, second, first)
+		}
+	}
+}

@@ -304,9 +304,7 @@ func (s *State) dropOps(b *Branch) {
 	s.owedBytes -= b.opsBytes()
 	b.Ops, b.ExecuteOps, b.OpsDropped = nil, nil, false
 	if b.Act != nil && b.Act.Result != nil {
-		a := *b.Act
-		a.Result = nil
-		b.Act = &a
+		b.Act = s.spent.without(b.Act)
 	}
 }
 

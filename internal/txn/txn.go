@@ -374,6 +374,8 @@ type State struct {
 	allMail int
 	// owedBytes are those of the payloads that are kept for decided branches, up to MaxOwedBytes.
 	owedBytes int
+	// spent only saves memory.
+	spent spentActions
 
 	// points are where replicas compare their states, and diverged is set once this one was found to
 	// differ: it applies nothing more. See verify.go.
@@ -416,6 +418,7 @@ func New(shard, shards uint32) *State {
 		claims:            map[txnid.ID]*Claim{},
 		withSettledBranch: map[txnid.ID]struct{}{},
 		outbox:            map[txnid.ID]struct{}{},
+		spent:             spentActions{},
 
 		members:   map[string]*Member{},
 		placement: map[uint32][]string{},
