@@ -11,7 +11,7 @@ import (
 )
 
 // write is http.Request.Write. That method wants a map of the headers, and sorts and cleans them, which
-// takes a tenth of a coordinator's time, so it gets only what needs cleaning.
+// takes over a twentieth of a coordinator's time, so it gets only what needs cleaning.
 func write(w *bufio.Writer, r *outgoing) error {
 	uri, host := r.url.RequestURI(), r.url.Host
 	if len(r.body) == 0 || !printable(uri) || !printable(host) || strings.Contains(host, "%") ||
