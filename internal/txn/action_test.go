@@ -194,7 +194,7 @@ func TestSpentActions(t *testing.T) {
 	plain := Action{Name: "book", Result: []byte("1")}
 	for i := range reflect.TypeFor[Action]().NumField() {
 		m, other := spentActions{}, plain
-		switch f := reflect.ValueOf(&other).Elem().Field(i); f.Kind() { //nolint:exhaustive // SetUint fails for any other
+		switch f := reflect.ValueOf(&other).Elem().Field(i); f.Kind() {
 		case reflect.String:
 			f.SetString("other")
 		case reflect.Bool:
