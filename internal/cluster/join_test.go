@@ -73,15 +73,10 @@ func between(t *testing.T, address string, pass func(greeting []byte) bool, dela
 		t.Fatal(err)
 	}
 	var all sync.WaitGroup
-	var mu sync.Mutex
-	var open []net.Conn
+	open, end := context.WithCancel(context.Background())
 	t.Cleanup(func() {
 		_ = l.Close()
-		mu.Lock()
-		for _, c := range open {
-			_ = c.Close()
-		}
-		mu.Unlock()
+		end()
 		all.Wait()
 	})
 	all.Go(func() {
@@ -95,9 +90,7 @@ func between(t *testing.T, address string, pass func(greeting []byte) bool, dela
 				_ = near.Close()
 				continue
 			}
-			mu.Lock()
-			open = append(open, near, far)
-			mu.Unlock()
+			context.AfterFunc(open, func() { _, _ = near.Close(), far.Close() }) // at once if the test ended meanwhile
 			all.Go(func() { carry(far, near, pass, delay) })
 			all.Go(func() { carry(near, far, func([]byte) bool { return true }, delay) })
 		}
