@@ -355,7 +355,7 @@ func TestDamageAfterCleanClose(t *testing.T) {
 			t.Errorf("%s: no flip was found", what)
 		}
 		t.Logf("%s: %d of %d flips refused, the others harmless", what, found, (used+step-1)/step)
-		for _, size := range []int{0, used / 3, used - 1} {
+		for _, size := range []int{0, used / 3, len(trimZeros(sound)) - 1, len(sound) - 1} {
 			cut := copyDir(t, dir)
 			write(t, filepath.Join(cut, rel), sound[:size])
 			if last, err := opens(t, cut); err == nil && last < full {

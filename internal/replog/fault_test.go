@@ -80,6 +80,8 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 	for name, broken := range map[string]func(errorfs.Op) bool{
 		"append write":   func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".log") },
 		"append sync":    func(op errorfs.Op) bool { return isSync(op) && strings.HasSuffix(op.Path, ".log") },
+		"zeros write":    func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWriteAt && isWAL(op.Path) },
+		"zeros stat":     func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileStat && isWAL(op.Path) },
 		"snapshot write": func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".tmp") },
 		"snapshot sync":  func(op errorfs.Op) bool { return isSync(op) && strings.HasSuffix(op.Path, snapTmpSuffix) },
 		"table write":    func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") },

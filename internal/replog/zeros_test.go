@@ -15,15 +15,17 @@ import (
 func TestZerosAhead(t *testing.T) {
 	const appends = 2000
 	for name, c := range map[string]struct {
-		old, largest int // bytes of the file that is written again, and of an append
-		minFree      uint64
-		grows        [2]int // how often, at least and at most
+		old         int // bytes of the file that is written again
+		least, more int // an append has the first, and up to the second besides
+		minFree     uint64
+		grows       [2]int // how often, at least and at most
 	}{
-		"new":          {largest: 1000, grows: [2]int{1, 5}},
-		"old":          {largest: 1000, old: 4 << 20},
-		"old, shorter": {largest: 1000, old: 300 << 10, grows: [2]int{1, 4}},
-		"large writes": {largest: 2 * smallWrite, grows: [2]int{1, appends / 2}},
-		"no room":      {largest: 1000, minFree: 1 << 60, grows: [2]int{appends, appends}},
+		"new":          {least: 1, more: 1000, grows: [2]int{1, 5}},
+		"old":          {least: 1, more: 1000, old: 4 << 20},
+		"old, shorter": {least: 1, more: 1000, old: 300 << 10, grows: [2]int{1, 4}},
+		"mixed":        {least: 1, more: 2 * smallWrite, grows: [2]int{1, appends / 2}},
+		"large writes": {least: smallWrite + 1, more: 1000, grows: [2]int{appends, appends}},
+		"no room":      {least: 1, more: 1000, minFree: 1 << 60, grows: [2]int{appends, appends}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -39,7 +41,7 @@ func TestZerosAhead(t *testing.T) {
 			var want []byte
 			size, grown := int64(c.old), 0
 			for i := range appends {
-				record := bytes.Repeat([]byte{byte(1 + i%200)}, 1+random.IntN(c.largest))
+				record := bytes.Repeat([]byte{byte(1 + i%200)}, c.least+random.IntN(c.more))
 				want = append(want, record...)
 				if _, err := f.Write(record); err != nil {
 					t.Fatal(err)
