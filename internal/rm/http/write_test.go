@@ -52,3 +52,19 @@ func asRead(t *testing.T, send func(*bufio.Writer) error) string {
 	}
 	return string(text)
 }
+
+// A credential takes the place of a header of ours, and may have several lines of one name.
+func TestCredentialReplacesHeaders(t *testing.T) {
+	u := &url.URL{Scheme: "https", Host: "hotel"}
+	added := http.Header{"User-Agent": {"shop"}, "X-Scope": {"a", "b"}}
+	tr := &Transport{credentials: map[string]Credential{"hotel": {Origin: u, Header: func() http.Header { return added }}}}
+	r := newRequest(u, &rm.Call{Phase: rm.Do, Action: "book"}, []byte("1"))
+	defer r.free()
+	if _, err := tr.authorize(r, "hotel"); err != nil {
+		t.Fatal(err)
+	}
+	got := asRead(t, func(w *bufio.Writer) error { return write(w, r) })
+	if strings.Count(got, "User-Agent") != 1 || !strings.Contains(got, "User-Agent: shop\r\n") || !strings.Contains(got, "X-Scope: a\r\nX-Scope: b\r\n") {
+		t.Errorf("%q", got)
+	}
+}
