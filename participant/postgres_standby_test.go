@@ -21,7 +21,10 @@ import (
 func TestSynchronousStandby(t *testing.T) {
 	s := &postgres{Cluster: pgtest.Start(t)}
 	standby := s.Standby(t)
-	if err := s.SQL(t.Context(), "postgres", "ALTER SYSTEM SET synchronous_standby_names = standby", "SELECT pg_reload_conf()",
+	if err := s.WaitFor(t.Context(), "standby"); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.SQL(t.Context(), "postgres",
 		"CREATE ROLE hasty SUPERUSER LOGIN", "ALTER ROLE hasty SET synchronous_commit = local", "ALTER ROLE hasty SET client_min_messages = error"); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +131,7 @@ func listening(t *testing.T, dsn string) *sql.DB {
 func TestFailover(t *testing.T) {
 	before := &postgres{Cluster: pgtest.Start(t, "synchronous_commit = remote_apply")}
 	after := before.Standby(t)
-	if err := before.SQL(t.Context(), "postgres", "ALTER SYSTEM SET synchronous_standby_names = standby", "SELECT pg_reload_conf()"); err != nil {
+	if err := before.WaitFor(t.Context(), "standby"); err != nil {
 		t.Fatal(err)
 	}
 	type target struct {

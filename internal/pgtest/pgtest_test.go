@@ -1,7 +1,12 @@
 package pgtest
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"strconv"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -79,6 +84,48 @@ func TestStandby(t *testing.T) {
 		if time.Now().After(end) {
 			t.Fatalf("the primary of before has %q, %v", got, err)
 		}
+	}
+}
+
+// WaitFor does not return while the checkpointer is held up, and commits wait behind it.
+func TestWaitFor(t *testing.T) {
+	c := Start(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	ask := func(query string) int {
+		t.Helper()
+		out, err := c.Query(ctx, "postgres", query)
+		n, wrong := strconv.Atoi(out)
+		if err := errors.Join(err, wrong); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	// blocks starts f, and returns when a session waits for the event.
+	blocks := func(event string, f func() error) <-chan error {
+		t.Helper()
+		done := make(chan error, 1)
+		go func() { done <- f() }()
+		for ask("SELECT count(*) FROM pg_stat_activity WHERE wait_event LIKE '"+event+"%'") == 0 {
+			if len(done) > 0 {
+				t.Fatalf("returned without a wait for %s: %v", event, <-done)
+			}
+		}
+		return done
+	}
+	checkpointer := ask("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+	if err := syscall.Kill(checkpointer, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	goOn := sync.OnceValue(func() error { return syscall.Kill(checkpointer, syscall.SIGCONT) })
+	defer func() { _ = goOn() }() // or the server would not stop
+	set := blocks("CheckpointStart", func() error { return c.WaitFor(ctx, "nobody") })
+	if err := errors.Join(goOn(), <-set); err != nil {
+		t.Fatal(err)
+	}
+	commit := blocks("SyncRep", func() error { return c.SQL(ctx, "postgres", "CREATE TABLE t (id int)") })
+	if err := errors.Join(c.WaitFor(ctx, ""), <-commit); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 )
 
 // Standby makes a server that follows this one, from a base backup, and starts it. It
@@ -37,6 +38,28 @@ func (c *Cluster) Follow(primary *Cluster) error {
 
 func (c *Cluster) replication() string {
 	return fmt.Sprintf("host=127.0.0.1 port=%d user=postgres sslmode=disable", c.Port)
+}
+
+// WaitFor makes commits wait for the standby of that name, or for none if it is empty,
+// and returns when they do. That a session shows the setting is not enough: sessions
+// go by a flag that the checkpointer sets, which may be busy for seconds.
+func (c *Cluster) WaitFor(ctx context.Context, standby string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if err := c.SQL(ctx, "postgres", "ALTER SYSTEM SET synchronous_standby_names = '"+standby+"'", "SELECT pg_reload_conf()"); err != nil {
+		return err
+	}
+	// A new session has the setting only after every process was told to read it. The
+	// checkpointer does so between two checkpoints at the latest.
+	for {
+		got, err := c.Query(ctx, "postgres", "SHOW synchronous_standby_names")
+		if err != nil {
+			return err
+		}
+		if got == standby {
+			return c.SQL(ctx, "postgres", "CHECKPOINT", "CHECKPOINT")
+		}
+	}
 }
 
 // Promote makes a standby a primary, and returns when it takes writes.

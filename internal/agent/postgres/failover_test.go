@@ -18,7 +18,7 @@ func TestFailover(t *testing.T) {
 			one := &bed{Cluster: pgtest.Start(t, "synchronous_commit = remote_apply")}
 			dsn := one.database(t)
 			two := &bed{Cluster: one.Standby(t)}
-			if err := one.SQL(t.Context(), "postgres", "ALTER SYSTEM SET synchronous_standby_names = standby", "SELECT pg_reload_conf()"); err != nil {
+			if err := one.WaitFor(t.Context(), "standby"); err != nil {
 				t.Fatal(err)
 			}
 			ports := []int{one.Port, two.Port}

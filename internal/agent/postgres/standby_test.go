@@ -18,9 +18,9 @@ func TestSynchronousStandby(t *testing.T) {
 	b := &bed{Cluster: pgtest.Start(t)}
 	s := b.Standby(t)
 	admin := open(t, b.DSN("postgres"))
-	do(t, admin, `ALTER SYSTEM SET synchronous_standby_names = standby`)
-	do(t, admin, `SELECT pg_reload_conf()`)
-	becomes(t, "the setting", func() bool { return ask[string](t, admin, `SHOW synchronous_standby_names`) == "standby" })
+	if err := b.WaitFor(t.Context(), "standby"); err != nil {
+		t.Fatal(err)
+	}
 	do(t, admin, `CREATE ROLE hasty SUPERUSER LOGIN`)
 	do(t, admin, `ALTER ROLE hasty SET synchronous_commit = local`)
 	do(t, admin, `ALTER ROLE hasty SET client_min_messages = error`)

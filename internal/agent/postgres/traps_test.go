@@ -100,13 +100,13 @@ func standby(t *testing.T, b *bed) {
 	vote(t, a, prepareCall(newID(), op(take5)), "yes", "") // from now on by the fast road
 	old := prepareCall(newID(), op(`{"sql":"UPDATE account SET balance = 7 WHERE id = 2"}`))
 	vote(t, a, old, "yes", "")
-	set := func(how, want string) {
-		do(t, db, `ALTER SYSTEM `+how)
-		do(t, db, `SELECT pg_reload_conf()`)
-		becomes(t, "the setting", func() bool { return ask[string](t, db, `SHOW synchronous_standby_names`) == want })
+	waitFor := func(standby string) {
+		if err := b.WaitFor(t.Context(), standby); err != nil {
+			t.Fatal(err)
+		}
 	}
-	set(`SET synchronous_standby_names = 'nobody'`, "nobody")
-	defer set(`RESET synchronous_standby_names`, "")
+	waitFor("nobody")
+	defer waitFor("")
 	all, end := context.WithTimeout(t.Context(), time.Minute)
 	defer end()
 	c := prepareCall(newID(), op(`{"sql":"UPDATE account SET balance = 7 WHERE id = 3"}`))
