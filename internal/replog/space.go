@@ -159,11 +159,9 @@ func (d *database) compact() error {
 	return d.db.Compact(ctx, []byte{kindEntry}, []byte{kindEntry + 1}, false)
 }
 
-// short reports whether there is less room than there must be once more bytes are taken.
+// short reports whether there is less room than there must be once more bytes are taken. Without
+// a limit, they must still fit.
 func (d *disk) short(more int64) bool {
-	if d.minFree == 0 {
-		return false
-	}
 	u, err := d.GetDiskUsage(d.dir)
 	return err == nil && u.AvailBytes < d.minFree+uint64(more)
 }

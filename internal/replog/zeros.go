@@ -28,9 +28,10 @@ func (f *diskFile) zeroAhead(n int) error {
 		return nil
 	}
 	f.filled = f.written + zerosAhead
-	if f.disk.short(zerosAhead) {
+	if f.disk.relieving.Load() || f.disk.short(zerosAhead) {
 		return nil
 	}
+	// vfs promises WriteAt for files of OpenReadWrite alone. TestZerosAhead holds it to more.
 	_, err = f.WriteAt(zeros[:], f.written)
 	return err
 }

@@ -11,6 +11,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+type nearlyFull struct {
+	vfs.FS
+	free uint64
+}
+
+func (n nearlyFull) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: n.free}, nil
+}
+
 // Small appends seldom change the size of a write-ahead file, and no zero lands on a record.
 func TestZerosAhead(t *testing.T) {
 	const appends = 2000
@@ -18,6 +27,7 @@ func TestZerosAhead(t *testing.T) {
 		old         int // bytes of the file that is written again
 		least, more int // an append has the first, and up to the second besides
 		minFree     uint64
+		free        uint64 // as the disk reports it; 0: what there is
 		grows       [2]int // how often, at least and at most
 	}{
 		"new":          {least: 1, more: 1000, grows: [2]int{1, 5}},
@@ -26,10 +36,14 @@ func TestZerosAhead(t *testing.T) {
 		"mixed":        {least: 1, more: 2 * smallWrite, grows: [2]int{1, appends / 2}},
 		"large writes": {least: smallWrite + 1, more: 1000, grows: [2]int{appends, appends}},
 		"no room":      {least: 1, more: 1000, minFree: 1 << 60, grows: [2]int{appends, appends}},
+		"no limit":     {least: 1, more: 1000, free: zerosAhead - 1, grows: [2]int{appends, appends}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			d := &disk{FS: vfs.Default, dir: dir, minFree: c.minFree, fail: func(err error) { t.Error(err) }, failure: func() error { return nil }, fsyncs: new(atomic.Uint64)}
+			if c.free > 0 {
+				d.FS = nearlyFull{d.FS, c.free}
+			}
 			old, path := filepath.Join(dir, "000001.log"), filepath.Join(dir, "000002.log")
 			write(t, old, bytes.Repeat([]byte{0xff}, c.old))
 			f, err := d.ReuseForWrite(old, path, vfs.WriteCategoryUnspecified)
