@@ -68,6 +68,8 @@ every action done exactly once, after the one before it, and none undone.`
 func (c *benchCmd) Run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	// Else a floor's first round is slowed by collections of a tiny heap, and flatters its ratio.
+	go keepHeapFloor(ctx)
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -189,6 +191,9 @@ type benchParticipantsCmd struct{ bench.ParticipantFiles }
 
 // Run serves until its standard input ends.
 func (c *benchParticipantsCmd) Run() error {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	go keepHeapFloor(ctx) // as the clients do
 	return bench.ServeParticipants(os.Stdout, os.Stdin, c.ParticipantFiles)
 }
 
