@@ -28,6 +28,7 @@ func TestZerosAhead(t *testing.T) {
 		least, more int // an append has the first, and up to the second besides
 		minFree     uint64
 		free        uint64 // as the disk reports it; 0: what there is
+		relieving   bool
 		grows       [2]int // how often, at least and at most
 	}{
 		"new":          {least: 1, more: 1000, grows: [2]int{1, 5}},
@@ -36,11 +37,13 @@ func TestZerosAhead(t *testing.T) {
 		"mixed":        {least: 1, more: 2 * smallWrite, grows: [2]int{1, appends / 2}},
 		"large writes": {least: smallWrite + 1, more: 1000, grows: [2]int{appends, appends}},
 		"no room":      {least: 1, more: 1000, minFree: 1 << 60, grows: [2]int{appends, appends}},
+		"giving back":  {least: 1, more: 1000, relieving: true, grows: [2]int{appends, appends}},
 		"no limit":     {least: 1, more: 1000, free: zerosAhead - 1, grows: [2]int{appends, appends}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			d := &disk{FS: vfs.Default, dir: dir, minFree: c.minFree, fail: func(err error) { t.Error(err) }, failure: func() error { return nil }, fsyncs: new(atomic.Uint64)}
+			d.relieving.Store(c.relieving)
 			if c.free > 0 {
 				d.FS = nearlyFull{d.FS, c.free}
 			}
