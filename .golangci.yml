@@ -102,7 +102,7 @@ linters:
         node:
           list-mode: lax
           files:
-            - "**/internal/node/*.go"
+            - "**/internal/driver/*.go"
             - "!$test"
           deny:
             - pkg: github.com/hashicorp/raft
@@ -128,7 +128,7 @@ linters:
             - "**/internal/rm/**/*.go"
             - "!$test"
           deny:
-            - pkg: github.com/assent-tx/assent/internal/node
+            - pkg: github.com/assent-tx/assent/internal/driver
               desc: the node calls the participants' protocols
             - pkg: github.com/assent-tx/assent/internal/shard
               desc: the node calls the participants' protocols
@@ -139,13 +139,13 @@ linters:
             - "!$test"
           deny:
             - pkg: github.com/assent-tx/assent/internal/shard
-              desc: the server speaks to internal/node
+              desc: the server speaks to internal/driver
             - pkg: github.com/assent-tx/assent/internal/txn$
-              desc: the server speaks to internal/node
+              desc: the server speaks to internal/driver
             - pkg: github.com/assent-tx/assent/internal/replog
-              desc: the server speaks to internal/node
+              desc: the server speaks to internal/driver
             - pkg: github.com/assent-tx/assent/internal/rm
-              desc: the server speaks to internal/node
+              desc: the server speaks to internal/driver
         everywhere:
           list-mode: lax
           files:

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/member"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/participant"
@@ -26,7 +26,7 @@ func TestMarksOfAHealthyServiceAreDeleted(t *testing.T) {
 	forgetful := shard.DefaultConfig()
 	forgetful.RetentionMs, forgetful.ForgetCheckIntervalUs = 1000, 50_000
 	m, err := member.New(t.Context(), member.Config{
-		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", Node: node.Config{Shard: forgetful},
+		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", Node: driver.Config{Shard: forgetful},
 		Log: replog.Config{OnFatal: func(err error) { panic(err) }},
 	})
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/member"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/participant"
 )
@@ -48,7 +48,7 @@ func Start(t testing.TB) *Coordinator {
 	m, err := member.New(t.Context(), member.Config{
 		Data: t.TempDir(), Name: "test", HTTP: "127.0.0.1:0",
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
-		Node:   node.Config{LowSpace: func() bool { return false }},
+		Node:   driver.Config{LowSpace: func() bool { return false }},
 		Log:    replog.Config{OnFatal: func(err error) { fatal <- err }},
 	})
 	if err != nil {

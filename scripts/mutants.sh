@@ -96,7 +96,7 @@ settled-is-not-reminded      |internal/shard|^TestScenarios$|
 skip-term-check              |$sim
 skip-term-check              |$cluster
 step-sent-before-granted     |$sessions
-undeclared-keys-shared       |internal/node|^TestModes$|
+undeclared-keys-shared       |internal/driver|^TestModes$|
 unknown-is-success           |$sim
 victim-is-prepared           |$sessions
 locks-of-any-registration    |internal/sim/sessions|^TestMoves$|

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 )
 
 func TestRequestsWithActions(t *testing.T) {
@@ -162,7 +162,7 @@ func (o operator) says(args string, code int, want ...string) string {
 
 func (o operator) submits(flags string, code int, want ...string) (id string) {
 	o.t.Helper()
-	id = node.NewID().String()
+	id = driver.NewID().String()
 	o.says("txn submit --timeout 5m --id "+id+" "+flags, code, want...)
 	return id
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/member"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/server"
@@ -39,7 +39,7 @@ func (c *serveCmd) member(hosts *server.Hosts, files *followed, registry *promet
 		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), NoConsole: c.NoConsole},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
 		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.troubles, Exposed: files.exposed},
-		Node: node.Config{
+		Node: driver.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,
 		},
 		Log: replog.Config{

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/txnid"
 )
@@ -56,7 +56,7 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 	}
 	cl := c.client()
 	if c.ID == "" {
-		id := node.NewID()
+		id := driver.NewID()
 		if first, err := txnid.Parse(c.RetryOf); err == nil { // the coordinator reports an invalid ID
 			id = id.Beside(first) // use the same home shard, which knows the first attempt's age
 		}

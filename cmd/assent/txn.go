@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -149,7 +149,7 @@ func (c *txnSubmitCmd) body(in io.Reader) (*rest.SubmitBody, error) {
 		b.ID = &c.ID
 	}
 	if b.ID == nil {
-		id := node.NewID().String()
+		id := driver.NewID().String()
 		b.ID, c.madeID = &id, true
 	}
 	return b, nil

@@ -69,7 +69,7 @@ var Table = map[string]Package{
 	"rm/rmtest":         {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/signature"}}, // imported by participants' tests only
 	"internal/rm/local": {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant", "internal/telemetry"}},
 	"internal/sweep":    {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
-	"internal/node": {Ring: Edge, Imports: []string{
+	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
 		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep",
 	}},
@@ -80,7 +80,7 @@ var Table = map[string]Package{
 	"internal/backup":    {Ring: Quiet},
 	"internal/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
 	"internal/cluster": {Ring: Edge, Imports: []string{
-		"internal/node", "internal/peer", "internal/replog", "internal/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
+		"internal/driver", "internal/peer", "internal/replog", "internal/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
 	}},
 	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
 
@@ -99,11 +99,11 @@ var Table = map[string]Package{
 	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/rm", "internal/typed", "internal/visible", "internal/wire"}},
 
 	"internal/member": {Ring: Edge, Imports: []string{
-		"internal/cluster", "internal/listen", "internal/node", "internal/peer", "internal/pki", "internal/replog", "internal/server",
+		"internal/cluster", "internal/listen", "internal/driver", "internal/peer", "internal/pki", "internal/replog", "internal/server",
 		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire",
 	}},
 
-	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/member", "internal/node", "internal/replog"}}, // imported by users' tests only
+	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/member", "internal/driver", "internal/replog"}}, // imported by users' tests only
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
 	"examples/stripe":   {Ring: Edge},
@@ -134,12 +134,12 @@ var Libraries = map[string][]string{
 	"database/sql":                        {"participant", "internal/agent/postgres", "internal/ledger", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"modernc.org/sqlite":                  {"internal/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/member", "internal/node", "internal/server", "cmd/assent"},
-	"go.opentelemetry.io":                 {"internal/telemetry", "internal/node"},
-	"github.com/tidwall/btree":            {"internal/node"},
+	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/member", "internal/driver", "internal/server", "cmd/assent"},
+	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
+	"github.com/tidwall/btree":            {"internal/driver"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
 	"go.yaml.in/yaml":                     {"internal/login", "cmd/assent", "internal/config", "internal/yamlfile"},
-	"math/rand":                           {"internal/contention", "internal/sim", "internal/bench", "internal/ledger", "internal/replog", "internal/serveproc", "internal/node", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
+	"math/rand":                           {"internal/contention", "internal/sim", "internal/bench", "internal/ledger", "internal/replog", "internal/serveproc", "internal/driver", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/check/linear"},
 	"testing":                             {"assenttest", "rm/rmtest", "internal/login/jwttest", "internal/pgtest", "internal/sim", "internal/wiretest"},
 }

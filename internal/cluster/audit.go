@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -13,16 +13,16 @@ import (
 // auditWithin is the timeout for recording an action that has already happened.
 const auditWithin = 5 * time.Second
 
-// AuditAt implements node.Parts.
+// AuditAt implements driver.Parts.
 func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
 	return at(ctx, c, shard, "audit", auditListing{shard, q}, doAudit)
 }
 
-func doAudit(ctx context.Context, n *node.Node, q auditListing) ([]wire.AuditEntry, error) {
+func doAudit(ctx context.Context, n *driver.Node, q auditListing) ([]wire.AuditEntry, error) {
 	return n.AuditAt(ctx, q.Shard, q.Query)
 }
 
-func doTransferred(ctx context.Context, n *node.Node, q transferred) (bool, error) {
+func doTransferred(ctx context.Context, n *driver.Node, q transferred) (bool, error) {
 	return true, n.Transferred(ctx, q.Shard, q.Detail)
 }
 

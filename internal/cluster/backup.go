@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -135,7 +135,7 @@ func (k *captured) close() {
 	}
 }
 
-func (c *Cluster) doBackup(ctx context.Context, n *node.Node, q backupAsk) (backupTold, error) {
+func (c *Cluster) doBackup(ctx context.Context, n *driver.Node, q backupAsk) (backupTold, error) {
 	if q.Drop {
 		c.captured.drop(q.ID)
 		return backupTold{}, nil

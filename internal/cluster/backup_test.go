@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -74,7 +74,7 @@ func TestBackup(t *testing.T) {
 	w.serve(w.members[0], "bank-a", "bank-b")
 	ids := map[string]bool{}
 	for i := range 6 {
-		id := node.NewID().String()
+		id := driver.NewID().String()
 		ids[id] = true
 		w.await("transfer "+id, func() bool { // leaders are still being moved
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

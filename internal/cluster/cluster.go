@@ -1,8 +1,8 @@
 // Package cluster combines several nodes into one coordinator. Any node accepts any request and forwards
-// it to the leader of the shard concerned, where the local node.Node executes it.
+// it to the leader of the shard concerned, where the local driver.Node executes it.
 //
-//	server -> Cluster -> leader here?  yes: node.Node
-//	                                   no:  call over peer.Port -> that node's Cluster -> node.Node
+//	server -> Cluster -> leader here?  yes: driver.Node
+//	                                   no:  call over peer.Port -> that node's Cluster -> driver.Node
 //
 // A request that arrives during an election is retried after a short backoff. This is safe because requests
 // are idempotent: each names its subject (an id, a step, a service). A node's idea of the leader is only a
@@ -40,7 +40,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
@@ -94,7 +94,7 @@ type Self struct {
 // Cluster is this node's view of the cluster. It responds to calls as soon as New returns, but executes
 // requests only after Start.
 type Cluster struct {
-	node.Lists
+	driver.Lists
 	cfg  Config
 	self Self
 	log  *slog.Logger
@@ -130,7 +130,7 @@ type Cluster struct {
 
 // running holds the state that exists only after Start.
 type running struct {
-	node     *node.Node
+	node     *driver.Node
 	log      *replog.Log
 	identity replog.Identity
 	begun    time.Time
@@ -167,13 +167,13 @@ func New(cfg Config) *Cluster {
 		outboxes: map[string]chan *shard.Message{}, changed: make(chan struct{}), gone: map[string]bool{},
 		book: book{places: map[string]place{}, found: map[string]string{}},
 	}
-	c.Lists = node.Lists{Parts: c}
+	c.Lists = driver.Lists{Parts: c}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	return c
 }
 
 // Start begins executing requests. log must be open and already attached to n.
-func (c *Cluster) Start(n *node.Node, log *replog.Log) {
+func (c *Cluster) Start(n *driver.Node, log *replog.Log) {
 	id := log.Identity()
 	if c.self.Member == "" { // standalone node: no peer can have needed the id earlier
 		c.self.Member = id.Member

@@ -19,9 +19,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/ledger"
 	"github.com/assent-tx/assent/internal/member"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
@@ -92,7 +92,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 			Replicas: m.told, LeaderPatience: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: time.Duration(cmp.Or(m.election, 500)) * time.Millisecond, BalanceEvery: 50 * time.Millisecond,
 		},
 		Port: peer.Config{Lookup: m.names},
-		Node: node.Config{LowSpace: m.full.Load},
+		Node: driver.Config{LowSpace: m.full.Load},
 		Log:  replog.Config{ElectionTimeoutMs: cmp.Or(m.election, 500), OnFatal: m.onFatal},
 	}
 	m.registry = prometheus.NewRegistry()
@@ -287,7 +287,7 @@ func TestThreeNodes(t *testing.T) {
 	w.serve(w.members[1], "bank-a", "bank-b")
 	for i, m := range w.members {
 		for range 4 { // at either shard
-			w.submit(m, transfer(node.NewID().String(), 1+i, 2+i, 1))
+			w.submit(m, transfer(driver.NewID().String(), 1+i, 2+i, 1))
 		}
 		list, err := m.Transactions(t.Context(), wire.ListQuery{})
 		if err != nil || len(list.Transactions) != 4*(i+1) {
@@ -303,7 +303,7 @@ func TestThreeNodes(t *testing.T) {
 		if _, err := m.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{{Service: "none", Payload: []byte("1")}}}); code(err) != reason.UnknownService {
 			t.Error(err)
 		}
-		if _, err := m.Transaction(t.Context(), node.NewID().String()); code(err) != reason.NotFound {
+		if _, err := m.Transaction(t.Context(), driver.NewID().String()); code(err) != reason.NotFound {
 			t.Error(err)
 		}
 		if _, err := m.Locks(t.Context(), wire.LockQuery{}); err != nil {
@@ -348,7 +348,7 @@ func TestLeaderDies(t *testing.T) {
 		}
 		// Younger, at another node than the one that will lead: it waits for the lock.
 		waiter := make(chan error, 1)
-		s := transfer(node.NewID().String(), 1, 2, 1)
+		s := transfer(driver.NewID().String(), 1, 2, 1)
 		s.Timeout = time.Minute
 		go func() {
 			got, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) { return at.Submit(ctx, s) })
@@ -400,7 +400,7 @@ func TestMinority(t *testing.T) {
 	const patience = 20 * time.Second // of each request: what is awaited in between takes its own time
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	s := transfer(node.NewID().String(), 1, 2, 1)
+	s := transfer(driver.NewID().String(), 1, 2, 1)
 	_, err := left.Submit(ctx, s)
 	if c := code(err); c != reason.NotReady && c != reason.OutcomeUnknown {
 		t.Fatal(err)
@@ -411,7 +411,7 @@ func TestMinority(t *testing.T) {
 	w.await("it is not ready", func() bool { return !left.Health().Ready })
 	ctx, cancel = context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if _, err := left.Transaction(ctx, node.NewID().String()); code(err) != reason.NotReady {
+	if _, err := left.Transaction(ctx, driver.NewID().String()); code(err) != reason.NotReady {
 		t.Error(err)
 	}
 	if ctx.Err() != nil {
@@ -434,7 +434,7 @@ func TestGrow(t *testing.T) {
 	w.found("n1")
 	first := w.members[0]
 	w.serve(first, "bank-a", "bank-b")
-	w.submit(first, transfer(node.NewID().String(), 1, 2, 5))
+	w.submit(first, transfer(driver.NewID().String(), 1, 2, 5))
 	for _, name := range []string{"n2", "n3"} {
 		if err := w.add(name).start(0, nil, first.peer); err != nil {
 			t.Fatal(err)
@@ -452,7 +452,7 @@ func TestGrow(t *testing.T) {
 	}
 	last := w.members[2]
 	w.await("three voters of each shard", func() bool { return fmt.Sprint(voters(last)) == "[3 3]" && last.Health().Ready })
-	w.submit(last, transfer(node.NewID().String(), 3, 4, 5))
+	w.submit(last, transfer(driver.NewID().String(), 3, 4, 5))
 	list, err := last.Transactions(t.Context(), wire.ListQuery{})
 	if err != nil || len(list.Transactions) != 2 {
 		t.Fatal(list, err)
@@ -470,7 +470,7 @@ func TestGrow(t *testing.T) {
 		return err == nil && len(v.Members) == 3 && fmt.Sprint(voters(last)) == "[3 3]"
 	})
 	first.stop()
-	w.submit(fourth, transfer(node.NewID().String(), 5, 6, 5))
+	w.submit(fourth, transfer(driver.NewID().String(), 5, 6, 5))
 	if _, err := last.RemoveMember(t.Context(), "n1"); code(err) != reason.UnknownMember {
 		t.Error(err)
 	}
@@ -488,7 +488,7 @@ func TestLeave(t *testing.T) {
 	if ctx.Err() != nil || leaving.leads(0) && leaving.Log.Group(0).Leader() != "" && strings.HasPrefix(leaving.Log.Group(0).Leader(), leaving.name) {
 		t.Error("it still leads")
 	}
-	w.submit(leaving, transfer(node.NewID().String(), 1, 2, 1)) // what still comes is handed on
+	w.submit(leaving, transfer(driver.NewID().String(), 1, 2, 1)) // what still comes is handed on
 }
 
 // TestNoRoom: a leader whose disk is nearly full lets another lead, and new transactions
@@ -507,7 +507,7 @@ func TestNoRoom(t *testing.T) {
 		}
 		return false
 	})
-	w.submit(full, transfer(node.NewID().String(), 1, 2, 1))
+	w.submit(full, transfer(driver.NewID().String(), 1, 2, 1))
 }
 
 // TestNotStarted: what a node does not know before its log is open, it does not answer.
@@ -517,7 +517,7 @@ func TestNotStarted(t *testing.T) {
 	ctx := t.Context()
 	for name, ask := range map[string]func() error{
 		"transactions": func() error { _, err := c.Transactions(ctx, wire.ListQuery{}); return err },
-		"transaction":  func() error { _, err := c.Transaction(ctx, node.NewID().String()); return err },
+		"transaction":  func() error { _, err := c.Transaction(ctx, driver.NewID().String()); return err },
 		"locks":        func() error { _, err := c.Locks(ctx, wire.LockQuery{}); return err },
 		"deadlocks":    func() error { _, err := c.Deadlocks(ctx); return err },
 		"services":     func() error { _, err := c.Services(ctx); return err },
@@ -573,7 +573,7 @@ func TestTransferToDead(t *testing.T) {
 		}
 	}
 	w.serve(leader, "bank-a", "bank-b")
-	w.submit(leader, transfer(node.NewID().String(), 1, 2, 1))
+	w.submit(leader, transfer(driver.NewID().String(), 1, 2, 1))
 }
 
 // TestLeaderHint: a node without a majority names the leader that it knew last.
@@ -598,7 +598,7 @@ func TestLeaderHint(t *testing.T) {
 	})
 	leader.stop()
 	w.await("the hint", func() bool {
-		_, err := left.Transaction(t.Context(), node.NewID().String())
+		_, err := left.Transaction(t.Context(), driver.NewID().String())
 		var refused *reason.Error
 		return errors.As(err, &refused) && refused.Code == reason.NotReady && refused.RetryAfterMs > 0 && refused.Details["leader"] == leader.name &&
 			refused.Details["leader_http"] == "http://"+leader.name

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
@@ -229,7 +229,7 @@ func (c *Cluster) takeJoin(ctx context.Context, from peer.Caller, body []byte) (
 }
 
 // doAdmit registers a joining node and adds it to shard 0 as a learner. It runs on that shard's leader.
-func (c *Cluster) doAdmit(ctx context.Context, n *node.Node, m txn.Member) (bool, error) {
+func (c *Cluster) doAdmit(ctx context.Context, n *driver.Node, m txn.Member) (bool, error) {
 	if err := c.register(ctx, n, &m); err != nil {
 		return false, err
 	}
@@ -238,7 +238,7 @@ func (c *Cluster) doAdmit(ctx context.Context, n *node.Node, m txn.Member) (bool
 }
 
 // register writes a joining node into the member table. Registrations are serialized to keep names unique.
-func (c *Cluster) register(ctx context.Context, n *node.Node, m *txn.Member) error {
+func (c *Cluster) register(ctx context.Context, n *driver.Node, m *txn.Member) error {
 	c.table.Lock()
 	defer c.table.Unlock()
 	for _, o := range c.members(c.running.Load()) {

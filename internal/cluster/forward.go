@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -17,83 +17,83 @@ import (
 
 func decode(b []byte, v any) error { return json.Unmarshal(b, v) }
 
-func doSubmit(ctx context.Context, n *node.Node, s wire.Submission) (wire.Transaction, error) {
+func doSubmit(ctx context.Context, n *driver.Node, s wire.Submission) (wire.Transaction, error) {
 	return n.Submit(ctx, s)
 }
 
-func doTransaction(ctx context.Context, n *node.Node, id string) (wire.Transaction, error) {
+func doTransaction(ctx context.Context, n *driver.Node, id string) (wire.Transaction, error) {
 	return n.Transaction(ctx, id)
 }
 
-func doRollback(ctx context.Context, n *node.Node, id string) (wire.Transaction, error) {
+func doRollback(ctx context.Context, n *driver.Node, id string) (wire.Transaction, error) {
 	return n.Rollback(ctx, id)
 }
 
-func doResolve(ctx context.Context, n *node.Node, q resolve) (wire.Transaction, error) {
+func doResolve(ctx context.Context, n *driver.Node, q resolve) (wire.Transaction, error) {
 	return n.Resolve(ctx, q.ID, q.Resolution)
 }
 
-func doSettle(ctx context.Context, n *node.Node, q settle) (wire.Transaction, error) {
+func doSettle(ctx context.Context, n *driver.Node, q settle) (wire.Transaction, error) {
 	return n.Settle(ctx, q.ID, q.Branch, q.Settlement)
 }
 
-func doRetryBranch(ctx context.Context, n *node.Node, q retryBranch) (wire.Retried, error) {
+func doRetryBranch(ctx context.Context, n *driver.Node, q retryBranch) (wire.Retried, error) {
 	return n.RetryBranch(ctx, q.ID, q.Branch)
 }
 
-func doHeld(ctx context.Context, n *node.Node, q heldAt) ([]string, error) {
+func doHeld(ctx context.Context, n *driver.Node, q heldAt) ([]string, error) {
 	return n.HeldAt(ctx, q.Shard, q.ID)
 }
 
-func doWake(ctx context.Context, n *node.Node, q wake) (wire.Waking, error) {
+func doWake(ctx context.Context, n *driver.Node, q wake) (wire.Waking, error) {
 	return n.WakeAt(ctx, q.Shard, q.Service, q.Idle)
 }
 
-func doBegin(ctx context.Context, n *node.Node, b wire.Beginning) (wire.Transaction, error) {
+func doBegin(ctx context.Context, n *driver.Node, b wire.Beginning) (wire.Transaction, error) {
 	return n.Begin(ctx, b)
 }
 
-func doEnlist(ctx context.Context, n *node.Node, q enlist) (wire.Transaction, error) {
+func doEnlist(ctx context.Context, n *driver.Node, q enlist) (wire.Transaction, error) {
 	return n.Enlist(ctx, q.ID, q.Step)
 }
 
-func doCommit(ctx context.Context, n *node.Node, q commit) (wire.Transaction, error) {
+func doCommit(ctx context.Context, n *driver.Node, q commit) (wire.Transaction, error) {
 	return n.Commit(ctx, q.ID, q.Wait)
 }
 
-func doHeartbeat(ctx context.Context, n *node.Node, id string) (wire.Transaction, error) {
+func doHeartbeat(ctx context.Context, n *driver.Node, id string) (wire.Transaction, error) {
 	return n.Heartbeat(ctx, id)
 }
 
-func doPutService(ctx context.Context, n *node.Node, s wire.ServiceSpec) (wire.Service, error) {
+func doPutService(ctx context.Context, n *driver.Node, s wire.ServiceSpec) (wire.Service, error) {
 	return n.PutService(ctx, s)
 }
 
-func doDeleteService(ctx context.Context, n *node.Node, name string) (wire.Service, error) {
+func doDeleteService(ctx context.Context, n *driver.Node, name string) (wire.Service, error) {
 	return n.DeleteService(ctx, name)
 }
 
-func doRegistrations(ctx context.Context, n *node.Node, services []string) ([]string, error) {
+func doRegistrations(ctx context.Context, n *driver.Node, services []string) ([]string, error) {
 	return n.Registrations(ctx, services)
 }
 
-func doServices(ctx context.Context, n *node.Node, name string) ([]wire.Service, error) {
+func doServices(ctx context.Context, n *driver.Node, name string) ([]wire.Service, error) {
 	return n.ServicesAt(ctx, name)
 }
 
-func doTransactions(ctx context.Context, n *node.Node, q listing) ([]wire.Transaction, error) {
+func doTransactions(ctx context.Context, n *driver.Node, q listing) ([]wire.Transaction, error) {
 	return n.TransactionsAt(ctx, q.Shard, q.Query)
 }
 
-func doLocks(ctx context.Context, n *node.Node, q lockListing) ([]wire.Lock, error) {
+func doLocks(ctx context.Context, n *driver.Node, q lockListing) ([]wire.Lock, error) {
 	return n.LocksAt(ctx, q.Shard, q.Query)
 }
 
-func doDeadlocks(ctx context.Context, n *node.Node, shard uint32) ([]wire.Deadlock, error) {
+func doDeadlocks(ctx context.Context, n *driver.Node, shard uint32) ([]wire.Deadlock, error) {
 	return n.DeadlocksAt(ctx, shard)
 }
 
-func doOpen(ctx context.Context, n *node.Node, q openAt) ([]wire.Use, error) {
+func doOpen(ctx context.Context, n *driver.Node, q openAt) ([]wire.Use, error) {
 	uses, err := n.OpenAt(ctx, q.Shard, q.Services)
 	return q.tell(uses), err
 }
@@ -188,7 +188,7 @@ func (c *Cluster) believes(ctx context.Context) bool {
 }
 
 // serve returns a handler that decodes a request and executes it locally with do.
-func serve[Q, A any](c *Cluster, do func(context.Context, *node.Node, Q) (A, error)) peer.Handler {
+func serve[Q, A any](c *Cluster, do func(context.Context, *driver.Node, Q) (A, error)) peer.Handler {
 	return func(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
 		var q question[Q]
 		if from.Stranger {
@@ -231,7 +231,7 @@ func (c *Cluster) home(id string) (uint32, error) {
 // Submit starts a one-shot transaction, or returns the existing one with the same id.
 func (c *Cluster) Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
 	if r := c.running.Load(); r != nil && s.ID == "" { // assign the id here, so that retries are idempotent
-		return node.WithNewID(r.node, func() (string, error) { return r.node.NewSubmissionID(&s), nil }, func(id string) (wire.Transaction, error) {
+		return driver.WithNewID(r.node, func() (string, error) { return r.node.NewSubmissionID(&s), nil }, func(id string) (wire.Transaction, error) {
 			s := s
 			s.ID = id
 			return c.Submit(ctx, s)
@@ -293,7 +293,7 @@ func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settleme
 	if err != nil {
 		return t, err
 	}
-	node.AddReleases(&t, held)
+	driver.AddReleases(&t, held)
 	return t, nil
 }
 
@@ -309,7 +309,7 @@ func (c *Cluster) RetryBranch(ctx context.Context, id, branch string) (wire.Retr
 // Begin starts an interactive transaction, or returns the existing one with the same id.
 func (c *Cluster) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
 	if r := c.running.Load(); r != nil && b.ID == "" {
-		return node.WithNewID(r.node, func() (string, error) { return r.node.NewBeginningID(&b) }, func(id string) (wire.Transaction, error) {
+		return driver.WithNewID(r.node, func() (string, error) { return r.node.NewBeginningID(&b) }, func(id string) (wire.Transaction, error) {
 			b := b
 			b.ID = id
 			return c.Begin(ctx, b)
@@ -374,12 +374,12 @@ func (c *Cluster) Registrations(ctx context.Context, services []string) ([]strin
 	return at(ctx, c, 0, "registrations", services, doRegistrations)
 }
 
-// ServicesAt implements node.Parts.
+// ServicesAt implements driver.Parts.
 func (c *Cluster) ServicesAt(ctx context.Context, name string) ([]wire.Service, error) {
 	return at(ctx, c, 0, "services", name, doServices)
 }
 
-// TransactionsAt implements node.Parts.
+// TransactionsAt implements driver.Parts.
 func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQuery) ([]wire.Transaction, error) {
 	return admitted(q, func(q wire.ListQuery) ([]wire.Transaction, error) {
 		return at(ctx, c, shard, listCall(q.State), listing{shard, q}, doTransactions)
@@ -408,27 +408,27 @@ func admitted(q wire.ListQuery, ask func(wire.ListQuery) ([]wire.Transaction, er
 	}
 }
 
-// LocksAt implements node.Parts.
+// LocksAt implements driver.Parts.
 func (c *Cluster) LocksAt(ctx context.Context, shard uint32, q wire.LockQuery) ([]wire.Lock, error) {
 	return at(ctx, c, shard, "locks", lockListing{shard, q}, doLocks)
 }
 
-// DeadlocksAt implements node.Parts.
+// DeadlocksAt implements driver.Parts.
 func (c *Cluster) DeadlocksAt(ctx context.Context, shard uint32) ([]wire.Deadlock, error) {
 	return at(ctx, c, shard, "deadlocks", shard, doDeadlocks)
 }
 
-// OpenAt implements node.Parts.
+// OpenAt implements driver.Parts.
 func (c *Cluster) OpenAt(ctx context.Context, shard uint32, services []string) ([]wire.Use, error) {
 	return at(ctx, c, shard, "open", openAt{shard, services, true}, doOpen)
 }
 
-// HeldAt implements node.Parts.
+// HeldAt implements driver.Parts.
 func (c *Cluster) HeldAt(ctx context.Context, shard uint32, id string) ([]string, error) {
 	return at(ctx, c, shard, "held", heldAt{shard, id}, doHeld)
 }
 
-// WakeAt implements node.Parts.
+// WakeAt implements driver.Parts.
 func (c *Cluster) WakeAt(ctx context.Context, shard uint32, service string, idle bool) (wire.Waking, error) {
 	return at(ctx, c, shard, "wake", wake{shard, service, idle}, doWake)
 }

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-func doRelease(ctx context.Context, n *node.Node, shard uint32) (bool, error) {
+func doRelease(ctx context.Context, n *driver.Node, shard uint32) (bool, error) {
 	return true, n.ReleaseAt(ctx, shard)
 }
 

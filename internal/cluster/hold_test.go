@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/txn"
@@ -69,7 +69,7 @@ func TestReleaseAndResolveRestored(t *testing.T) {
 	}
 	var ids [2]string // one at each shard
 	for i := range ids {
-		ids[i] = node.NewID().At(uint32(i), 2).String()
+		ids[i] = driver.NewID().At(uint32(i), 2).String()
 		must(func(ctx context.Context) (wire.Transaction, error) {
 			return first.Begin(ctx, wire.Beginning{ID: ids[i], Timeout: time.Hour, IdleTimeout: time.Minute})
 		})

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
@@ -56,7 +56,7 @@ func TestFarApart(t *testing.T) {
 	}
 	w.startAll()
 	w.serve(w.members[0], "bank-a", "bank-b")
-	w.submit(w.members[1], transfer(node.NewID().String(), 1, 2, 1))
+	w.submit(w.members[1], transfer(driver.NewID().String(), 1, 2, 1))
 }
 
 // farAway is where a node is dialled whose every byte takes its time, in both directions.

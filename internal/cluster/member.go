@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
@@ -129,7 +129,7 @@ func (c *Cluster) isRight(list []*txn.Member) bool {
 // doPutMember records the addresses and level that a member reports for itself. It preserves the draining
 // and leaving flags, because the member's copy of the table may be stale. A member that is no longer in
 // shard 0's configuration has been removed, and is rejected.
-func (c *Cluster) doPutMember(ctx context.Context, n *node.Node, m txn.Member) (bool, error) {
+func (c *Cluster) doPutMember(ctx context.Context, n *driver.Node, m txn.Member) (bool, error) {
 	c.table.Lock()
 	defer c.table.Unlock()
 	list, _ := n.Members()
@@ -141,7 +141,7 @@ func (c *Cluster) doPutMember(ctx context.Context, n *node.Node, m txn.Member) (
 
 // doTreat changes a member's draining or leaving flag. It runs on the leader of shard 0, which serializes
 // changes to the table.
-func (c *Cluster) doTreat(ctx context.Context, n *node.Node, q treatment) (bool, error) {
+func (c *Cluster) doTreat(ctx context.Context, n *driver.Node, q treatment) (bool, error) {
 	c.table.Lock()
 	defer c.table.Unlock()
 	var m *txn.Member
@@ -180,7 +180,7 @@ func (c *Cluster) doTreat(ctx context.Context, n *node.Node, q treatment) (bool,
 }
 
 // putMember writes m to the member table. c.table must be held.
-func (c *Cluster) putMember(ctx context.Context, n *node.Node, m txn.Member, deed txn.Deed) (bool, error) {
+func (c *Cluster) putMember(ctx context.Context, n *driver.Node, m txn.Member, deed txn.Deed) (bool, error) {
 	r := c.running.Load()
 	if !slices.ContainsFunc(r.log.Group(0).Members(), func(o replog.Replica) bool { return o.Member == m.ID }) {
 		return false, reason.New(reason.UnknownMember, "start it with an empty data directory and --join", "member %s is not part of the cluster", m.ID)
@@ -188,7 +188,7 @@ func (c *Cluster) putMember(ctx context.Context, n *node.Node, m txn.Member, dee
 	return true, n.PutMember(ctx, &m, deed)
 }
 
-func (c *Cluster) doDropMember(ctx context.Context, n *node.Node, id string) (bool, error) {
+func (c *Cluster) doDropMember(ctx context.Context, n *driver.Node, id string) (bool, error) {
 	c.table.Lock()
 	defer c.table.Unlock()
 	list, _ := n.Members()
@@ -198,7 +198,7 @@ func (c *Cluster) doDropMember(ctx context.Context, n *node.Node, id string) (bo
 	return true, n.RemoveMember(ctx, id)
 }
 
-func (c *Cluster) doChange(_ context.Context, n *node.Node, q change) (bool, error) {
+func (c *Cluster) doChange(_ context.Context, n *driver.Node, q change) (bool, error) {
 	if !n.Shard(q.Shard).Leading {
 		return false, shard.NotLeader(q.Shard)
 	}
@@ -281,7 +281,7 @@ func (c *Cluster) heirs(r *running, of uint32) []string {
 // It receives the missing entries before the transfer.
 const heirEntries = 16 * caughtUpEntries
 
-func (c *Cluster) doPlace(ctx context.Context, n *node.Node, q placing) (bool, error) {
+func (c *Cluster) doPlace(ctx context.Context, n *driver.Node, q placing) (bool, error) {
 	return true, n.Place(ctx, q.Shard, q.Voters)
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
@@ -20,7 +20,7 @@ const (
 	messagesTimeout = 2 * time.Second
 )
 
-// Send implements node.Peers.
+// Send implements driver.Peers.
 func (c *Cluster) Send(m *shard.Message) {
 	to := c.leader(m.To)
 	if to == "" || to == c.self.Member || c.cfg.Port == nil {
@@ -83,4 +83,4 @@ func (c *Cluster) takeMessages(_ context.Context, from peer.Caller, body []byte)
 	return nil, nil
 }
 
-var _ node.Peers = (*Cluster)(nil)
+var _ driver.Peers = (*Cluster)(nil)

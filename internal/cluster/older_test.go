@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -27,7 +27,7 @@ func TestOlderLeader(t *testing.T) {
 	action := wire.Operation{Service: "bank-a", Action: "book", Payload: []byte("1")}
 	for name, ask := range map[string]func(context.Context) error{
 		"settle": func(ctx context.Context) error {
-			_, err := at.Settle(ctx, node.NewID().String(), "1", wire.Settlement{Outcome: "committed", Reason: "seen"})
+			_, err := at.Settle(ctx, driver.NewID().String(), "1", wire.Settlement{Outcome: "committed", Reason: "seen"})
 			return err
 		},
 		"action": func(ctx context.Context) error {
@@ -39,7 +39,7 @@ func TestOlderLeader(t *testing.T) {
 			return err
 		},
 		"orphan": func(ctx context.Context) error {
-			_, err := at.Rollback(wire.WithCaller(ctx, wire.Caller{Name: "agent", Orphans: true}), node.NewID().String())
+			_, err := at.Rollback(wire.WithCaller(ctx, wire.Caller{Name: "agent", Orphans: true}), driver.NewID().String())
 			return err
 		},
 		"order": func(ctx context.Context) error {
@@ -47,7 +47,7 @@ func TestOlderLeader(t *testing.T) {
 			return err
 		},
 		"step": func(ctx context.Context) error {
-			_, err := at.Enlist(ctx, node.NewID().String(), wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: action}}})
+			_, err := at.Enlist(ctx, driver.NewID().String(), wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: action}}})
 			return err
 		},
 		"check": func(ctx context.Context) error {
@@ -55,7 +55,7 @@ func TestOlderLeader(t *testing.T) {
 			return err
 		},
 		"drop": func(ctx context.Context) error {
-			_, err := at.Resolve(ctx, node.NewID().String(), wire.Resolution{Note: "seen", AfterCommit: "drop"})
+			_, err := at.Resolve(ctx, driver.NewID().String(), wire.Resolution{Note: "seen", AfterCommit: "drop"})
 			return err
 		},
 		"registration": func(ctx context.Context) error {
@@ -107,7 +107,7 @@ func TestLeaderBelowLevel8(t *testing.T) {
 		_, err = at.Transactions(ctx, wire.ListQuery{State: state})
 		rejected(state, err)
 	}
-	_, err = at.RetryBranch(ctx, node.NewID().String(), "1")
+	_, err = at.RetryBranch(ctx, driver.NewID().String(), "1")
 	rejected("retry", err)
 	_, err = at.ReleaseCluster(ctx)
 	rejected("release", err)

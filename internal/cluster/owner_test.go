@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -19,7 +19,7 @@ func as(ctx context.Context, name string) context.Context {
 
 // begunBy begins a transaction at a shard, as soon as its log has owners.
 func (w *world) begunBy(name string, shard uint32) wire.Beginning {
-	b := wire.Beginning{ID: node.NewID().At(shard, w.shards).String(), Timeout: time.Hour, IdleTimeout: 10 * time.Minute}
+	b := wire.Beginning{ID: driver.NewID().At(shard, w.shards).String(), Timeout: time.Hour, IdleTimeout: 10 * time.Minute}
 	w.await("a transaction with an owner", func() bool {
 		tx, err := w.other(w.leader(shard)).Begin(as(w.t.Context(), name), b)
 		return err == nil && tx.Owner == name
@@ -34,7 +34,7 @@ func TestOwner(t *testing.T) {
 	w.found("n1", "n2", "n3")
 	at := w.members[0]
 	w.serve(at, "bank-a", "bank-b")
-	b, whole := w.begunBy("shop", 0), transfer(node.NewID().String(), 1, 2, 3)
+	b, whole := w.begunBy("shop", 0), transfer(driver.NewID().String(), 1, 2, 3)
 	ask := func(name string, r request) (wire.Transaction, error) {
 		return repeated(t, func(ctx context.Context) (wire.Transaction, error) { return r(as(ctx, name)) })
 	}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -66,7 +66,7 @@ func (c *Cluster) haveAllTold(r *running) bool {
 	return true
 }
 
-func (c *Cluster) doSetReplicas(ctx context.Context, n *node.Node, replicas uint32) (bool, error) {
+func (c *Cluster) doSetReplicas(ctx context.Context, n *driver.Node, replicas uint32) (bool, error) {
 	return true, n.SetReplicas(ctx, replicas, txn.DeedReplicas)
 }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
@@ -52,7 +52,7 @@ const (
 // at executes a request on the leader of a shard: through the handler called name if the leader is remote,
 // or by calling local if it is this node. It retries as long as a retry may succeed. Requests are
 // idempotent, so each takes effect at most once.
-func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, request Q, local func(context.Context, *node.Node, Q) (A, error)) (A, error) {
+func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, request Q, local func(context.Context, *driver.Node, Q) (A, error)) (A, error) {
 	var answer A
 	r := c.running.Load()
 	if r == nil {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
@@ -28,12 +28,12 @@ func TestSweepAcrossNodes(t *testing.T) {
 		return w.leader(0).Node.Level() >= txn.LevelDoubt && w.leader(0) != w.leader(1)
 	})
 	first := w.members[0]
-	foreign := node.NewID().String()
+	foreign := driver.NewID().String()
 	var mu sync.Mutex
 	prepared := map[string]participant.InDoubt{foreign: {Transaction: foreign, Branch: 1, Cluster: "another"}}
 	terms := map[string]uint64{} // that prepared each branch
 	for shard := range w.shards {
-		id := node.NewID().At(shard, w.shards).String()
+		id := driver.NewID().At(shard, w.shards).String()
 		prepared[id] = participant.InDoubt{Transaction: id, Branch: 1, Cluster: first.ClusterID()}
 		terms[id] = w.leader(shard).Node.Shard(shard).Term
 	}
@@ -109,7 +109,7 @@ func TestSweepAfterAHeldRestore(t *testing.T) {
 	})
 	b, parts := old.backUp(first)
 	first.stop()
-	lost.Store(&participant.InDoubt{Transaction: node.NewIDAt(time.Now().Add(-time.Millisecond)).String(), Branch: 1, Cluster: b.Cluster})
+	lost.Store(&participant.InDoubt{Transaction: driver.NewIDAt(time.Now().Add(-time.Millisecond)).String(), Branch: 1, Cluster: b.Cluster})
 
 	w := restoreHeld(t, b, parts)
 	m := w.members[0]

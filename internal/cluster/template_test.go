@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 )
 
@@ -58,7 +58,7 @@ func TestNotReadyWhileAReplicaIsBehind(t *testing.T) {
 	late.stop()
 	cut.Store(true)
 	for i := range 20 { // at either shard
-		w.submit(stays, transfer(node.NewID().String(), 1+i, 1+i, 1))
+		w.submit(stays, transfer(driver.NewID().String(), 1+i, 1+i, 1))
 	}
 	if err := late.start(2, nil, ""); err != nil {
 		t.Fatal(err)

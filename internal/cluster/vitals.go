@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -43,7 +43,7 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 	return list, nil
 }
 
-func (c *Cluster) doVitals(context.Context, *node.Node, bool) (wire.Vitals, error) {
+func (c *Cluster) doVitals(context.Context, *driver.Node, bool) (wire.Vitals, error) {
 	return c.OwnVitals()
 }
 

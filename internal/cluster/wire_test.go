@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
@@ -18,7 +18,7 @@ import (
 )
 
 // executed adds what goes to and fro for a call that is served by do.
-func executed[Q, A any](messages map[string]any, call string, do func(context.Context, *node.Node, Q) (A, error)) {
+func executed[Q, A any](messages map[string]any, call string, do func(context.Context, *driver.Node, Q) (A, error)) {
 	messages[call+".request"] = wiretest.Fill[question[Q]]()
 	messages[call+".answer"] = wiretest.Fill[envelope[A]]()
 }

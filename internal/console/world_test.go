@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/login"
 	"github.com/assent-tx/assent/internal/login/jwttest"
 	"github.com/assent-tx/assent/internal/member"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/shard"
@@ -73,7 +73,7 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 	cfg := member.Config{
 		HTTP: "127.0.0.1:0", Shards: uint32(nodes), Founders: map[string]string{},
 		Cluster: cluster.Config{LeaderPatience: 15 * time.Second},
-		Node:    node.Config{Shard: shards, LowSpace: func() bool { return false }},
+		Node:    driver.Config{Shard: shards, LowSpace: func() bool { return false }},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
 	}
 	var err error

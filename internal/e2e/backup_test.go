@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/ledger"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/serveproc"
 )
 
@@ -102,7 +102,7 @@ func TestBackupAndRestore(t *testing.T) {
 		`{"service":"bank-a","payload":{"transfer":%q,"account":20,"amount":-1},"locks":[{"key":"accounts/20"}]},` +
 		`{"service":"bank-b","payload":{"transfer":%q,"account":20,"amount":1},"locks":[{"key":"accounts/20"}]}]}`
 	body := func(id, timeout string) string { return fmt.Sprintf(transfer, id, timeout, id, id) }
-	late := node.NewID().String()
+	late := driver.NewID().String()
 	if status, answer := submitTo(ctx, t, first.URL, body(late, "10s")); status != 200 || !strings.Contains(answer, `"state":"commit`) {
 		t.Fatal(status, answer)
 	}
@@ -168,7 +168,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if err := first.Start(ctx); err != nil {
 		t.Fatal(err)
 	}
-	stray := node.NewID().String()
+	stray := driver.NewID().String()
 	status, answer := submitTo(ctx, t, first.URL, body(stray, "500ms"))
 	if strings.Contains(answer, `"state":"commit`) {
 		t.Error("the cluster that was replaced committed: ", status, answer)

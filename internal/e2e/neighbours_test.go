@@ -21,7 +21,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/bench"
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/txn"
 )
@@ -248,7 +248,7 @@ func (n *neighbourhood) work(ctx context.Context, all *sync.WaitGroup) {
 			ops = append(ops, assent.Operation{Service: service, Payload: 1, Locks: []assent.Lock{{Key: key}}})
 		}
 		at := client
-		return n.caller.submit(ctx, &at, node.NewID().At(home, neighbourShards).String(), ops, timeout)
+		return n.caller.submit(ctx, &at, driver.NewID().At(home, neighbourShards).String(), ops, timeout)
 	}
 	paced := func(pace time.Duration, f func()) {
 		all.Go(func() {

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 )
 
 // TestRestoreWithHold follows "Backup and restore" in docs/guides/backup.md, for a backup with open
@@ -75,7 +75,7 @@ func TestRestoreWithHold(t *testing.T) {
 	}
 	submit := func(flags string) string {
 		t.Helper()
-		id := node.NewID().String()
+		id := driver.NewID().String()
 		run("txn submit --timeout 5m --id "+id+" "+flags, 0)
 		return id
 	}

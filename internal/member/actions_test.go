@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/shard"
 )
@@ -70,7 +70,7 @@ func newAgencyWith(t *testing.T, change func(*Config)) *agency {
 	limits := shard.DefaultConfig()
 	limits.DefaultTimeoutMs, limits.MaxPreparedUs, limits.StuckUs, limits.MaxFinishBackoffUs = 60_000, 0, 1, 100_000
 	cfg := Config{
-		Data: t.TempDir(), Name: "n1", Shards: 2, HTTP: "127.0.0.1:0", GRPC: "127.0.0.1:0", Node: node.Config{Shard: limits, DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
+		Data: t.TempDir(), Name: "n1", Shards: 2, HTTP: "127.0.0.1:0", GRPC: "127.0.0.1:0", Node: driver.Config{Shard: limits, DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
 	}
 	change(&cfg)
 	var err error
@@ -281,7 +281,7 @@ func TestCheck(t *testing.T) {
 	a := newAgency(t)
 	for code, states := range map[int]string{0: "committed: done done", 422: "aborted CHECK_REFUSED: refused not_contacted"} {
 		a.fail("/car", 503)
-		id := node.NewID().String()
+		id := driver.NewID().String()
 		begin := `{"id":"` + id + `","idle_timeout":"100ms","timeout":"720h","check":{` + car + `}}`
 		a.post(":begin", begin)
 		if again := a.post(":begin", begin); !again.Replayed || again.Branches[0].When != "check" {
@@ -302,7 +302,7 @@ func TestCheck(t *testing.T) {
 
 func TestActionsRepeated(t *testing.T) {
 	a := newAgency(t)
-	id := node.NewID().String()
+	id := driver.NewID().String()
 	body := func(ops ...string) string { return `{"id":"` + id + `",` + operations(ops...) + `}` }
 	const named = book + `,"name":"b"`
 	a.post("", body(named, pay, mail))
@@ -414,7 +414,7 @@ func TestStuckUndo(t *testing.T) {
 func TestOutbox(t *testing.T) {
 	a := newAgency(t, func(c *shard.Config) { c.MaxOutboxActions = 1 })
 	at := func(shard uint32, ops ...string) string {
-		return `{"wait":"completed","id":"` + node.NewID().At(shard, 2).String() + `",` + operations(ops...) + `}`
+		return `{"wait":"completed","id":"` + driver.NewID().At(shard, 2).String() + `",` + operations(ops...) + `}`
 	}
 	a.fail("/mail", 503)
 	now, later := a.post("", at(0, pay, mail)).ID, a.post("", at(1, mail+`,"delay":"720h"`)).ID

@@ -21,7 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/replog"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
@@ -57,7 +57,7 @@ type Config struct {
 	Calls   rmhttp.Config // HTTP transport for those calls
 	Cluster cluster.Config
 	Port    peer.Config
-	Node    node.Config
+	Node    driver.Config
 	Log     replog.Config
 
 	// Unknown lists peer calls that this node does not handle, so that tests can simulate an earlier
@@ -76,7 +76,7 @@ type Member struct {
 	API    *server.Server   // nil if there is no API
 	Agents *local.Transport // in-process agents, which are called without a connection
 	Port   *peer.Port       // nil for a standalone node
-	Node   *node.Node       // nil before Open
+	Node   *driver.Node     // nil before Open
 	Log    *replog.Log      // nil before Open
 
 	cfg       Config
@@ -84,7 +84,7 @@ type Member struct {
 	files     files
 	listeners *listeners
 	identity  replog.Identity
-	metrics   *node.Metrics
+	metrics   *driver.Metrics
 	stopped   chan error
 	serving   sync.WaitGroup
 	once      sync.Once
@@ -122,7 +122,7 @@ func (m *Member) assemble() error {
 	if m.identity.Shards != 0 && c.Shards != 0 && c.Shards != m.identity.Shards {
 		return fmt.Errorf("data directory %s was created with --shards %d, not %d: omit the flag, or start a new cluster in another directory", c.Data, m.identity.Shards, c.Shards)
 	}
-	m.metrics = node.NewMetrics(c.Registry)
+	m.metrics = driver.NewMetrics(c.Registry)
 	m.Agents = local.NewTransport()
 	m.Agents.Tracer, c.API.Exemplars = c.Node.Tracer, c.Node.Tracer != nil
 	m.caller = queue.New(c.Queue, m.Agents, rmhttp.New(c.Calls)) // the first transport that reaches a service is used

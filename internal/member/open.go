@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/replog"
 )
 
@@ -77,7 +77,7 @@ func (m *Member) join(ctx context.Context) (cluster.Founding, error) {
 
 // follow opens the log and starts the shards that apply it.
 func (m *Member) follow(f cluster.Founding) error {
-	m.Node = node.New(m.nodeConfig(f.Shards), m.caller, m.metrics)
+	m.Node = driver.New(m.nodeConfig(f.Shards), m.caller, m.metrics)
 	var err error
 	if m.Log, err = replog.Open(m.logConfig(f)); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (m *Member) follow(f cluster.Founding) error {
 	return nil
 }
 
-func (m *Member) nodeConfig(shards uint32) node.Config {
+func (m *Member) nodeConfig(shards uint32) driver.Config {
 	c := m.cfg.Node
 	c.Name, c.Shards, c.Logger = m.cfg.Name, shards, m.cfg.Logger
 	c.Halting = m.Halting

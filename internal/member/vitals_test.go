@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -69,7 +69,7 @@ func TestVitalsOfOneNode(t *testing.T) {
 		a.shows(series, want)
 	}
 	later := func() string {
-		return `{"id":"` + node.NewID().At(0, 2).String() + `",` + operations(mail+`,"delay":"1h"`) + `}`
+		return `{"id":"` + driver.NewID().At(0, 2).String() + `",` + operations(mail+`,"delay":"1h"`) + `}`
 	}
 	a.post("", later())
 	a.refused("OUTBOX_FULL", transactions, later())
@@ -105,7 +105,7 @@ func TestListByAgeAndReason(t *testing.T) {
 		refused = append(refused, a.post("", `{"wait":"completed",`+operations(car)+`}`).ID)
 		all = append(all, a.post("", `{"wait":"completed",`+operations(book)+`}`).ID)
 	}
-	neverBegun := node.NewID().String()
+	neverBegun := driver.NewID().String()
 	if _, err := a.m.Rollback(t.Context(), neverBegun); err != nil {
 		t.Fatal(err)
 	}

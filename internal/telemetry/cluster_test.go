@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/member"
-	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/rm/local"
 	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
@@ -59,7 +59,7 @@ func newSite(t *testing.T, nodes int) *site {
 	for name, peer := range founders {
 		m, err := member.New(t.Context(), member.Config{
 			Data: t.TempDir(), Name: name, Shards: 1, Founders: founders, Peer: peer, HTTP: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
-			Node: node.Config{Tracer: newTracer(t, &s.log), DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
+			Node: driver.Config{Tracer: newTracer(t, &s.log), DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
 		})
 		check(t, err)
 		t.Cleanup(func() { _ = m.Close() })

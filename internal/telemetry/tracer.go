@@ -2,7 +2,7 @@
 //
 // No span is kept open. Each is created after it has ended, and its ids and sampling decision are derived
 // from the transaction's record. A new leader therefore continues the same trace without any handover.
-// The caller decides what goes into a span (spans.go in internal/node).
+// The caller decides what goes into a span (spans.go in internal/driver).
 //
 //   - tracer.go, environment.go, variables.go: configuration and export
 //   - trace.go: the trace of one transaction

@@ -9,7 +9,7 @@ import (
 )
 
 // replica is one shard on one node: its Raft state, the real core, and a driver that connects the two as
-// internal/node does.
+// internal/driver does.
 type replica struct {
 	raft
 	n        *node

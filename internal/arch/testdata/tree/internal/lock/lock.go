@@ -9,7 +9,7 @@ import (
 
 	"maps"
 
-	"github.com/assent-tx/assent/internal/node" // want "internal/lock may not import internal/node"
+	"github.com/assent-tx/assent/internal/driver" // want "internal/lock may not import internal/driver"
 	"github.com/assent-tx/assent/internal/txnid"
 	"golang.org/x/text/unicode/norm"
 )
@@ -22,7 +22,7 @@ var (
 	_, _ = context.WithTimeout(nil, 0) // want "context.WithTimeout outside the edges"
 	_    io.Reader
 	_    = maps.Keys[map[int]int]
-	_    node.Node
+	_    driver.Node
 	_    txnid.ID
 	_    = norm.NFC
 )

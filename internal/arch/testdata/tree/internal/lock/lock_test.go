@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/driver"
 )
 
 func TestA(t *testing.T) {
@@ -16,7 +16,7 @@ func TestA(t *testing.T) {
 		t.Skipf("no %s", "DB") // want "may not skip"
 	}
 	_ = time.Now()
-	var _ node.Node
+	var _ driver.Node
 }
 
 func BenchmarkB(b *testing.B) {

@@ -5,10 +5,10 @@ import (
 	. "strings" // want "dot import"
 	"time"
 
-	"github.com/hashicorp/raft" // want "internal/node may not import github.com/hashicorp/raft"
+	"github.com/hashicorp/raft" // want "internal/driver may not import github.com/hashicorp/raft"
 
-	"github.com/assent-tx/assent"                 // want "internal/node may not import \."
-	"github.com/assent-tx/assent/internal/server" // want "internal/node may not import internal/server"
+	"github.com/assent-tx/assent"                 // want "internal/driver may not import \."
+	"github.com/assent-tx/assent/internal/server" // want "internal/driver may not import internal/server"
 )
 
 type Node struct {

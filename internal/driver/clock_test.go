@@ -1,0 +1,193 @@
+package driver_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// The home of a transaction is led by a node with another clock: an id that it refuses is made
+// anew by its time, and the next ones at once. Each shard has a time of its own.
+func TestIDsByTheTimeOfTheirHome(t *testing.T) {
+	s := startShards(t, 2, nil)
+	ahead := []time.Duration{10 * time.Minute, -2 * time.Hour}
+	var refused [2]int
+	for range 40 {
+		newID := func() (string, error) { return s.node.NewBeginningID(&wire.Beginning{}) }
+		_, err := driver.WithNewID(s.node, newID, func(id string) (struct{}, error) {
+			made, err := txnid.Parse(id)
+			if err != nil {
+				t.Fatal(err)
+			}
+			home := made.Shard(2)
+			now := time.Now().Add(ahead[home])
+			if off := now.Sub(time.UnixMilli(int64(made.UnixMs()))); off.Abs() > time.Minute {
+				refused[home]++
+				e := reason.New(reason.IDFromFuture, "", "")
+				e.Details = map[string]string{shard.TimeDetail: strconv.FormatInt(now.UnixMilli(), 10)}
+				return struct{}{}, e
+			}
+			return struct{}{}, nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if refused != [2]int{1, 1} {
+		t.Errorf("%d ids were refused, one of each shard should be", refused)
+	}
+	tries := 0
+	_, err := driver.WithNewID(s.node, func() (string, error) { return driver.NewID().String(), nil }, func(string) (struct{}, error) {
+		tries++
+		return struct{}{}, reason.New(reason.OutcomeUnknown, "", "an earlier try of the request has no answer")
+	})
+	if err == nil || tries != 1 {
+		t.Errorf("%v; what may have happened was done %d times", err, tries)
+	}
+}
+
+// teller is a participant that keeps the highest forgotten_below.
+type teller struct {
+	stuck atomic.Bool // commits are not answered well
+	below atomic.Pointer[string]
+}
+
+func (p *teller) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var call struct {
+		Phase string
+		Below string `json:"forgotten_below"`
+	}
+	_ = json.NewDecoder(r.Body).Decode(&call) // it is the coordinator's
+	if old := p.below.Load(); old == nil || *old < call.Below {
+		p.below.Store(&call.Below)
+	}
+	if call.Phase == "commit" && p.stuck.Load() {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = w.Write([]byte(`{"vote":"yes"}`))
+}
+
+// A service whose data is its own forgets what only others keep open. Two that keep their
+// outcomes in one place do not, and one that tells nothing of its data may be such a one.
+func TestForgottenByData(t *testing.T) {
+	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
+	data := map[string]string{"dead": "1", "alone": "2", "twin": "1", "unknown": ""}
+	services := map[string]*teller{}
+	for name, identity := range data {
+		p := &teller{}
+		srv := httptest.NewServer(p)
+		t.Cleanup(srv.Close)
+		services[name] = p
+		spec := wire.ServiceSpec{Name: name, PrepareURL: srv.URL, CommitURL: srv.URL, RollbackURL: srv.URL, Identity: identity}
+		if _, err := s.node.PutService(t.Context(), spec); err != nil {
+			t.Fatal(err)
+		}
+	}
+	services["dead"].stuck.Store(true)
+	began := time.Now()
+	submit := func(ago time.Duration, names ...string) string {
+		sub := wire.Submission{ID: driver.NewIDAt(began.Add(-ago)).String()}
+		for _, name := range names {
+			sub.Operations = append(sub.Operations, op(name, "k"+strconv.FormatInt(int64(ago), 10)))
+		}
+		return s.submit(sub).ID
+	}
+	stuck := submit(40*time.Second, "dead", "alone")
+	ago := 39 * time.Second
+	told := func(name string) string {
+		if below := services[name].below.Load(); below != nil {
+			return *below
+		}
+		return ""
+	}
+	s.eventually("a service is told to forget more than what another keeps open", func() bool {
+		ago -= 10 * time.Millisecond
+		submit(ago, "alone", "twin", "unknown")
+		return told("alone") > stuck
+	})
+	for _, name := range []string{"twin", "unknown", "dead"} {
+		if told(name) > stuck {
+			t.Errorf("%s is told to forget below %s, but %s is open", name, told(name), stuck)
+		}
+	}
+	services["dead"].stuck.Store(false)
+}
+
+// A saga may take weeks, and holds nothing prepared.
+func TestForgottenBesideASaga(t *testing.T) {
+	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
+	bank := &teller{}
+	srv := httptest.NewServer(bank)
+	t.Cleanup(srv.Close)
+	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) }))
+	t.Cleanup(busy.Close)
+	for _, spec := range []wire.ServiceSpec{
+		{Name: "bank", PrepareURL: srv.URL, CommitURL: srv.URL, RollbackURL: srv.URL},
+		{Name: "hotel", Actions: []wire.Action{{Name: "book", DoURL: busy.URL, UndoURL: busy.URL}}},
+	} {
+		if _, err := s.node.PutService(t.Context(), spec); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ago := 40 * time.Second
+	began := time.Now()
+	saga := s.submit(wire.Submission{
+		ID: driver.NewIDAt(began.Add(-ago)).String(), Wait: wire.WaitNone, Timeout: time.Hour,
+		Operations: []wire.Operation{{Service: "hotel", Action: "book", Payload: []byte("1")}},
+	}).ID
+	s.eventually("a bank is told to forget what came after the saga", func() bool {
+		ago -= 10 * time.Millisecond
+		s.submit(wire.Submission{ID: driver.NewIDAt(began.Add(-ago)).String(), Operations: []wire.Operation{op("bank", "k")}})
+		return *bank.below.Load() > saga
+	})
+}
+
+// A service that tells nothing of its data may keep its outcomes beside those of one that does:
+// versions of the SDK before identities do. So may one that this node's registry lacks yet.
+func TestForgottenBesideUnknownData(t *testing.T) {
+	for name, identity := range map[string]string{"not told": "", "not here yet": "1"} {
+		t.Run(name, func(t *testing.T) {
+			s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
+			services := map[string]*teller{"dead": {}, "alive": {}}
+			for name, identity := range map[string]string{"dead": identity, "alive": "1"} {
+				srv := httptest.NewServer(services[name])
+				t.Cleanup(srv.Close)
+				spec := wire.ServiceSpec{Name: name, PrepareURL: srv.URL, CommitURL: srv.URL, RollbackURL: srv.URL, Identity: identity}
+				if _, err := s.node.PutService(t.Context(), spec); err != nil {
+					t.Fatal(err)
+				}
+			}
+			services["dead"].stuck.Store(true)
+			began := time.Now()
+			submit := func(ago time.Duration, service string) string {
+				sub := wire.Submission{ID: driver.NewIDAt(began.Add(-ago)).String(), Operations: []wire.Operation{op(service, "k"+strconv.FormatInt(int64(ago), 10))}}
+				return s.submit(sub).ID
+			}
+			stuck := submit(40*time.Second, "dead")
+			if identity != "" {
+				s.node.LoseRegistry()("alive")
+			}
+			ago, below := 39*time.Second, ""
+			s.eventually("a service is told to forget as much as may be", func() bool {
+				ago -= 10 * time.Millisecond
+				submit(ago, "alive")
+				below = *services["alive"].below.Load()
+				return below >= stuck
+			})
+			if below != stuck {
+				t.Errorf("told to forget below %s, but %s is open at a service that may share its data", below, stuck)
+			}
+		})
+	}
+}

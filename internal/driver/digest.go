@@ -1,0 +1,147 @@
+package driver
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// Digests distinguish a retried request from a different request with the same id. They are stored in
+// the log, so the way they are computed must never change.
+
+// words is the input of a digest: an unambiguous encoding of strings and numbers.
+type words []byte
+
+// usualWords is the buffer size, in bytes, that keeps the encoding of a typical request on the stack.
+const usualWords = 512
+
+func (w words) count(v uint64) words         { return binary.AppendUvarint(w, v) }
+func (w words) millis(d time.Duration) words { return w.count(uint64(d.Milliseconds())) }
+func (w words) text(s string) words          { return append(w.count(uint64(len(s))), s...) }
+func (w words) payload(b []byte) words       { return append(w.count(uint64(len(b))), b...) }
+
+// action appends an operation's action name and when it runs. The attempt limit is omitted, just as
+// shard.Work omits the timeout.
+func (w words) action(op *wire.Operation) words {
+	flags := uint64(0)
+	if op.AfterCommit {
+		flags |= 1
+	}
+	if op.After != nil && op.Action != "" {
+		flags |= 2
+	}
+	w = w.text(op.Action).count(flags).millis(op.Delay).count(uint64(len(op.After)))
+	for _, i := range op.After {
+		w = w.count(uint64(i))
+	}
+	return w
+}
+
+// operation appends an operation, without its locks.
+func (w words) operation(op *wire.Operation) words {
+	if op.Acts() { // other operations keep the digest that earlier versions compute
+		w = w.text("").action(op)
+	}
+	return w.text(op.Service).payload(op.Payload)
+}
+
+// submissionDigest identifies the exact decoded request. See shard.Work for which other requests count
+// as equivalent. It depends only on the request, because defaults may change between attempts.
+func submissionDigest(s *wire.Submission) [32]byte {
+	w := make(words, 0, usualWords).millis(s.Timeout)
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		w = w.operation(op).count(uint64(len(op.Locks)))
+		for _, l := range op.Locks {
+			w = w.text(l.Key).count(uint64(l.Mode))
+		}
+	}
+	return sha256.Sum256(w)
+}
+
+// actionDigest returns the digest of an action's branch. Participants never see it; it only
+// distinguishes one request's work from another's.
+func actionDigest(op *wire.Operation) [32]byte {
+	w := make(words, 0, usualWords).count(0) // no payload starts with a zero byte
+	return sha256.Sum256(w.payload(op.Payload).action(op))
+}
+
+// payloadDigest is the participant contract's digest: d0 is empty, di = SHA-256(d(i-1) || payload).
+func payloadDigest(ops [][]byte) [32]byte {
+	var d [32]byte
+	h := sha256.New()
+	for i, op := range ops {
+		h.Reset()
+		if i > 0 {
+			h.Write(d[:])
+		}
+		h.Write(op)
+		h.Sum(d[:0])
+	}
+	return d
+}
+
+func beginningDigest(b *wire.Beginning) [32]byte {
+	return sha256.Sum256(make(words, 0, usualWords).text("begin").millis(b.Timeout).millis(b.IdleTimeout).text(b.RetryOf))
+}
+
+// stepDigests identify a decoded step. The first is written to the log, and the second is what another
+// version may have written. One covers the locks in request order. The other, which earlier versions
+// do not compute, covers them sorted.
+type stepDigests [2][32]byte
+
+func (n *Node) stepDigests(s *wire.Step) stepDigests {
+	d := stepDigests{stepDigest(s, slices.Clone[[]lockName]), stepDigest(s, sortedLocks)}
+	if n.Level() >= txn.LevelSteps {
+		d[0], d[1] = d[1], d[0]
+	}
+	return d
+}
+
+// lockName is a lock as it appears in a request.
+type lockName struct {
+	service, key string
+	mode         wire.LockMode
+}
+
+func sortedLocks(list []lockName) []lockName {
+	slices.SortFunc(list, func(a, b lockName) int {
+		return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.key, b.key), cmp.Compare(a.mode, b.mode))
+	})
+	return slices.Compact(list)
+}
+
+func stepDigest(s *wire.Step, order func([]lockName) []lockName) [32]byte {
+	w := make(words, 0, usualWords).text("step")
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		now := uint64(0)
+		if op.Now {
+			now = 1
+		}
+		var locks []lockName
+		for _, l := range op.Locks {
+			locks = append(locks, lockName{"", l.Key, l.Mode})
+		}
+		locks = order(locks)
+		w = w.operation(&op.Operation).count(now).count(uint64(len(locks)))
+		for _, l := range locks {
+			w = w.text(l.key).count(uint64(l.mode))
+		}
+	}
+	var locks []lockName
+	for _, l := range s.Locks {
+		locks = append(locks, lockName{l.Service, l.Key, l.Mode})
+	}
+	locks = order(locks)
+	w = w.count(uint64(len(locks)))
+	for _, l := range locks {
+		w = w.text(l.service).text(l.key).count(uint64(l.mode))
+	}
+	return sha256.Sum256(w)
+}

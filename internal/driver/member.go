@@ -1,0 +1,86 @@
+package driver
+
+import (
+	"context"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// members is the local, read-only copy of shard 0's table of members and placement.
+type members struct {
+	version   uint64
+	list      []*txn.Member
+	placement [][]string
+	replicas  uint32
+	level     uint32
+}
+
+// publishMembers copies the table for readers outside the loop, if it has changed.
+func (r *runner) publishMembers() {
+	st, old := r.sh.State(), r.n.members.Load()
+	if r.idx != 0 || st.MembersVersion() == old.version && st.Level() == old.level {
+		return
+	}
+	m := &members{version: st.MembersVersion(), list: st.Members(), replicas: st.Replicas(), level: st.Level()}
+	for i := range r.n.cfg.Shards {
+		m.placement = append(m.placement, slices.Clone(st.Placement(i)))
+	}
+	r.n.members.Store(m)
+}
+
+// Members returns the cluster's members as known to this node, sorted by id, and a version that changes
+// whenever the list does. The caller must not modify them.
+func (n *Node) Members() ([]*txn.Member, uint64) {
+	m := n.members.Load()
+	return m.list, m.version
+}
+
+// Placement returns the intended voters of a shard, or nil if the shard has not been placed.
+func (n *Node) Placement(shard uint32) []string {
+	if m := n.members.Load(); int(shard) < len(m.placement) {
+		return m.placement[shard]
+	}
+	return nil
+}
+
+// Replicas returns the target number of voters per shard, or 0 if the log does not record it yet.
+func (n *Node) Replicas() int { return int(n.members.Load().replicas) }
+
+// Level returns the feature level of shard 0's log.
+func (n *Node) Level() uint32 { return n.members.Load().level }
+
+// PutMember adds or updates a member. This node must lead shard 0. deed is the action to record in the
+// audit trail, and is 0 unless an operator requested the change.
+func (n *Node) PutMember(ctx context.Context, m *txn.Member, deed txn.Deed) error {
+	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.PutMember{Token: t, Member: m, Deed: deed} })
+}
+
+// RemoveMember removes a member, which must not be an intended voter of any shard.
+func (n *Node) RemoveMember(ctx context.Context, id string) error {
+	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.RemoveMember{Token: t, ID: id} })
+}
+
+// Place records the intended voters of a shard.
+func (n *Node) Place(ctx context.Context, at uint32, voters []string) error {
+	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.Place{Token: t, Shard: at, Voters: voters} })
+}
+
+// SetReplicas records the target number of voters per shard.
+func (n *Node) SetReplicas(ctx context.Context, replicas uint32, deed txn.Deed) error {
+	return n.administer(ctx, func(t shard.Token) shard.Event { return &shard.SetReplicas{Token: t, N: replicas, Deed: deed} })
+}
+
+func (n *Node) administer(ctx context.Context, event func(shard.Token) shard.Event) error {
+	token := shard.Token(n.tokens.Add(1))
+	rep := n.runners[0].do(ctx, token, event(token), &shard.Cancel{})
+	if rep.Err != nil {
+		if rep.Err.Code == reason.Internal {
+			return reason.New(reason.OutcomeUnknown, "check the list of members", "%s", rep.Err.Message)
+		}
+		return rep.Err
+	}
+	return nil
+}

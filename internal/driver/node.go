@@ -1,0 +1,329 @@
+// Package driver is the production driver of the shards. It supplies goroutines, the real clock, timers,
+// leadership and routing. All decisions are made in internal/shard.
+//
+//	client goroutine: validate, route, encode BEGIN --+
+//	participant responses ----------------------------+--> runner loop (one per shard)
+//	applied entries, leadership, timer ---------------+      Step / Apply, then Ready:
+//	                                                           Entries -> proposer goroutine -> log
+//	                                                           Calls   -> rm.Caller
+//	                                                           Replies -> waiting client goroutines
+//
+// One goroutine owns each shard. It never waits for the log, a participant or a client.
+package driver
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/failpoint"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/telemetry"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// Config configures a Node. Zero durations and counts select the defaults.
+type Config struct {
+	Name   string
+	Shards uint32
+	// Shard configures every shard. The zero value means shard.DefaultConfig(). The node fills in Shard,
+	// Shards, Node, Cluster and Incarnation.
+	Shard shard.Config
+
+	DefaultMaxInFlight    int           // for services that do not set their own
+	DefaultPrepareTimeout time.Duration // per attempt
+	DefaultFinishTimeout  time.Duration // per commit or rollback attempt
+	InteractiveTimeout    time.Duration // for interactive transactions that do not set their own
+	IdleTimeout           time.Duration // how long the client of such a transaction may be silent
+	InboxLimit            int           // events queued per shard; senders block when it is reached
+
+	// LowSpace reports whether the log's disk is nearly full, in which case the shards that this node
+	// leads reject new transactions. It is polled once a second, and may take seconds while it reclaims
+	// space. If it is nil, space is never considered low.
+	LowSpace func() bool
+	// LowAtStart is like LowSpace but does not reclaim space. Its result applies until LowSpace first
+	// returns, because the disk may already be almost full at startup. It may be nil.
+	LowAtStart func() bool
+
+	// Halting is called with the reason as soon as it is known that a shard will reject its next entry,
+	// which may not arrive for a long time. It may be nil.
+	Halting func(why error)
+
+	// Peers reaches the other nodes of the cluster. It is nil if there are none.
+	Peers Peers
+
+	Logger *slog.Logger
+	Tracer *telemetry.Tracer // nil disables tracing
+}
+
+// Peers is the interface through which a node calls the other nodes of its cluster.
+type Peers interface {
+	// Send sends a message to the leader of its destination shard, without blocking. The message may be
+	// lost; the shard resends it for as long as necessary.
+	Send(m *shard.Message)
+	// Registrations calls Node.Registrations on the leader of shard 0.
+	Registrations(ctx context.Context, services []string) ([]string, error)
+	// Transaction and EndOrphan call the Node methods on the leader of the transaction's home shard.
+	Transaction(ctx context.Context, id string) (wire.Transaction, error)
+	EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error)
+	// RequestSweep calls Node.RequestSweep on the leader of shard 0. The request may be lost.
+	RequestSweep(ctx context.Context, service string)
+}
+
+func (c *Config) fill() {
+	if c.Shards == 0 {
+		c.Shards = 1
+	}
+	if c.Shard == (shard.Config{}) {
+		c.Shard = shard.DefaultConfig()
+	}
+	if c.DefaultMaxInFlight == 0 {
+		c.DefaultMaxInFlight = 128
+	}
+	if c.DefaultPrepareTimeout == 0 {
+		c.DefaultPrepareTimeout = 3 * time.Second
+	}
+	if c.DefaultFinishTimeout == 0 {
+		c.DefaultFinishTimeout = 10 * time.Second
+	}
+	if c.InteractiveTimeout == 0 {
+		c.InteractiveTimeout = time.Minute
+	}
+	if c.IdleTimeout == 0 {
+		c.IdleTimeout = 10 * time.Second
+	}
+	if c.InboxLimit == 0 {
+		c.InboxLimit = 8192
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+}
+
+// Node runs the shards of one process.
+type Node struct {
+	Lists
+	cfg      Config
+	caller   rm.Caller
+	log      *slog.Logger
+	started  time.Time
+	runners  []*runner
+	registry atomic.Pointer[registry] // local copy of shard 0's
+	members  atomic.Pointer[members]  // local copy of shard 0's member table
+	tokens   atomic.Uint64
+	lowSpace atomic.Bool   // the value last sent to the shards
+	allKnow  atomic.Uint32 // the level that every member supports; used only with peers
+	cluster  string        // set by Start, before any participant is called
+	listing  chan struct{} // semaphore: one full scan of a shard at a time
+	metrics  *Metrics
+	hints    hints
+	dates    dates
+	sweeping *sweeping
+	stop     chan struct{}
+	stopOnce sync.Once
+	loops    sync.WaitGroup
+}
+
+// New starts the shards' loops. The shards remain followers until Start connects them to a log.
+func New(cfg Config, caller rm.Caller, metrics *Metrics) *Node {
+	cfg.fill()
+	n := &Node{cfg: cfg, caller: caller, log: cfg.Logger, started: time.Now(), listing: make(chan struct{}, 1), metrics: metrics, dates: make(dates, cfg.Shards), stop: make(chan struct{})}
+	n.Lists = Lists{n}
+	n.sweeping = &sweeping{n: n, back: make(chan string, maxReturning)}
+	if cfg.Peers != nil {
+		n.allKnow.Store(1) // until every member has reported its level
+	}
+	n.registry.Store(&registry{})
+	n.members.Store(&members{})
+	for i := range cfg.Shards {
+		sc := cfg.Shard
+		sc.Shard, sc.Shards, sc.Node = i, cfg.Shards, cfg.Name
+		if every := failpoint.HashCheckEveryUs(); every > 0 {
+			sc.HashCheckIntervalUs = every
+		}
+		n.runners = append(n.runners, newRunner(n, sc))
+	}
+	for _, r := range n.runners {
+		n.loops.Go(r.loop)
+	}
+	if metrics != nil {
+		metrics.node.Store(n)
+		metrics.showAll(cfg.Shards)
+	}
+	return n
+}
+
+// Machine returns the state machine to which a shard's log is applied.
+func (n *Node) Machine(shard uint32) replog.Machine { return n.runners[shard] }
+
+// Log is what Start needs of a node's log; *replog.Log implements it.
+type Log interface {
+	Group(shard uint32) replog.Group
+	ClusterID() string   // 32 hexadecimal digits
+	Incarnation() uint64 // rises when a cluster is restored from a backup
+}
+
+// Start connects the shards to their logs.
+func (n *Node) Start(log Log) error {
+	var cluster [16]byte
+	if _, err := hex.Decode(cluster[:], []byte(log.ClusterID())); err != nil {
+		return fmt.Errorf("cluster id %q: %w", log.ClusterID(), err)
+	}
+	n.cluster = log.ClusterID()
+	for _, r := range n.runners {
+		err := r.run(context.Background(), func(sh *shard.Shard) { sh.Identify(cluster, uint32(log.Incarnation())) })
+		if err != nil {
+			return err
+		}
+	}
+	if n.cfg.LowSpace != nil {
+		n.setLowSpace(n.cfg.LowAtStart != nil && n.cfg.LowAtStart()) // before any shard leads
+		n.loops.Go(n.watchSpace)
+	}
+	for i, r := range n.runners {
+		g := log.Group(uint32(i))
+		r.group.Store(&g)
+		n.loops.Go(func() { r.propose(g) })
+		n.loops.Go(func() { r.watch(g) })
+	}
+	n.sweeping.start()
+	return nil
+}
+
+const spaceEvery = time.Second
+
+// LowSpace reports whether this node rejects new transactions because its disk is nearly full.
+func (n *Node) LowSpace() bool { return n.lowSpace.Load() }
+
+func (n *Node) watchSpace() {
+	tick := time.NewTicker(spaceEvery)
+	defer tick.Stop()
+	for {
+		n.setLowSpace(n.cfg.LowSpace())
+		select {
+		case <-tick.C:
+		case <-n.stop:
+			return
+		}
+	}
+}
+
+// setLowSpace notifies the shards if the value has changed. It must not be called concurrently.
+func (n *Node) setLowSpace(low bool) {
+	if low == n.lowSpace.Load() {
+		return
+	}
+	for _, r := range n.runners {
+		_ = r.run(context.Background(), func(sh *shard.Shard) { sh.Step(n.now(), &shard.Space{Low: low}) }) // fails only at shutdown
+	}
+	n.lowSpace.Store(low)
+	if low {
+		n.log.Error("the disk is nearly full: new transactions are rejected until space is freed", "hint", "free up space, or lower --min-free-space if the disk is small")
+	} else {
+		n.log.Info("the disk has enough free space again")
+	}
+}
+
+// Close stops the calls to participants and the loops. The log must be closed first, because applying
+// its last entries requires the loops.
+func (n *Node) Close() {
+	n.stopOnce.Do(func() { close(n.stop) })
+	n.caller.Close()
+	n.loops.Wait()
+}
+
+// now is the driver's clock.
+func (n *Node) now() shard.Time {
+	t := time.Now()
+	return shard.Time{MonoUs: 1 + t.Sub(n.started).Microseconds(), WallMs: uint64(t.Add(failpoint.ClockAhead()).UnixMilli())}
+}
+
+// NewID generates a UUIDv7 with the current time.
+func NewID() txnid.ID { return NewIDAt(time.Now().Add(failpoint.ClockAhead())) }
+
+// NewIDAt generates a UUIDv7 with the timestamp t.
+func NewIDAt(t time.Time) txnid.ID {
+	var random [10]byte
+	_, _ = rand.Read(random[:]) // never returns an error; it crashes the process instead
+	return txnid.New(uint64(t.UnixMilli()), random)
+}
+
+// Post delivers a message from a shard on another node to a shard on this one. It may drop the message.
+func (n *Node) Post(m *shard.Message) {
+	if m.To < n.cfg.Shards {
+		n.runners[m.To].post(m)
+	}
+}
+
+// send routes a message to the leader of its destination shard.
+func (n *Node) send(m *shard.Message) {
+	n.metrics.sent(m.To)
+	if r := n.runners[m.To]; n.cfg.Peers == nil || r.health().Leading {
+		r.post(m)
+		return
+	}
+	n.cfg.Peers.Send(m)
+}
+
+// Stopping reports whether Close was called.
+func (n *Node) Stopping() bool {
+	select {
+	case <-n.stop:
+		return true
+	default:
+		return false
+	}
+}
+
+// AllKnow notifies the shards that every member of the cluster supports the records of a level.
+func (n *Node) AllKnow(level uint32) {
+	if n.allKnow.Swap(level) == level {
+		return
+	}
+	for _, r := range n.runners {
+		r.post(&shard.RaiseLevel{Level: level})
+	}
+}
+
+// Shards returns the number of shards.
+func (n *Node) Shards() uint32 { return n.cfg.Shards }
+
+// Shard returns the status of one of this node's shards.
+func (n *Node) Shard(shard uint32) wire.ShardHealth { return n.runners[shard].health() }
+
+func (n *Node) home(id txnid.ID) *runner { return n.runners[id.Shard(n.cfg.Shards)] }
+
+// errStopping returns the error of a node that is shutting down.
+func errStopping() *reason.Error {
+	err := reason.New(reason.NotReady, "retry with the same id: the request is executed only once", "the coordinator is shutting down")
+	err.RetryAfterMs = 500
+	return err
+}
+
+// Health returns the status that /healthz and /readyz report.
+func (n *Node) Health() wire.Health {
+	h := wire.Health{Ready: true, Message: "ready"}
+	for i, r := range n.runners {
+		s := r.health()
+		h.Shards = append(h.Shards, s)
+		if !s.Leading {
+			h.Ready = false
+			h.Message = fmt.Sprintf("shard %d has no leader on this node yet", i)
+		}
+	}
+	select {
+	case <-n.stop:
+		h.Ready, h.Message = false, "shutting down"
+	default:
+	}
+	return h
+}

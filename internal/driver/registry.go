@@ -1,0 +1,277 @@
+package driver
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/lock"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// registry is the local, read-only copy of shard 0's services. It is only a hint: a BEGIN record built
+// from it includes each service's generation, and the shard rejects outdated generations.
+type registry struct {
+	byName map[string]*registered
+}
+
+// registered is one service's entry in the registry. It is immutable.
+type registered struct {
+	service  *txn.Service
+	endpoint rm.Endpoint
+}
+
+// publish copies the registry for readers outside the loop, if it has changed.
+func (r *runner) publish() {
+	st := r.sh.State()
+	if r.idx != 0 || st.RegistryVersion() == r.published {
+		return
+	}
+	r.published = st.RegistryVersion()
+	old := r.n.registry.Load()
+	services := st.Services()
+	var changed []*registered
+	next := &registry{byName: make(map[string]*registered, len(services))}
+	for _, v := range services {
+		e := old.byName[v.Name]
+		if e == nil || e.service != v {
+			e = &registered{service: v, endpoint: r.n.endpoint(v)}
+			r.endpoints++
+			e.endpoint.Version = r.endpoints
+			changed = append(changed, e)
+		}
+		next.byName[v.Name] = e
+	}
+	for name := range old.byName { // order does not matter: each is dropped independently
+		if next.byName[name] == nil {
+			r.n.metrics.forgetService(name)
+			r.n.hints.forget(name)
+		}
+	}
+	r.n.registry.Store(next)
+	for _, e := range changed {
+		if len(next.byName) <= maxShownServices {
+			r.n.metrics.showService(e.service.Name)
+		}
+		r.n.caller.Update(e.service.Name, e.endpoint)
+		for _, other := range r.n.runners[1:] {
+			other.post(&shard.ServiceBack{Name: e.service.Name})
+		}
+	}
+}
+
+func (n *Node) endpoint(v *txn.Service) rm.Endpoint {
+	return rm.Endpoint{
+		Generation: v.Generation,
+		PrepareURL: v.PrepareURL, CommitURL: v.CommitURL, RollbackURL: v.RollbackURL, StatusURL: v.StatusURL, ExecuteURL: v.ExecuteURL,
+		ReadOnly: v.Capabilities&txn.ReadOnly != 0, OnePhase: v.Capabilities&txn.OnePhase != 0,
+		MaxInFlight:    int(v.MaxInFlight),
+		PrepareTimeout: time.Duration(v.PrepareTimeoutMs) * time.Millisecond,
+		FinishTimeout:  time.Duration(v.FinishTimeoutMs) * time.Millisecond,
+		Actions:        actions(v),
+		InDoubtURL:     v.InDoubtURL,
+	}
+}
+
+func actions(v *txn.Service) map[string]rm.Action {
+	if len(v.Actions) == 0 {
+		return nil
+	}
+	byName := make(map[string]rm.Action, len(v.Actions))
+	for i := range v.Actions {
+		a := &v.Actions[i]
+		out := rm.Action{DoURL: a.DoURL, UndoURL: a.UndoURL, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond}
+		if a.TimeoutMs == 0 {
+			out.Timeout = time.Duration(v.PrepareTimeoutMs) * time.Millisecond
+		}
+		out.Refused, out.Done, out.Undone, out.Retry, out.AnyBody = statuses(a.Refused), statuses(a.Done), statuses(a.Undone), statuses(a.Retry), a.AnyBody
+		byName[a.Name] = out
+	}
+	return byName
+}
+
+func statuses(stored []uint32) (list []int) {
+	for _, status := range stored {
+		list = append(list, int(status))
+	}
+	return list
+}
+
+// split divides a folded lock set between a transaction's home shard and the other shards.
+func (n *Node) split(reg *registry, home uint32, set []lock.Need) (here []lock.Need, foreign []txn.LockPart) {
+	if n.cfg.Shards == 1 {
+		return set, nil
+	}
+	for _, p := range txn.SplitLocks(set, reg.partitions, n.cfg.Shards) {
+		if p.Shard == home {
+			here = p.Needs
+		} else {
+			foreign = append(foreign, p)
+		}
+	}
+	return here, foreign
+}
+
+// active returns the named service, or an error if it is unknown or draining.
+func (reg *registry) active(name string) (*txn.Service, *reason.Error) {
+	switch e := reg.byName[name]; {
+	case e == nil:
+		return nil, unknownError(name)
+	case e.service.Draining:
+		return nil, drainingError(name)
+	default:
+		return e.service, nil
+	}
+}
+
+func (reg *registry) partitions(service string) uint32 {
+	if e := reg.byName[service]; e != nil {
+		return e.service.Partitions
+	}
+	return 1
+}
+
+// nearby returns id with its home set to the shard of the operation's first key. A transaction whose
+// locks are all on its home shard needs no messages between shards.
+func (n *Node) nearby(id txnid.ID, op *wire.Operation) txnid.ID {
+	if n.cfg.Shards == 1 {
+		return id
+	}
+	segment := ""
+	if len(op.Locks) > 0 {
+		segment, _, _ = strings.Cut(op.Locks[0].Key, "/")
+	}
+	return id.At(txn.LockShard(op.Service, segment, n.registry.Load().partitions(op.Service), n.cfg.Shards), n.cfg.Shards)
+}
+
+// A follower's copy of the registry lags slightly. These constants bound the wait for it to catch up.
+const (
+	registryPatience = time.Second
+	registryPause    = 2 * time.Millisecond
+	registryTries    = 3
+)
+
+// fingerprint returns a hash that distinguishes the registrations of a service.
+func fingerprint(v *txn.Service) string {
+	text := txn.AppendPutService(nil, v)
+	text = fmt.Appendf(text, " %d %t", v.Generation, v.Draining)
+	h := sha256.Sum256(text)
+	return hex.EncodeToString(h[:16])
+}
+
+// Registrations returns the fingerprint of each service's registration, or "" for a service that is not
+// registered. This node must lead shard 0.
+func (n *Node) Registrations(ctx context.Context, services []string) ([]string, error) {
+	prints := make([]string, len(services))
+	err := n.lead(ctx, 0, func(sh *shard.Shard) {
+		for i, name := range services {
+			if v := sh.State().Service(name); v != nil {
+				prints[i] = fingerprint(v)
+			}
+		}
+	})
+	return prints, err
+}
+
+// is reports whether this copy's registrations of the services match the fingerprints.
+func (reg *registry) is(services, prints []string) bool {
+	for i, name := range services {
+		here := ""
+		if e := reg.byName[name]; e != nil {
+			here = fingerprint(e.service)
+		}
+		if here != prints[i] {
+			return false
+		}
+	}
+	return true
+}
+
+// fromRegistry reports whether a rejection depends on how a service is registered. Such a rejection must
+// not be based on an outdated copy, because clients do not retry it.
+func fromRegistry(code reason.Code) bool {
+	switch code {
+	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.KeysRequired,
+		reason.UnknownAction, reason.CannotPrepare, reason.InvalidAction, reason.InvalidOrder:
+		return true
+	}
+	return false
+}
+
+// withRegistry runs a request that is computed from the local, possibly stale, copy of the registry. If
+// the request is rejected because of a registration, the copy is compared with shard 0's registry. If
+// they differ, the request is recomputed once the copy has caught up. The copy can also be outdated by
+// the time the record is applied. The shard then rejects the record and stores nothing, which computed
+// reports as errOutdated.
+func (n *Node) withRegistry(ctx context.Context, services func() []string, request func(*registry) (wire.Transaction, *reason.Error)) (wire.Transaction, *reason.Error) {
+	for try := 1; ; try++ {
+		used := n.registry.Load()
+		t, refused := request(used)
+		followed := func(reg *registry) bool { return reg != used }
+		switch {
+		case refused == errOutdated:
+		case refused != nil && fromRegistry(refused.Code):
+			names := services()
+			prints, err := n.Registrations(ctx, names)
+			if err != nil && n.cfg.Peers != nil && !n.runners[0].health().Leading {
+				prints, err = n.cfg.Peers.Registrations(ctx, names)
+			}
+			if err != nil {
+				return t, asReason(err)
+			}
+			if len(prints) != len(names) || used.is(names, prints) {
+				return t, refused
+			}
+			followed = func(reg *registry) bool { return reg.is(names, prints) }
+		default:
+			return t, refused
+		}
+		if try == registryTries || !n.awaitRegistry(ctx, followed) {
+			return t, registryBehind()
+		}
+	}
+}
+
+// errOutdated signals a stale copy of the registry. It never escapes withRegistry.
+var errOutdated = registryBehind()
+
+// computed converts a shard's reply to a request that runs within withRegistry. The copy showed every
+// service as active, so an unknown or draining service means that the copy is outdated.
+func (n *Node) computed(rep *shard.Reply) (wire.Transaction, *reason.Error) {
+	t, err := n.transaction(rep)
+	if err != nil && (err.Code == reason.UnknownService || err.Code == reason.ServiceDraining) {
+		err = errOutdated
+	}
+	return t, err
+}
+
+func registryBehind() *reason.Error {
+	e := reason.New(reason.NotReady, "retry, or try another node", "this node's copy of the service registry is out of date")
+	e.RetryAfterMs = 200
+	return e
+}
+
+// awaitRegistry waits until the local copy satisfies ok, and reports whether it did so in time.
+func (n *Node) awaitRegistry(ctx context.Context, ok func(*registry) bool) bool {
+	for end := time.Now().Add(registryPatience); time.Now().Before(end); {
+		if ok(n.registry.Load()) {
+			return true
+		}
+		select {
+		case <-time.After(registryPause):
+		case <-ctx.Done():
+			return false
+		case <-n.stop:
+			return false
+		}
+	}
+	return false
+}

@@ -1,0 +1,90 @@
+package driver
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// This file decides which payloads and results a response carries. The leader bounds them, because a
+// response that is too large for a client (32 MiB in Go) or for a call between nodes (64 MiB, in
+// base64) is lost.
+
+// Limits on the bytes of payloads and results in one response.
+const (
+	maxResponseData = 28 << 20 // a response about a single transaction
+	maxPageData     = 8 << 20  // a page of a list, and each shard's part of it
+	maxEarlierData  = 64 << 10 // in addition to a step's own results, and in a heartbeat; both are frequent
+)
+
+// addPayloads adds the payloads of the branches that need an operator. With unfinished it also
+// adds those of every branch that has not ended, and of a restored transaction's actions.
+func addPayloads(out *wire.Transaction, t *txn.Txn, unfinished bool) {
+	marked := t.Marked()
+	for i := range t.Branches {
+		b, state := &t.Branches[i], out.Branches[i].State
+		open := b.Fate == txn.FateOpen || b.Fate == txn.FateFinishing || b.Fate == txn.FatePosted
+		if marked && (b.Settled != nil || b.Hazard()) || state == "stuck" || state == "held" || unfinished && (open || marked && t.Restored) {
+			out.Branches[i].Payloads = slices.Concat(b.ExecuteOps, b.Ops)
+		}
+	}
+}
+
+// withData converts a view for a response about that one transaction. A nil view yields the zero value.
+func withData(v *shard.View, unfinished bool) wire.Transaction {
+	if v == nil {
+		return wire.Transaction{}
+	}
+	t := convert(v)
+	addPayloads(&t, &v.Txn, unfinished)
+	limitData(&t, maxResponseData-dataBytes(t.StepResults...))
+	return t
+}
+
+// limitData drops the payloads and results of branches that do not fit into budget, marks those
+// branches, and returns the rest of the budget. Payloads come first: operators act on them.
+func limitData(t *wire.Transaction, budget int) int {
+	fits := func(b *wire.Branch, size int) bool {
+		if size > 0 && size > budget {
+			b.Omitted = true
+			return false
+		}
+		budget -= size
+		return true
+	}
+	for i := range t.Branches {
+		if b := &t.Branches[i]; !fits(b, dataBytes(b.Payloads...)) {
+			b.Payloads = nil
+		}
+	}
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		size := dataBytes(b.Results...)
+		if len(b.Result) > 0 {
+			size += dataBytes(b.Result)
+		}
+		if !fits(b, size) {
+			b.Results, b.Result = nil, nil
+		}
+	}
+	return budget
+}
+
+// limitPage applies maxPageData to a list, from its start.
+func limitPage(list []wire.Transaction) []wire.Transaction {
+	budget := maxPageData
+	for i := range list {
+		budget = limitData(&list[i], budget)
+	}
+	return list
+}
+
+func dataBytes(values ...[]byte) (n int) {
+	const framing = 8 // quotes, comma and padding; a branch can have 65,536 tiny results
+	for _, v := range values {
+		n += len(v) + framing
+	}
+	return n
+}

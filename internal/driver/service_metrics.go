@@ -1,0 +1,127 @@
+package driver
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// serviceCollector reads the health of services at scrape time.
+type serviceCollector struct{ m *Metrics }
+
+func serviceDesc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("assent_service_"+name, help+" Covers the shards that this node leads.", append([]string{"service"}, labels...), nil)
+}
+
+var (
+	descFailing      = serviceDesc("failing_seconds", "How long calls have been failing, after two or more failures in a row; cause is silent, or refusing (our signature or credential is rejected).", "cause")
+	descOwed         = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
+	descServiceDoubt = serviceDesc("in_doubt", "Branches whose decision the service has not acknowledged.")
+	descServiceAge   = serviceDesc("in_doubt_age_seconds", "Age of the oldest decision that the service has not acknowledged; 0 if there is none.")
+	descServiceStuck = serviceDesc("stuck_undos", "Undos that have been failing for a minute and are still being retried.")
+	descOutbox       = serviceDesc("outbox_actions", "Pending after-commit actions.")
+	descMessages     = serviceDesc("failing_messages", "After-commit actions whose latest attempt failed.")
+	descMessagesAge  = serviceDesc("failing_message_seconds", "How long the longest-failing after-commit action has been failing; 0 if there is none.")
+
+	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descOrphans, descSweep} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
+	n := c.m.node.Load()
+	if n == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
+	defer cancel()
+	services, err := n.servicesHere(ctx)
+	if err != nil {
+		return // stopping or stuck: a missing series shows that, a wrong value would hide it
+	}
+	swept := n.SweepReport()
+	unlisted := map[string]time.Time{}
+	for _, e := range swept.Errors {
+		unlisted[e.Service] = e.Since
+	}
+	healthy := func(s wire.Service) bool {
+		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+swept.Counts[s.Name] == 0 && unlisted[s.Name].IsZero()
+	}
+	for _, s := range shownServices(services, healthy) {
+		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{s.Name}, labels...)...)
+		}
+		h := &s.Health
+		var silent, refusing float64
+		switch {
+		case h.Failures < 2: // a single failure is noise
+		case h.Cause == rm.InProgress: // the service is working on a long step
+		case h.Cause == rm.SignatureRefused:
+			refusing = secondsSince(h.FailingSince)
+		default:
+			silent = secondsSince(h.FailingSince)
+		}
+		gauge(descFailing, silent, "silent")
+		gauge(descFailing, refusing, "refusing")
+		gauge(descOwed, float64(h.InFlight+h.Waiting))
+		gauge(descServiceDoubt, float64(h.InDoubt))
+		gauge(descServiceAge, secondsSince(h.InDoubtSince))
+		gauge(descServiceStuck, float64(h.Stuck))
+		gauge(descOutbox, float64(h.Outbox))
+		gauge(descMessages, float64(h.FailingMessages))
+		gauge(descMessagesAge, secondsSince(h.MessagesFailingSince))
+		gauge(descOrphans, float64(swept.Counts[s.Name]))
+		gauge(descSweep, secondsSince(unlisted[s.Name]))
+	}
+}
+
+// servicesHere returns every service's name and health, as seen by the shards that this node leads.
+func (n *Node) servicesHere(ctx context.Context) ([]wire.Service, error) {
+	known := n.registry.Load().byName
+	names := slices.Sorted(maps.Keys(known))
+	parts := make([][]wire.Use, len(names))
+	for at := range n.cfg.Shards {
+		uses, err := n.OpenAt(ctx, at, names)
+		if err != nil && asReason(err).Code != reason.NotLeader {
+			return nil, err
+		}
+		for i := range uses {
+			parts[i] = append(parts[i], uses[i])
+		}
+	}
+	list := make([]wire.Service, len(names))
+	for i, name := range names {
+		list[i].Name, list[i].Registered = name, unixMs(known[name].service.RegisteredMs)
+		list[i].Add(parts[i])
+	}
+	return list, nil
+}
+
+// shownServices bounds the number of series. Beyond maxShownServices, healthy services are omitted.
+func shownServices(all []wire.Service, healthy func(wire.Service) bool) []wire.Service {
+	if len(all) > maxShownServices {
+		all = slices.DeleteFunc(all, healthy)
+	}
+	return all[:min(len(all), maxShownServices)]
+}
+
+func secondsSince(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(time.Since(t).Seconds(), 0)
+}

@@ -1,0 +1,98 @@
+package driver_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// TestSettle: an operator ends what a participant never will. It outlives a restart, and what was
+// to be done can be read until somebody has looked after it.
+func TestSettle(t *testing.T) {
+	s := start(t, nil)
+	a, lost := newFake(t, "a"), newFake(t, "lost")
+	s.register(a, nil)
+	s.register(lost, nil)
+	lost.script(func(phase string) (int, string) {
+		if phase == "commit" {
+			return 500, `{}`
+		}
+		return 200, `{"vote":"yes"}`
+	})
+	got := s.submit(wire.Submission{Operations: []wire.Operation{op("a", "x"), op("lost", "y")}})
+	for _, wrong := range []struct{ id, branch, outcome, why string }{
+		{"x", "2", "committed", "seen"}, {got.ID, "0", "committed", "seen"}, {got.ID, "2", "prepared", "seen"}, {got.ID, "2", "committed", ""},
+	} {
+		if _, err := s.node.Settle(t.Context(), wrong.id, wrong.branch, wire.Settlement{Outcome: wrong.outcome, Reason: wrong.why}); err == nil {
+			t.Errorf("taken: %+v", wrong)
+		}
+	}
+	found := wire.Settlement{Outcome: "committed", Reason: "seen in a copy", DryRun: true, Force: true}
+	would, err := s.node.Settle(t.Context(), got.ID, "2", found)
+	if err != nil || !slices.Equal(would.Releases, []string{"lost/y"}) && !slices.Equal(would.Releases, []string{"a/x", "lost/y"}) {
+		t.Fatalf("%+v %v", would, err)
+	}
+	if now, err := s.node.Transaction(t.Context(), got.ID); err != nil || now.State != "committing" {
+		t.Fatalf("a dry run changes something: %+v %v", now, err)
+	}
+	if _, err := s.node.Settle(t.Context(), driver.NewID().String(), "1", found); code(err) != reason.NotFound || strings.Contains(err.Error(), "retry it with the same id") {
+		t.Errorf("who settles is no client that repeats its request: %v", err)
+	}
+	found.DryRun = false
+	s.eventually("it is settled, and a has acknowledged", func() bool {
+		ended, err := s.node.Settle(t.Context(), got.ID, "2", found)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return ended.State == "committed"
+	})
+	s.restart()
+	var kept wire.Transaction
+	s.eventually("a has acknowledged again, if that was not recorded", func() bool {
+		if kept, err = s.node.Transaction(t.Context(), got.ID); err != nil || kept.Hazard {
+			t.Fatalf("%+v %v", kept, err)
+		}
+		return kept.State == "committed"
+	})
+	if b := kept.Branches[1]; b.Settlement == nil || b.Settlement.Reason != found.Reason || b.Settlement.At.IsZero() || len(b.Payloads) != 1 || len(kept.Branches[0].Payloads) != 0 {
+		t.Fatalf("%+v", kept.Branches)
+	}
+	found.Outcome = "rolled_back"
+	_, err = s.node.Settle(t.Context(), got.ID, "2", found)
+	wantCode(t, err, reason.AlreadySettled)
+	if open, err := s.node.Transactions(t.Context(), wire.ListQuery{State: "hazard"}); err != nil || len(open.Transactions) != 1 {
+		t.Fatalf("%+v %v", open, err)
+	}
+	if closed, err := s.node.Resolve(t.Context(), got.ID, wire.Resolution{Note: "done"}); err != nil || closed.Branches[1].Resolution != "done" || closed.Branches[1].Payloads != nil {
+		t.Fatalf("%+v %v", closed, err)
+	}
+}
+
+func TestSettledAsDecidedIsToldFromAHazard(t *testing.T) {
+	o := startObserved(t, 1)
+	lost := newFake(t, "lost")
+	o.register(newFake(t, "a"), nil)
+	o.register(lost, nil)
+	lost.script(func(phase string) (int, string) {
+		if phase == "commit" {
+			return 500, `{}`
+		}
+		return 200, `{"vote":"yes"}`
+	})
+	var last string
+	for _, outcome := range []string{"committed", "committed", "rolled_back"} {
+		last = o.submit(wire.Submission{Operations: []wire.Operation{op("a", "x"), op("lost", "y")}}).ID
+		if _, err := o.node.Settle(t.Context(), last, "2", wire.Settlement{Outcome: outcome, Reason: "seen", Force: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o.meters("settled", map[string]float64{"hazards_open": 3, "hazards_settled_as_decided": 2})
+	page, err := o.node.Transactions(t.Context(), wire.ListQuery{State: "hazard", Hazard: true, PageSize: 1})
+	if err != nil || len(page.Transactions) != 1 || page.Transactions[0].ID != last || page.NextPageToken != "" {
+		t.Errorf("%+v %v", page, err)
+	}
+}

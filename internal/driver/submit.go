@@ -1,0 +1,402 @@
+package driver
+
+import (
+	"context"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/lock"
+	"github.com/assent-tx/assent/internal/mutant"
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// Submit starts a one-shot transaction, or finds the existing one with the same id, and waits according
+// to s.Wait. The context bounds the wait, not the transaction.
+func (n *Node) Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
+	if s.ID == "" {
+		return WithNewID(n, func() (string, error) { return n.NewSubmissionID(&s), nil }, func(id string) (wire.Transaction, error) {
+			return n.submit(ctx, id, s)
+		})
+	}
+	return n.submit(ctx, s.ID, s)
+}
+
+func (n *Node) submit(ctx context.Context, text string, s wire.Submission) (wire.Transaction, error) {
+	id, err := parseID(text)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	submit := func(s wire.Submission) (wire.Transaction, *reason.Error) {
+		return n.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) { return n.submitOnce(ctx, reg, id, &s) })
+	}
+	t, refused := submit(s)
+	if refused != nil && refused.Code == reason.IDConflict {
+		given := make([][]byte, len(s.Operations))
+		for i := range s.Operations {
+			given[i] = s.Operations[i].Payload
+		}
+		for _, payloads := range respelled(given) {
+			s.Operations = slices.Clone(s.Operations)
+			for i := range payloads {
+				s.Operations[i].Payload = payloads[i]
+			}
+			if t, err := submit(s); err == nil || err.Code != reason.IDConflict {
+				return t, asError(err)
+			}
+		}
+	}
+	return t, asError(n.tooEarly(refused, s.Acts))
+}
+
+// asError converts a nil *reason.Error to a nil error.
+func asError(refused *reason.Error) error {
+	if refused == nil {
+		return nil
+	}
+	return refused
+}
+
+// NewSubmissionID generates an id for a submission that has none. The id's home is the shard of the
+// submission's first key.
+func (n *Node) NewSubmissionID(s *wire.Submission) string {
+	return n.newID(func(id txnid.ID) txnid.ID {
+		if len(s.Operations) == 0 {
+			return id
+		}
+		return n.nearby(id, &s.Operations[0])
+	}).String()
+}
+
+func (n *Node) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *wire.Submission) (wire.Transaction, *reason.Error) {
+	r := n.home(id)
+	b, wait, err := n.begin(reg, id, s)
+	if err != nil {
+		// If the id is already known, its record determines the response, regardless of the current
+		// registry and limits.
+		if t, known := n.known(ctx, id, s); known != nil {
+			return t, known.err
+		}
+		return wire.Transaction{}, err
+	}
+	token := shard.Token(n.tokens.Add(1))
+	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Wait: wait}, &shard.Cancel{ID: id})
+	return n.computed(&rep)
+}
+
+// knownID is the result of a submission whose id already has a record.
+type knownID struct{ err *reason.Error }
+
+// known returns the existing transaction with a submission's id, along with a conflict error if it was
+// created by a different request. The *knownID is nil if there is no such transaction.
+func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire.Transaction, *knownID) {
+	if s.ID == "" {
+		return wire.Transaction{}, nil
+	}
+	var record *txn.Txn // a copy, which is compared outside the shard's loop
+	err := n.settled(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
+		if t := sh.State().Get(id); t != nil {
+			record = new(*t)
+			record.Branches = slices.Clone(t.Branches)
+		}
+	})
+	if err != nil && err.Code == reason.OutcomeUnknown {
+		return wire.Transaction{}, &knownID{err}
+	}
+	switch {
+	case err != nil || record == nil:
+		return wire.Transaction{}, nil
+	}
+	asOwner := wire.WithCaller(ctx, wire.Caller{Name: wire.CallerOf(ctx).Name}) // read access does not permit a replay
+	t, failed := n.get(asOwner, id, false)
+	switch {
+	case failed != nil:
+		return wire.Transaction{}, &knownID{asReason(failed)}
+	case !repeats(s, record):
+		return t, &knownID{shard.OtherBody(t.ID, t.State)}
+	}
+	t.Replayed = true
+	return t, &knownID{}
+}
+
+// repeats reports whether a submission requests the same work as a record. The submission may far exceed
+// the limits, so nothing is computed from it unless it has as many operations as the record.
+func repeats(s *wire.Submission, record *txn.Txn) bool {
+	operations := 0
+	for i := range record.Branches {
+		operations += int(record.Branches[i].Count)
+	}
+	if operations != len(s.Operations) {
+		return record.NeverBegun
+	}
+	branches, _ := branchesOf(s, nil)
+	return shard.Asks(record, submissionDigest(s), shard.WorkOf(branches))
+}
+
+// settled runs look on the id's home shard once no record for the id is in flight. Rejecting a request
+// while an earlier attempt's record is in flight would be wrong, since that attempt may still succeed.
+// It fails with OUTCOME_UNKNOWN if the record's fate is not known in time.
+func (n *Node) settled(ctx context.Context, id txnid.ID, underWay func(*shard.Shard) bool, look func(*shard.Shard)) *reason.Error {
+	for range 2 {
+		coming := false
+		if err := n.home(id).run(ctx, func(sh *shard.Shard) {
+			if coming = underWay(sh); !coming {
+				look(sh)
+			}
+		}); err != nil {
+			return asReason(err)
+		}
+		if !coming {
+			return nil
+		}
+		if _, err := n.get(wire.WithCaller(ctx, wire.Caller{}), id, false); err != nil && asReason(err).Code != reason.NotFound { // a barrier: ordered after that record in the log
+			break
+		}
+	}
+	err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "an earlier request for %s that this one duplicates is in progress", id)
+	err.Details = map[string]string{"id": id.String()}
+	err.RetryAfterMs = 100
+	return err
+}
+
+func (n *Node) timeoutMs(s *wire.Submission) uint32 {
+	if s.Timeout <= 0 {
+		return n.runners[0].sh.DefaultTimeoutMs()
+	}
+	return millis(s.Timeout, 0)
+}
+
+// begin computes the BEGIN record: the branches in the order of their first operation, the folded lock
+// set, and the digests.
+func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin, shard.WaitMode, *reason.Error) {
+	if s.Refusal != nil {
+		return nil, 0, s.Refusal
+	}
+	if len(s.Operations) == 0 {
+		return nil, 0, reason.New(reason.EmptyOperations, "specify at least one operation", "the transaction has no operations")
+	}
+	var few [16]int
+	branches, places := branchesOf(s, few[:0])
+	b := &txn.Begin{ID: id, TimeoutMs: n.timeoutMs(s), TraceParent: s.TraceParent, Branches: branches}
+	b.Digest = submissionDigest(s)
+	needs := make([]lock.Need, 0, 4*len(s.Operations))
+	isolated := false
+	var only *txn.Service
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		v, err := reg.active(op.Service)
+		if err != nil {
+			return nil, 0, err
+		}
+		only = v
+		isolated = isolated || v.Isolated
+		at := places[i]
+		b.Branches[at].Generation, b.Branches[at].Isolated = v.Generation, v.Isolated
+		if b.Branches[at].Act, err = actionOf(op, false, v, place{id: id, index: i}); err != nil {
+			return nil, 0, err
+		}
+		if needs, err = n.needs(needs, op, v, place{id: id, index: i}); err != nil {
+			return nil, 0, err
+		}
+	}
+	if err := checkBeginOrder(b); err != nil {
+		return nil, 0, err
+	}
+	b.OnePhase = len(b.Branches) == 1 && b.Branches[0].Act == nil && only.Capabilities&txn.OnePhase != 0
+	needs, err := foldNeeds(needs)
+	if err != nil {
+		return nil, 0, err
+	}
+	b.Locks, b.Foreign = n.split(reg, id.Shard(n.cfg.Shards), needs)
+	return b, waitMode(s.Wait, isolated), nil
+}
+
+// branchesOf groups a submission into branches: one per service for prepared operations, and one per
+// action, in order of first appearance. It appends each operation's branch index to places. Fields
+// that come from the registry are left unset.
+func branchesOf(s *wire.Submission, places []int) ([]txn.BeginBranch, []int) {
+	list := make([]txn.BeginBranch, 0, min(len(s.Operations), 4))
+	prepared, waits := map[string]int{}, map[[2]int]bool{} // branch index by service; pairs already in an After
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		at, found := prepared[op.Service]
+		if !found || op.Action != "" {
+			at = len(list)
+			list = append(list, txn.BeginBranch{Service: op.Service})
+			if op.Action == "" {
+				prepared[op.Service] = at
+			}
+		}
+		b := &list[at]
+		b.Ops, places = append(b.Ops, op.Payload), append(places, at)
+		if op.Action != "" {
+			b.Act, b.Digest = &txn.Action{Name: op.Action}, actionDigest(op)
+		}
+		for _, j := range op.After {
+			if other := places[j]; other != at && !waits[[2]int{at, other}] {
+				waits[[2]int{at, other}] = true
+				b.After = append(b.After, uint32(other))
+			}
+		}
+	}
+	for i := range list {
+		if list[i].Act == nil {
+			list[i].Digest = payloadDigest(list[i].Ops)
+		}
+	}
+	return list, places
+}
+
+// foldNeeds calls lock.Fold and enforces a record's lock limit, toward which each key's ancestors count.
+func foldNeeds(needs []lock.Need) ([]lock.Need, *reason.Error) {
+	set := lock.Fold(needs)
+	if len(set) > txn.MaxNeeds {
+		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them", "%d locks, including parent segments; at most %d are allowed", len(set), txn.MaxNeeds)
+	}
+	return set, nil
+}
+
+func unknownError(service string) *reason.Error {
+	return reason.New(reason.UnknownService, "register it with PUT /v1/services/"+service, "service %q is not registered", service)
+}
+
+func drainingError(service string) *reason.Error {
+	return reason.New(reason.ServiceDraining, "wait until it is removed, then register it again", "service %q is being removed", service)
+}
+
+func waitMode(w wire.WaitMode, isolated bool) shard.WaitMode {
+	switch w {
+	case wire.WaitDecided:
+		return shard.WaitDecided
+	case wire.WaitCompleted:
+		return shard.WaitCompleted
+	case wire.WaitNone:
+		return shard.WaitNone
+	case wire.WaitDefault:
+	}
+	if isolated {
+		return shard.WaitCompleted
+	}
+	return shard.WaitDecided
+}
+
+// needs appends the locks of an operation. An operation that declares no keys locks its whole service,
+// unless it is an action or the service isolates itself ("No keys, whole service" in docs/internals/protocol.md).
+func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at place) ([]lock.Need, *reason.Error) {
+	if v.Isolated || op.Action != "" && len(op.Locks) == 0 {
+		return dst, nil
+	}
+	if len(op.Locks) == 0 {
+		if v.RequireKeys {
+			return dst, reason.New(reason.KeysRequired, "declare the keys that the operation uses under \"locks\"",
+				"service %q was registered with require_keys, but %s declares no keys", v.Name, at)
+		}
+		n.undeclared(v.Name, at)
+		mode := lock.X
+		if mutant.On("undeclared-keys-shared") {
+			mode = lock.S
+		}
+		return append(dst, lock.Need{Key: v.Name, Mode: mode}), nil
+	}
+	for i := range op.Locks {
+		l := &op.Locks[i]
+		key := v.Name
+		if l.Key != wire.WholeService {
+			key += "/" + l.Key
+		}
+		if err := lock.CheckKey(l.Key); err != nil && l.Key != wire.WholeService {
+			return dst, reason.New(reason.InvalidKey, "segments separated by '/', UTF-8 in NFC, at most 256 bytes and 16 segments", "lock key %q: %v", l.Key, err)
+		}
+		mode := lock.X
+		switch l.Mode {
+		case wire.Shared:
+			mode = lock.S
+		case wire.Update:
+			if mode = lock.U; n.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
+				mode = lock.UBefore
+			}
+		case wire.Exclusive:
+		}
+		dst = append(dst, lock.Need{Key: key, Mode: mode})
+		// Keys that look identical must conflict. The key is also locked as written, because that is what
+		// earlier versions lock, and their transactions and nodes may still be running.
+		if seen := lock.Visible(l.Key); seen != l.Key {
+			dst = append(dst, lock.Need{Key: v.Name + "/" + seen, Mode: mode})
+		}
+	}
+	return dst, nil
+}
+
+func parseID(s string) (txnid.ID, error) {
+	id, err := txnid.Parse(s)
+	if err != nil {
+		return id, reason.New(reason.InvalidID, "use UUIDv7 ids (RFC 9562), in lower case", "%q: %v", s, err)
+	}
+	return id, nil
+}
+
+// Transaction returns the current state of a transaction, with the payloads of its unfinished branches.
+func (n *Node) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	return n.get(ctx, tid, true)
+}
+
+func (n *Node) get(ctx context.Context, id txnid.ID, payloads bool) (wire.Transaction, error) {
+	token := shard.Token(n.tokens.Add(1))
+	rep := n.home(id).do(ctx, token, &shard.Get{Token: token, ID: id}, &shard.Cancel{ID: id})
+	return withData(rep.View, payloads), asError(rep.Err)
+}
+
+// Rollback aborts an undecided transaction. For an unknown id, it ensures that the id can never begin.
+func (n *Node) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	token := shard.Token(n.tokens.Add(1))
+	rep := n.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
+	return n.result(&rep)
+}
+
+var postedWork = map[string]shard.PostedWork{"run": shard.RunPosted, "drop": shard.DropPosted}
+
+// Resolve closes a hazard with an operator's note.
+func (n *Node) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	if len(r.Note) == 0 || len(r.Note) > txn.MaxMessageBytes {
+		return wire.Transaction{}, reason.New(reason.InvalidField, "describe what you found and did", "note: %d bytes; 1 to %d are allowed", len(r.Note), txn.MaxMessageBytes)
+	}
+	token := shard.Token(n.tokens.Add(1))
+	rep := n.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, Posted: postedWork[r.AfterCommit]}, &shard.Cancel{ID: tid})
+	return n.result(&rep)
+}
+
+// PutService registers a service, or replaces its endpoints and limits.
+func (n *Node) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Service, error) {
+	v, err := n.service(&spec)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	token := shard.Token(n.tokens.Add(1))
+	rep := n.runners[0].do(ctx, token, &shard.PutService{Token: token, Service: v}, &shard.Cancel{Name: v.Name})
+	return n.serviceResult(&rep)
+}
+
+// DeleteService drains a service and removes it. If ctx ends first, it returns the draining service,
+// which is removed once its last transaction has ended.
+func (n *Node) DeleteService(ctx context.Context, name string) (wire.Service, error) {
+	token := shard.Token(n.tokens.Add(1))
+	rep := n.runners[0].do(ctx, token, &shard.DeleteService{Token: token, Name: name}, &shard.Cancel{Name: name})
+	if rep.Err != nil && rep.Err.Code == reason.UnknownService {
+		rep.Err.Code = reason.NotFound
+	}
+	return n.serviceResult(&rep)
+}

@@ -1,0 +1,194 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/sweep"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// The leader of shard 0 runs the sweep for the whole cluster. An orphan is rolled back by the leader
+// of its transaction's home shard, which alone knows the term that the participant checks.
+
+// sweeping implements sweep.Coordinator on a node.
+type sweeping struct {
+	n       *Node
+	sweeper atomic.Pointer[sweep.Sweeper] // nil before Start
+
+	// The services to sweep in one version of the registry. Only the sweeper's loop uses them.
+	registry *registry
+	services map[string]sweep.Service
+
+	away sync.Map // by service name: the time.Time since which no call from this node has reached it
+	back chan string
+}
+
+// maxReturning bounds the queue of services that became reachable again and await an immediate sweep.
+// Services that do not fit wait for their periodic sweep.
+const maxReturning = 256
+
+// minAbsence is how long a service must have been unreachable for its return to start a sweep. An
+// overloaded service, which misses some calls and serves others, must not be swept all the time.
+const minAbsence = time.Second
+
+// sweepCallTimeout bounds the sweep's requests to shard leaders, except for rollbacks.
+const sweepCallTimeout = 10 * time.Second
+
+func (s *sweeping) start() {
+	sweeper := sweep.New(s, s.n.cluster, s.n.log)
+	s.sweeper.Store(sweeper)
+	s.n.loops.Go(func() { sweeper.Run(s.n.stop) })
+	s.n.loops.Go(s.announce)
+}
+
+// Services implements sweep.Coordinator.
+func (s *sweeping) Services() map[string]sweep.Service {
+	if h := s.n.Shard(0); !h.Leading || h.Held {
+		return nil
+	}
+	if reg := s.n.registry.Load(); reg != s.registry {
+		s.registry, s.services = reg, make(map[string]sweep.Service)
+		for name, e := range reg.byName {
+			if e.endpoint.InDoubtURL != "" {
+				s.services[name] = sweep.Service{Name: name, Generation: e.service.Generation, Version: e.endpoint.Version}
+			}
+		}
+	}
+	return s.services
+}
+
+// List implements sweep.Coordinator.
+func (s *sweeping) List(ctx context.Context, service sweep.Service, after string) (*rm.Listing, error) {
+	r, err := s.n.callService(ctx, &rm.Call{Phase: rm.List, Service: service.Name, Generation: service.Generation, Shards: s.n.cfg.Shards, After: after})
+	return r.Listing, err
+}
+
+// Transaction implements sweep.Coordinator.
+func (s *sweeping) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
+	if peers := s.n.cfg.Peers; peers != nil {
+		return peers.Transaction(ctx, id)
+	}
+	return s.n.Transaction(ctx, id)
+}
+
+// EndOrphan implements sweep.Coordinator.
+func (s *sweeping) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
+	if peers := s.n.cfg.Peers; peers != nil {
+		return peers.EndOrphan(ctx, b)
+	}
+	return s.n.EndOrphan(ctx, b)
+}
+
+// called detects from a call's result that a service is reachable again. It does not block.
+func (s *sweeping) called(service string, e *rm.Endpoint, r *rm.Result) {
+	switch {
+	case e.InDoubtURL == "":
+	case r.Undelivered || r.TimedOut:
+		s.away.LoadOrStore(service, time.Now())
+	case r.Kind != rm.Indefinite:
+		if since, was := s.away.Load(service); was && s.away.CompareAndDelete(service, since) && time.Since(since.(time.Time)) >= minAbsence {
+			select {
+			case s.back <- service:
+			default:
+			}
+		}
+	}
+}
+
+// announce requests a sweep of each service that is reachable again, until the node stops.
+func (s *sweeping) announce() {
+	for {
+		select {
+		case service := <-s.back:
+			if s.n.cfg.Peers == nil {
+				s.n.RequestSweep(service)
+				continue
+			}
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			s.n.cfg.Peers.RequestSweep(ctx, service)
+			cancel()
+		case <-s.n.stop:
+			return
+		}
+	}
+}
+
+// RequestSweep schedules a sweep of a service if this node leads shard 0. It does not block.
+func (n *Node) RequestSweep(service string) {
+	if sweeper := n.sweeping.sweeper.Load(); sweeper != nil {
+		sweeper.Request(service)
+	}
+}
+
+// SweepReport returns the findings of the sweep. They are empty unless this node leads shard 0.
+func (n *Node) SweepReport() sweep.Report {
+	if sweeper := n.sweeping.sweeper.Load(); sweeper != nil {
+		return sweeper.Report()
+	}
+	return sweep.Report{}
+}
+
+// EndOrphan rolls back a listed branch of a transaction that has aborted, and reports whether it
+// did. This node must lead the transaction's home shard. An unknown id is first recorded as aborted,
+// so that it can never begin. A transaction that has begun is never aborted.
+func (n *Node) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
+	id, err := parseID(b.Transaction)
+	if err != nil {
+		return false, err
+	}
+	t, err := n.Transaction(ctx, b.Transaction)
+	if errors.Is(err, &reason.Error{Code: reason.NotFound}) {
+		t, err = n.Rollback(wire.WithCaller(ctx, wire.Caller{Orphans: true}), b.Transaction)
+	}
+	if errors.Is(err, &reason.Error{Code: reason.NotOwner}) { // it has just begun
+		return false, nil
+	}
+	if err != nil || !sweep.Abandoned(&t, b.Service, b.Branch) {
+		return false, err
+	}
+	call := &rm.Call{
+		Phase: rm.Rollback, Service: b.Service, Generation: b.Generation,
+		Txn: id, Branch: b.Branch, Attempt: 1, Shard: id.Shard(n.cfg.Shards), Shards: n.cfg.Shards,
+	}
+	if call.Term, err = n.termForCall(ctx, call.Shard); err != nil {
+		return false, err
+	}
+	r, err := n.callService(ctx, call)
+	if err == nil && r.Kind != rm.Done {
+		err = fmt.Errorf("the service reports the branch as %s", r.Outcome)
+	}
+	return err == nil, err
+}
+
+// callService makes one call that belongs to no running transaction, and fills in its cluster and
+// identity. An indefinite result is an error.
+func (n *Node) callService(ctx context.Context, c *rm.Call) (rm.Result, error) {
+	e := n.registry.Load().byName[c.Service]
+	if e == nil || e.service.Generation != c.Generation {
+		return rm.Result{}, errors.New("the service's registration has changed")
+	}
+	if err := ctx.Err(); err != nil {
+		return rm.Result{}, err
+	}
+	c.Cluster, c.Identity = n.cluster, e.service.Identity
+	ended := make(chan rm.Result, 1)
+	n.caller.Call(c, e.endpoint, func(r rm.Result) { ended <- r })
+	select {
+	case r := <-ended:
+		if r.Kind == rm.Indefinite {
+			return r, errors.New(r.Reason)
+		}
+		return r, nil
+	case <-ctx.Done():
+		return rm.Result{}, ctx.Err()
+	}
+}

@@ -1,0 +1,48 @@
+package driver
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// lately holds recent measurements for the vitals, since a counter does not show when it increased.
+type lately struct {
+	begun            time.Time
+	writes           recent[time.Duration]
+	refusals, noKeys recent[string]
+}
+
+func (l *lately) now() time.Duration { return time.Since(l.begun) }
+
+// overloadReasons are the rejection reasons that mean the node has reached a limit.
+var overloadReasons = []reason.Code{reason.Overloaded, reason.OutboxFull, reason.TooManyWaiters}
+
+// Refused observes a request that the API rejected.
+func (m *Metrics) Refused(why reason.Code) {
+	if slices.Contains(overloadReasons, why) {
+		m.overloads.WithLabelValues(string(why)).Inc()
+		m.lately.refusals.add(m.lately.now(), string(why))
+	}
+}
+
+// AddVitals adds this node's measurements to v. It does not wait for any shard.
+func (n *Node) AddVitals(v *wire.Vitals) {
+	v.Started, v.MaxKeyWaiters, v.MaxOutboxActions = n.started, n.cfg.Shard.MaxKeyWaiters, n.cfg.Shard.MaxOutboxActions
+	for i := range v.Shards {
+		h := n.Shard(v.Shards[i].Shard)
+		v.Shards[i].Open, v.Shards[i].Hazards = h.Open, h.Hazards
+	}
+	swept := n.SweepReport()
+	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
+	if n.metrics == nil {
+		return
+	}
+	l, known := &n.metrics.lately, n.registry.Load().byName
+	v.LogLatency, v.LogWrites = percentile99(l.writes.counts(l.now()))
+	v.Refusals, v.NoKeys = l.refusals.counts(l.now()), l.noKeys.counts(l.now())
+	maps.DeleteFunc(v.NoKeys, func(service string, _ int) bool { return known[service] == nil })
+}
