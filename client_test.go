@@ -20,7 +20,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/ledger"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/server"
 )
@@ -36,7 +36,7 @@ func coordinator(t *testing.T) string {
 // coordinatorWith is one with an API for each of the limits.
 func coordinatorWith(t *testing.T, limits ...server.Limits) (urls []string) {
 	t.Helper()
-	m, err := member.New(t.Context(), member.Config{
+	m, err := node.New(t.Context(), node.Config{
 		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", API: server.Config{Limits: limits[0]},
 		Log: replog.Config{OnFatal: func(err error) { panic(err) }},
 	})

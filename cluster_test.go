@@ -18,7 +18,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/ledger"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/serveproc"
@@ -27,10 +27,10 @@ import (
 
 // machine is one of a test's cluster, in this process.
 type machine struct {
-	*member.Member // its node; nil: it does not run
-	name, dir      string
-	peer, http     string // addresses, which it keeps
-	tells          string // address that it tells clients, if not its own
+	*node.Member // its node; nil: it does not run
+	name, dir    string
+	peer, http   string // addresses, which it keeps
+	tells        string // address that it tells clients, if not its own
 }
 
 func freeAddress(t *testing.T) string {
@@ -56,7 +56,7 @@ func (m *machine) url() string { return "http://" + m.http }
 
 // start starts a node as one of founders, or one that joins at an address.
 func (m *machine) start(founders []*machine, join string) error {
-	cfg := member.Config{
+	cfg := node.Config{
 		Data: m.dir, Name: m.name, Founders: map[string]string{}, Join: join, HTTP: m.http, Peer: m.peer, AdvertiseHTTP: m.tells,
 		Cluster: cluster.Config{LeaderPatience: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: 500 * time.Millisecond, BalanceEvery: 50 * time.Millisecond},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
@@ -70,7 +70,7 @@ func (m *machine) start(founders []*machine, join string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	var err error
-	if m.Member, err = member.New(ctx, cfg); err != nil {
+	if m.Member, err = node.New(ctx, cfg); err != nil {
 		return err
 	}
 	return m.Open(ctx)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/participant"
@@ -25,7 +25,7 @@ func TestMarksOfAHealthyServiceAreDeleted(t *testing.T) {
 	t.Parallel()
 	forgetful := shard.DefaultConfig()
 	forgetful.RetentionMs, forgetful.ForgetCheckIntervalUs = 1000, 50_000
-	m, err := member.New(t.Context(), member.Config{
+	m, err := node.New(t.Context(), node.Config{
 		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", Node: driver.Config{Shard: forgetful},
 		Log: replog.Config{OnFatal: func(err error) { panic(err) }},
 	})

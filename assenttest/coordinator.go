@@ -23,7 +23,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/participant"
 )
@@ -45,7 +45,7 @@ type Coordinator struct {
 func Start(t testing.TB) *Coordinator {
 	t.Helper()
 	fatal := make(chan error, 1)
-	m, err := member.New(t.Context(), member.Config{
+	m, err := node.New(t.Context(), node.Config{
 		Data: t.TempDir(), Name: "test", HTTP: "127.0.0.1:0",
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Node:   driver.Config{LowSpace: func() bool { return false }},

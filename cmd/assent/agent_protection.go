@@ -8,14 +8,14 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/access"
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/server"
 	"github.com/assent-tx/assent/internal/signature"
 )
 
 // protectAgents applies the node's security settings (signing keys, TLS and authentication) to the
 // agents in this process, unless an agent has its own.
-func (c *serveCmd) protectAgents(node *member.Config) error {
+func (c *serveCmd) protectAgents(node *node.Config) error {
 	for _, s := range c.Agents {
 		if err := errors.Join(c.protectListener(s, node.Calls.SigningKeys), logInAtOwnNode(s, &node.API)); err != nil {
 			return fmt.Errorf("agent of %s: %w", s.Service, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/pki"
 	"github.com/assent-tx/assent/internal/server"
@@ -32,7 +32,7 @@ type certificates struct {
 }
 
 // addTLS configures TLS for the node's API, its calls to services and its peer port.
-func addTLS(node *member.Config, settings *config.Serve, files *followed) error {
+func addTLS(node *node.Config, settings *config.Serve, files *followed) error {
 	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}}
 	node.Cluster.Certificates = c.expiries
 	if err := c.api(&node.API); err != nil {
@@ -65,7 +65,7 @@ func (c *certificates) api(api *server.Config) error {
 	return nil
 }
 
-func (c *certificates) participants(node *member.Config) error {
+func (c *certificates) participants(node *node.Config) error {
 	if c.ParticipantCA != "" {
 		services, err := c.bundle("participant-ca", c.ParticipantCA)
 		if err != nil {

@@ -17,11 +17,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 )
 
-func tlsOf(c *config.Serve) (*member.Config, error) {
-	node := &member.Config{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
+func tlsOf(c *config.Serve) (*node.Config, error) {
+	node := &node.Config{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
 	return node, addTLS(node, c, newFollowed(node.Registry, node.Logger))
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/server"
@@ -15,24 +15,24 @@ import (
 )
 
 // member builds the node's configuration from the flags.
-func (c *serveCmd) member(hosts *server.Hosts, files *followed, registry *prometheus.Registry, log *slog.Logger) (member.Config, error) {
+func (c *serveCmd) member(hosts *server.Hosts, files *followed, registry *prometheus.Registry, log *slog.Logger) (node.Config, error) {
 	founders, err := c.Founders()
 	if err != nil {
-		return member.Config{}, err
+		return node.Config{}, err
 	}
 	keys, err := signingKeys(c.SigningKeys, files)
 	if err != nil {
-		return member.Config{}, err
+		return node.Config{}, err
 	}
 	credentials, err := actionCredentials(&c.Serve, files)
 	if err != nil {
-		return member.Config{}, err
+		return node.Config{}, err
 	}
 	proxy, err := c.proxy(log)
 	if err != nil {
-		return member.Config{}, err
+		return node.Config{}, err
 	}
-	return member.Config{
+	return node.Config{
 		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: founders, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Protection: c.protection(), Registry: registry, Logger: log,

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/listen"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/server"
 )
 
@@ -25,11 +25,11 @@ func (c *serveCmd) profiles(ctx context.Context, hosts *server.Hosts, log *slog.
 	if c.Pprof == "" {
 		return &profiles{}, nil
 	}
-	l, err := member.Listen(ctx, "pprof", c.Pprof)
+	l, err := node.Listen(ctx, "pprof", c.Pprof)
 	if err != nil {
 		return nil, err
 	}
-	limit := listen.New(listen.Config{Name: "--pprof", Max: mostProfiles, Unused: time.Second, Logger: log, Hint: member.FilesHint})
+	limit := listen.New(listen.Config{Name: "--pprof", Max: mostProfiles, Unused: time.Second, Logger: log, Hint: node.FilesHint})
 	return &profiles{limit.Listener(l), &http.Server{Handler: hosts.Guard(profileMux()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}}, nil
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/console"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 )
 
 // serveCmd is `assent serve`.
@@ -69,7 +69,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	defer cfg.Node.Tracer.Close()
 	logFailed := make(chan error, 1)
 	cfg.Log.OnFatal = func(err error) { logFailed <- err }
-	node, err := member.New(ctx, cfg)
+	node, err := node.New(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -121,7 +121,7 @@ func TestTableKeepsTheRings(t *testing.T) {
 				t.Errorf("%s may import a command, %s", dir, to)
 			}
 		}
-		if slices.Contains(p.Imports, "internal/server") && dir != "internal/member" || slices.Contains(p.Imports, "internal/sim") && !under(dir, "internal/sim") {
+		if slices.Contains(p.Imports, "internal/server") && dir != "internal/node" || slices.Contains(p.Imports, "internal/sim") && !under(dir, "internal/sim") {
 			t.Errorf("%s may import the server or the simulator", dir)
 		}
 	}

@@ -98,12 +98,12 @@ var Table = map[string]Package{
 
 	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/rm", "internal/typed", "internal/visible", "internal/wire"}},
 
-	"internal/member": {Ring: Edge, Imports: []string{
+	"internal/node": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/driver", "internal/peer", "internal/pki", "internal/replog", "internal/server",
 		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire",
 	}},
 
-	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/member", "internal/driver", "internal/replog"}}, // imported by users' tests only
+	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog"}}, // imported by users' tests only
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
 	"examples/stripe":   {Ring: Edge},
@@ -134,7 +134,7 @@ var Libraries = map[string][]string{
 	"database/sql":                        {"participant", "internal/agent/postgres", "internal/ledger", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"modernc.org/sqlite":                  {"internal/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/member", "internal/driver", "internal/server", "cmd/assent"},
+	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
 	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
 	"github.com/tidwall/btree":            {"internal/driver"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},

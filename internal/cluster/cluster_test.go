@@ -21,7 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/ledger"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
@@ -33,21 +33,21 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // machine is one of a test's cluster, in this process.
 type machine struct {
-	*member.Member // its node; nil: it does not run
-	t              *testing.T
-	name           string
-	dir            string
-	peer           string // its address
-	listen         string // likewise, where a network stands between; empty: peer
-	told           int    // --replicas
-	election       int    // time-out in ms; 0: 500
-	dies           bool   // once the cluster is made, before its log is open
-	names          func(context.Context, string) ([]string, error)
-	full           atomic.Bool // its disk
-	fatal          chan error  // takes why its log fails; nil: it must not
-	lacks          []string    // calls that its version does not know
+	*node.Member // its node; nil: it does not run
+	t            *testing.T
+	name         string
+	dir          string
+	peer         string // its address
+	listen       string // likewise, where a network stands between; empty: peer
+	told         int    // --replicas
+	election     int    // time-out in ms; 0: 500
+	dies         bool   // once the cluster is made, before its log is open
+	names        func(context.Context, string) ([]string, error)
+	full         atomic.Bool // its disk
+	fatal        chan error  // takes why its log fails; nil: it must not
+	lacks        []string    // calls that its version does not know
 
-	change   func(*member.Config) // may be nil
+	change   func(*node.Config) // may be nil
 	registry *prometheus.Registry
 }
 
@@ -85,7 +85,7 @@ func (w *world) add(name string) *machine {
 
 // start starts a node: with founders in a new cluster, with join in one that runs.
 func (m *machine) start(shards uint32, founders []*machine, join string) error {
-	cfg := member.Config{
+	cfg := node.Config{
 		Data: m.dir, Name: m.name, Shards: shards, Join: join, Founders: map[string]string{},
 		Peer: cmp.Or(m.listen, m.peer), AdvertisePeer: m.peer, AdvertiseHTTP: "http://" + m.name, Unknown: m.lacks,
 		Cluster: cluster.Config{
@@ -108,7 +108,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	var err error
-	if m.Member, err = member.New(ctx, cfg); err != nil {
+	if m.Member, err = node.New(ctx, cfg); err != nil {
 		return err
 	}
 	if m.dies {

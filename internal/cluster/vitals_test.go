@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -54,7 +54,7 @@ func TestVitalsOfOldAndMissingMembers(t *testing.T) {
 	w := newWorld(t, 2)
 	at, open, old := w.add("n1"), w.add("n2"), w.add("n3")
 	expires := time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)
-	open.change = func(c *member.Config) {
+	open.change = func(c *node.Config) {
 		c.Protection, c.Log.MinFreeBytes = wire.ProtectionNone, 5
 		c.Cluster.Certificates = map[string]func() time.Time{"api": func() time.Time { return expires }}
 	}
@@ -120,7 +120,7 @@ func TestDivergenceOutlivesTheReplica(t *testing.T) {
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
 		m.fatal, m.election = make(chan error, 1), 1500
-		m.change = func(c *member.Config) {
+		m.change = func(c *node.Config) {
 			c.Node.Shard = shard.DefaultConfig()
 			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 50_000, 1
 		}

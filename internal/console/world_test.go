@@ -20,7 +20,7 @@ import (
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/login"
 	"github.com/assent-tx/assent/internal/login/jwttest"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/shard"
@@ -51,11 +51,11 @@ func eventually(t *testing.T, what string, holds func() bool) {
 
 // world is a real cluster in the test's process. Make it before the tabs that look at it.
 type world struct {
-	*member.Member // the first node; its methods need no login
+	*node.Member // the first node; its methods need no login
 
 	t       *testing.T
-	nodes   []*member.Member  // n1, n2, ...
-	config  member.Config     // of the last node
+	nodes   []*node.Member    // n1, n2, ...
+	config  node.Config       // of the last node
 	console string            // URL at the first node, with a slash at its end
 	tokens  map[string]string // by role, which is also the identity's name
 	sso     *jwttest.Issuer   // with roles; its group ops has the role operate
@@ -70,7 +70,7 @@ func newWorld(t *testing.T, nodes int, roles ...string) *world {
 func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *world {
 	t.Helper()
 	w := &world{t: t, tokens: map[string]string{}}
-	cfg := member.Config{
+	cfg := node.Config{
 		HTTP: "127.0.0.1:0", Shards: uint32(nodes), Founders: map[string]string{},
 		Cluster: cluster.Config{LeaderPatience: 15 * time.Second},
 		Node:    driver.Config{Shard: shards, LowSpace: func() bool { return false }},
@@ -106,8 +106,8 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 	return w
 }
 
-func (w *world) addNode(cfg member.Config) *member.Member {
-	m, err := member.New(w.t.Context(), cfg)
+func (w *world) addNode(cfg node.Config) *node.Member {
+	m, err := node.New(w.t.Context(), cfg)
 	must(w.t, err)
 	w.t.Cleanup(func() { must(w.t, m.Close()) })
 	w.nodes = append(w.nodes, m)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/member"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/rm/local"
 	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
@@ -29,7 +29,7 @@ import (
 // site is a cluster with the services bank and hotel over HTTP, and stock in the nodes' process.
 type site struct {
 	t          *testing.T
-	nodes      []*member.Member
+	nodes      []*node.Member
 	client     *assent.Client
 	log, calls lines
 	answers    sync.Map // by path, where they are not the usual ones
@@ -57,7 +57,7 @@ func newSite(t *testing.T, nodes int) *site {
 	var opening errgroup.Group
 	var endpoints []string
 	for name, peer := range founders {
-		m, err := member.New(t.Context(), member.Config{
+		m, err := node.New(t.Context(), node.Config{
 			Data: t.TempDir(), Name: name, Shards: 1, Founders: founders, Peer: peer, HTTP: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
 			Node: driver.Config{Tracer: newTracer(t, &s.log), DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
 		})
@@ -210,7 +210,7 @@ func TestTraceSurvivesFailover(t *testing.T) {
 	check(t, err)
 	var leader int
 	await(t, "a leader that has failed to commit", func() bool {
-		leader = slices.IndexFunc(s.nodes, func(m *member.Member) bool { return m.Node.Shard(0).Leading })
+		leader = slices.IndexFunc(s.nodes, func(m *node.Member) bool { return m.Node.Shard(0).Leading })
 		return leader >= 0 && s.calls.with("/bank/commit") > 1
 	})
 	check(t, s.nodes[leader].Close())

@@ -1,4 +1,4 @@
-// Package member assembles a complete node: data directory, listeners, API, log, shards and cluster
+// Package node assembles a complete node: data directory, listeners, API, log, shards and cluster
 // membership. `assent serve` runs one per process; tests run several in one process.
 //
 //	New       listens and claims the data directory
@@ -7,7 +7,7 @@
 //	Close     closes everything immediately
 //
 // The components do not construct each other. All wiring between them is done here.
-package member
+package node
 
 import (
 	"context"

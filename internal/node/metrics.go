@@ -1,4 +1,4 @@
-package member
+package node
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
