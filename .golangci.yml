@@ -1,5 +1,5 @@
 # golangci-lint v2; run by `make lint`. What needs more than a linter knows (map
-# order, the table of packages) is in internal/arch.
+# order, the table of packages) is in internal/test/arch.
 version: "2"
 
 run:
@@ -92,7 +92,7 @@ linters:
             - "!$test"
           allow:
             - github.com/assent-tx/assent/internal/typed # needs the standard library only
-            - github.com/assent-tx/assent/internal/signature # likewise
+            - github.com/assent-tx/assent/internal/auth/signature # likewise
             - github.com/assent-tx/assent/internal/unanswered # likewise
           deny:
             - pkg: github.com/assent-tx/assent/internal
@@ -184,7 +184,7 @@ linters:
     staticcheck:
       checks:
         - all
-        - -ST1000 # internal/arch asks for package comments
+        - -ST1000 # internal/test/arch asks for package comments
         - -ST1003 # generated names
         - -ST1020 # comments say why; they need not begin with the name
         - -ST1021
@@ -197,7 +197,7 @@ linters:
       - std-error-handling
     rules:
       # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|bench|cluster|console|findings/(cache|snapshot)|listen|login|member|node|peer|pgtest|replog|rm|server|ledger|serveproc|sweep|telemetry|typed/renewed|e2e)|participant|discovery|rm|[^/]+\.go)
+      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|cluster/([^/]+\.go|peer)|console|demo/(bench|ledger|serveproc)|driver|findings/(cache|snapshot)|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed)|participant|discovery|rm|[^/]+\.go)
         linters: [forbidigo]
         text: outside the edges
       - path: _test\.go$
@@ -214,7 +214,7 @@ linters:
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.
-      - path: ^internal/(bench|ledger|pgtest|serveproc)/
+      - path: ^internal/(demo/(bench|ledger|serveproc)|test/[a-z]+test)/
         linters: [noctx]
 
 issues:

@@ -17,8 +17,8 @@ export CGO_ENABLED := 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 
 # These tests only compute, and the race detector makes them many times slower. That shards share
-# no memory is shown by internal/sim/single, which runs with it.
-COMPUTING = /internal/(arch|compat|check|sim/(actions|cluster|exhaust|sessions|steady))$$
+# no memory is shown by internal/test/sim/single, which runs with it.
+COMPUTING = /internal/test/(arch|compat|check|sim/(actions|cluster|exhaust|sessions|steady))$$
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.
 GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
@@ -50,11 +50,11 @@ test: deps ## everything that must pass, in about 45 minutes on two cores
 	$(GO) vet ./...
 	$(GO) vet -tags mutants,failpoints ./...
 	@unformatted="$$(gofmt -l $(GOFILES))"; test -z "$$unformatted" || { echo "gofmt -w is needed for:" $$unformatted; exit 1; }
-	$(GO) test ./internal/arch
+	$(GO) test ./internal/test/arch
 	$(MAKE) lint
 	$(GO) test -timeout 30m $$($(GO) list ./... | grep -E '$(COMPUTING)')
 	$(GO) -C deploy test ./...
-	CGO_ENABLED=1 $(GO) test -race -timeout 45m ./internal/e2e $$($(GO) list ./... | grep -vE '$(COMPUTING)') # the longest first
+	CGO_ENABLED=1 $(GO) test -race -timeout 45m ./internal/test/e2e $$($(GO) list ./... | grep -vE '$(COMPUTING)') # the longest first
 	$(GO) test -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
 	scripts/mutants.sh $(MUTANTS)
 
@@ -78,9 +78,9 @@ fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...
 
 sim: ## SEEDS simulated coordinators, as many with actions, and CLUSTERS simulated clusters; a failing seed prints how to run it alone
-	$(GO) test ./internal/sim/single -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
-	$(GO) test ./internal/sim/actions -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
-	$(GO) test ./internal/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seeds $(CLUSTERS)
+	$(GO) test ./internal/test/sim/single -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
+	$(GO) test ./internal/test/sim/actions -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
+	$(GO) test ./internal/test/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seeds $(CLUSTERS)
 
 fuzz: ## every fuzz target for FUZZTIME
 	@set -e; for dir in $$(grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n1 dirname | sort -u); do \
@@ -94,26 +94,26 @@ mutants: ## plant every known bug (or MUTANTS), one at a time: some test must fa
 	scripts/mutants.sh $(MUTANTS)
 
 kill: ## ROUNDS of SIGKILL at every named point under load, with an audit after each
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run Kill -kill.rounds $(ROUNDS)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run Kill -kill.rounds $(ROUNDS)
 
 history: ## HISTORY_SECONDS of killing while clients append and read, and what they were told is checked; SESSIONS seeds of the same in simulation
-	$(GO) test ./internal/sim/sessions -count=1 -timeout 0 -v -run 'TestSessions$$' -seeds $(SESSIONS)
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run TestHistories -history.seconds $(HISTORY_SECONDS)
+	$(GO) test ./internal/test/sim/sessions -count=1 -timeout 0 -v -run 'TestSessions$$' -seeds $(SESSIONS)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run TestHistories -history.seconds $(HISTORY_SECONDS)
 
 kill-postgres: ## MINUTES of killing coordinator, servers, agents and service while money moves between two databases
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run KillPostgres -kill.minutes $(MINUTES)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run KillPostgres -kill.minutes $(MINUTES)
 
 chaos: ## MINUTES of breaking nodes, networks, services and databases of a cluster at random, with an audit every 90 s; CHAOS_SEED repeats an order of faults
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run 'TestChaos$$' -chaos.minutes $(MINUTES) -chaos.seed $(or $(CHAOS_SEED),0)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestChaos$$' -chaos.minutes $(MINUTES) -chaos.seed $(or $(CHAOS_SEED),0)
 
 failover: ## KILLS of leaders under load: how long nothing commits
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run 'TestFailoverGap$$' -failover.kills $(KILLS)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestFailoverGap$$' -failover.kills $(KILLS)
 
 neighbours: ## MINUTES of a cluster with a dead service, a shard that is away now and then and a wrong clock, beside one without: whoever has nothing to do with these notices nothing
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run 'TestNeighbours$$' -neighbours.minutes $(MINUTES)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestNeighbours$$' -neighbours.minutes $(MINUTES)
 
 versions: ## ROUNDS of changing the nodes of a cluster to this version and back to the last release, under load
-	$(GO) test ./internal/e2e -count=1 -timeout 0 -v -run 'TestVersions$$' -versions.rounds $(ROUNDS)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestVersions$$' -versions.rounds $(ROUNDS)
 
 bench: ## benchmarks matching BENCH, then the coordinator as a whole; docs/reference/performance.md says what to expect
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -benchtime 300ms ./...

@@ -19,7 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/ledger"
+	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/server"

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/pki"
+	"github.com/assent-tx/assent/internal/auth/pki"
 )
 
 func value[T any](v T, err error) T {

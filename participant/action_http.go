@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/signature"
 )
 
 // An action is called like an ordinary HTTP API: the body is the payload, and the rest is in headers.

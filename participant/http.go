@@ -15,7 +15,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/signature"
 )
 
 // Limits bound the load that the HTTP binding accepts. Zero values select the defaults.

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/assent-tx/assent/internal/pgtest"
+	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/typed"
 )
 

@@ -12,14 +12,14 @@ cd "$(dirname "$0")/.."
 #
 # The simulator runs at most 399 seeds: a batch of 400 would also fail for a
 # situation that is never met, which is no proof that the bug was seen.
-sim='internal/sim/single|^TestSeeds$|-seeds=399'
+sim='internal/test/sim/single|^TestSeeds$|-seeds=399'
 # The same for the sessions: 99 seeds.
-sessions='internal/sim/sessions|^TestSessions$|-seeds=99'
+sessions='internal/test/sim/sessions|^TestSessions$|-seeds=99'
 # The same for clusters.
-cluster='internal/sim/cluster|^TestSeeds$|-seeds=299'
+cluster='internal/test/sim/cluster|^TestSeeds$|-seeds=299'
 # The same for actions, and their exhaustive search.
-actions='internal/sim/actions|^TestSeeds$|-seeds=199'
-search='internal/sim/exhaust|^TestSearch$/^actions|'
+actions='internal/test/sim/actions|^TestSeeds$|-seeds=199'
+search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 table="
 abort-told-before-applied    |$sim
 apply-reads-unreplicated     |$sim
@@ -39,7 +39,7 @@ failover-forgets-decided     |$cluster
 failover-keeps-deadline      |$cluster
 forget-without-watermark     |$sim
 forgotten-below-now          |$sim
-foreign-give-way-once        |internal/sim/sessions|^TestDeaths$|
+foreign-give-way-once        |internal/test/sim/sessions|^TestDeaths$|
 foreign-answered-by-follower |$cluster
 foreign-any-request          |$sessions
 foreign-never-inquires       |$sessions
@@ -60,7 +60,7 @@ lock-cycle-ignores-waiters   |internal/lock|^TestScenarios$|-rapid.nofailfile
 lock-compat-s-x              |internal/lock|^TestModes$|-rapid.nofailfile
 lock-holder-only-wait        |$sim
 lock-holder-only-wait        |internal/lock|^TestScenarios$|-rapid.nofailfile
-lock-no-wound                |internal/sim/sessions|^TestWithoutFaults$|
+lock-no-wound                |internal/test/sim/sessions|^TestWithoutFaults$|
 lock-no-wound                |internal/lock|^TestTableDoesWhatTheModelDoes$|-rapid.nofailfile
 lock-no-wound                |internal/lock|^TestScenarios$|-rapid.nofailfile
 lock-no-overtake-bound       |internal/lock|^TestScenarios$|-rapid.nofailfile
@@ -99,7 +99,7 @@ step-sent-before-granted     |$sessions
 undeclared-keys-shared       |internal/driver|^TestModes$|
 unknown-is-success           |$sim
 victim-is-prepared           |$sessions
-locks-of-any-registration    |internal/sim/sessions|^TestMoves$|
+locks-of-any-registration    |internal/test/sim/sessions|^TestMoves$|
 removal-misses-locks         |internal/shard|^TestRemovalWaitsForLocks$|
 acting-gives-way             |$actions
 acting-gives-way             |internal/shard|^TestActionsGiveWayOnlyWhileTheyWait$|

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Records the Go packages, API, commands and flags of a release for the tests of internal/compat.
+# Records the Go packages, API, commands and flags of a release for the tests of internal/test/compat.
 # Add the commit to compat.Releases afterwards.
 #   scripts/record-release.sh COMMIT
 set -eu
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0
-out=$PWD/internal/compat/testdata/$(git rev-parse --short=7 "$1^{commit}")
+out=$PWD/internal/test/compat/testdata/$(git rev-parse --short=7 "$1^{commit}")
 mkdir -p "$out/go"
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
@@ -27,7 +27,7 @@ rm -f "$out"/go/*
 )
 
 # The parser of the release, read by the test of today.
-mkdir -p "$release/internal/compat"
-cp internal/compat/compat.go internal/compat/usage.go "$release/internal/compat"
+mkdir -p "$release/internal/test/compat"
+cp internal/test/compat/compat.go internal/test/compat/usage.go "$release/internal/test/compat"
 cp cmd/assent/usage_test.go "$release/cmd/assent"
 (cd "$release" && env -i PATH="$PATH" HOME="$HOME" CGO_ENABLED=0 go test ./cmd/assent -count=1 -run 'TestReleasedUsage$' -usage.record "$out/usage.jsonl")

@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/typed"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // One agent is in a secure node's process and needs no settings. Another runs by itself, at first with

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/login/jwttest"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/auth/login/jwttest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

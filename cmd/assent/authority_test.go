@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // serving runs a coordinator in this process until the test ends.

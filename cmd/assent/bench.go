@@ -13,7 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent/postgres"
-	"github.com/assent-tx/assent/internal/bench"
+	"github.com/assent-tx/assent/internal/demo/bench"
 )
 
 // benchCmd is `assent bench`.

@@ -11,10 +11,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/peer"
-	"github.com/assent-tx/assent/internal/pki"
 	"github.com/assent-tx/assent/internal/server"
 	"github.com/assent-tx/assent/internal/typed"
 )

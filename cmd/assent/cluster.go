@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // clusterCmd is `assent cluster`.

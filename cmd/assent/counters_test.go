@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // TestCountersFromTheStart: every counter of the manual and the rules is there before its first event, which an

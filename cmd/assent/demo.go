@@ -17,8 +17,8 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/postgres"
-	"github.com/assent-tx/assent/internal/ledger"
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/ledger"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // demoCmd is `assent demo`.

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/assent-tx/assent/internal/login"
+	"github.com/assent-tx/assent/internal/auth/login"
 	"github.com/assent-tx/assent/internal/server"
 )
 

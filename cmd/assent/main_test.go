@@ -17,7 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -9,7 +9,7 @@ import (
 	"net/url"
 
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 type txnResolveCmd struct {

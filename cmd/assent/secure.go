@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/login"
-	"github.com/assent-tx/assent/internal/pki"
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/login"
+	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/auth/signature"
 )
 
 // secureCmd is `assent secure`.

@@ -26,10 +26,10 @@ import (
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/peer"
-	"github.com/assent-tx/assent/internal/pki"
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/typed"
 )
 

@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/assent-tx/assent/internal/rest"
 	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // serviceCmd is `assent service`.

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 type txnSettleCmd struct {

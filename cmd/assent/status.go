@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/findings"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // statusCmd is `assent status`.

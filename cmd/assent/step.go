@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 

@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/access"
-	"github.com/assent-tx/assent/internal/login"
+	"github.com/assent-tx/assent/internal/auth/access"
+	"github.com/assent-tx/assent/internal/auth/login"
 )
 
 // tokenCmd is `assent token`. It works on a file, and needs no coordinator.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/access"
-	"github.com/assent-tx/assent/internal/login"
+	"github.com/assent-tx/assent/internal/auth/access"
+	"github.com/assent-tx/assent/internal/auth/login"
 )
 
 func TestTokenCommands(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/assent-tx/assent/internal/compat"
+	"github.com/assent-tx/assent/internal/test/compat"
 )
 
 // differs are the deliberate differences from any release, with their reasons.
@@ -66,7 +66,7 @@ func TestReleasedUsage(t *testing.T) {
 // releasedUsage reads the recorded commands and flags of a release.
 func releasedUsage(t *testing.T, release string) []compat.Usage {
 	t.Helper()
-	file, err := os.Open("../../internal/compat/testdata/" + release + "/usage.jsonl")
+	file, err := os.Open("../../internal/test/compat/testdata/" + release + "/usage.jsonl")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 type serviceWakeCmd struct {

@@ -1,4 +1,4 @@
-// Package monitoring tests the files beside it. internal/e2e runs them against a real cluster.
+// Package monitoring tests the files beside it. internal/test/e2e runs them against a real cluster.
 package monitoring
 
 import (

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/pki"
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/auth/signature"
 )
 
 func must[T any](value T, err error) T {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/placement"
+	"github.com/assent-tx/assent/internal/cluster/placement"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"

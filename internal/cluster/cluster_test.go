@@ -19,13 +19,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/cluster/peer"
+	"github.com/assent-tx/assent/internal/demo/ledger"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/ledger"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
-	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

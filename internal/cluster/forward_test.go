@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/peer"
+	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

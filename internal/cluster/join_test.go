@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

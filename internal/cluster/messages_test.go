@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/peer"
 	"github.com/assent-tx/assent/internal/shard"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/peer"
+	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/replog"
 )
 

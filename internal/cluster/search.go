@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/peer"
+	"github.com/assent-tx/assent/internal/cluster/peer"
 )
 
 // All nodes may restart at new addresses, for example in containers or on restored machines. Each node then

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/serveproc"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/wiretest"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
-	"github.com/assent-tx/assent/internal/wiretest"
 )
 
 // executed adds what goes to and fro for a call that is served by do.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/peer"
+	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/replog"
 )
 

@@ -16,13 +16,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/assent-tx/assent/internal/auth/login"
+	"github.com/assent-tx/assent/internal/auth/login/jwttest"
 	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/login"
-	"github.com/assent-tx/assent/internal/login/jwttest"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
-	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
 )

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/ledger"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"

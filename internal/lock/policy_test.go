@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/contention"
+	"github.com/assent-tx/assent/internal/demo/contention"
 )
 
 var policies = []struct {

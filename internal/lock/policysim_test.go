@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/contention"
+	"github.com/assent-tx/assent/internal/demo/contention"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // A node that starts on a nearly full disk takes nothing new while its log looks for room to give back.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

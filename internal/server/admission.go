@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // work classifies a request for admission control.

@@ -18,7 +18,7 @@ import (
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/listen"
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // largeAnswerBytes is the size above which a response counts against the memory limit. Smaller responses

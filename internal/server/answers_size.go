@@ -4,7 +4,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // sizeOf estimates the encoded size of a response. It returns 0 for types that are never large.

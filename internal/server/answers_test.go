@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

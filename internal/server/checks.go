@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/console"
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

@@ -5,7 +5,7 @@
 //	                              +-> validation -> Coordinator --+
 //	gRPC  message -> rest.*Body --+   (shared)                    +-> message
 //
-// Both protocols are converted to the types of internal/rest, so a request has the same meaning and is
+// Both protocols are converted to the types of internal/server/rest, so a request has the same meaning and is
 // rejected for the same reasons over either. Validation is stateless: a request that passes it can only be
 // rejected because of the coordinator's state.
 //

@@ -10,10 +10,10 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/assent-tx/assent/internal/access"
-	"github.com/assent-tx/assent/internal/login"
+	"github.com/assent-tx/assent/internal/auth/access"
+	"github.com/assent-tx/assent/internal/auth/login"
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

@@ -23,10 +23,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/assent-tx/assent/internal/login"
-	"github.com/assent-tx/assent/internal/login/jwttest"
-	"github.com/assent-tx/assent/internal/pki"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/auth/login"
+	"github.com/assent-tx/assent/internal/auth/login/jwttest"
+	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // roleOf are the identities of these tests. Each logs in by a token, a certificate or a JWT.

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/typed"
 )
 

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/access"
+	"github.com/assent-tx/assent/internal/auth/access"
 )
 
 // method describes a request that clients can make. It is either an RPC of the proto file together with its

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // TestSettlementIsChecked: what an operator says of a branch is kept for others to read.

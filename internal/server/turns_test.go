@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/rest"
+	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 

@@ -6,7 +6,7 @@
 //	                   | proposed, committed
 //	Apply(entry) <-----+            every replica applies; a leader also acts
 //
-// The driver (internal/driver or internal/sim) calls Step for every input and Apply for every committed entry.
+// The driver (internal/driver or internal/test/sim) calls Step for every input and Apply for every committed entry.
 // It then takes a Ready, acts on it and calls Advance. Time is an input: the package has no goroutines,
 // clocks, mutexes or randomness.
 //

@@ -18,10 +18,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/rm/local"
-	"github.com/assent-tx/assent/internal/serveproc"
 	"github.com/assent-tx/assent/internal/wire"
 	"github.com/assent-tx/assent/participant"
 )

@@ -19,5 +19,5 @@
 //   - page.go, forwarding.go: page tokens, and where a request was forwarded
 //
 // Other messages between nodes are in internal/cluster (wire.go), internal/shard (message.go) and
-// internal/peer.
+// internal/cluster/peer.
 package wire

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/signature"
 )
 
 func lists(t *Target) bool { return t.InDoubt }

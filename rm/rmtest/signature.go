@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/signature"
 )
 
 func signs(t *Target) bool { return t.Key != "" }

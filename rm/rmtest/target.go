@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/signature"
+	"github.com/assent-tx/assent/internal/auth/signature"
 )
 
 // Target is the participant under test. Service, BaseURL, Succeed, Refuse and Effects are required.

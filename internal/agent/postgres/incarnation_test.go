@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/pgtest"
+	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/signature"
 )
 
 func TestListingIsRequestedByPage(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/signature"
 )
 
 // sign signs a request, whose header must be complete. It returns false if this node has no signing keys.

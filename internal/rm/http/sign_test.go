@@ -10,8 +10,8 @@ import (
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
+	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/signature"
 )
 
 func signingWith(keys ...signature.ClusterKey) Config {

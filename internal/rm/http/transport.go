@@ -17,9 +17,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/rm/queue"
-	"github.com/assent-tx/assent/internal/signature"
 )
 
 // Config holds the limits of a Transport. Zero values take the defaults.

@@ -1,0 +1,136 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
+)
+
+// TestReach: a member is found at whichever of his addresses he answers, and at the next one when he moves.
+func TestReach(t *testing.T) {
+	b := &book{at: map[string][]string{}}
+	one, two, other := port(t, b, "n1@1", "c", nil), port(t, b, "n2@2", "c", nil), port(t, b, "n3@3", "c", nil)
+	for _, p := range []*Port{one, two, other} {
+		p.Serve()
+	}
+	nobody, err := serveproc.FreeAddress()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	at := two.Addr().String()
+	b.set("n2@2", nobody, other.Addr().String())
+	if _, err := one.Call(ctx, "n2@2", "echo", nil); err == nil || !errors.Is(one.DialError("n2@2"), ErrRefused) {
+		t.Fatal(err, one.DialError("n2@2"))
+	}
+	b.set("n2@2", nobody, other.Addr().String(), at)
+	for {
+		if _, err := one.Call(ctx, "n2@2", "echo", nil); err == nil {
+			break
+		} else if ctx.Err() != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := one.DialError("n2@2"); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestNameOfAll: where all nodes have one name, each is found by it, and nobody finds himself.
+func TestNameOfAll(t *testing.T) {
+	b := &book{at: map[string][]string{}}
+	hosts := []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
+	members := []string{"n1@1", "n2@2", "n3@3"}
+	number := "0"
+	var ports []*Port
+	for i, host := range hosts {
+		l, err := net.Listen("tcp", net.JoinHostPort(host, number))
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := New(l, Config{
+			Self: members[i], Cluster: func() string { return "c" }, Addresses: b.get,
+			Lookup: func(context.Context, string) ([]string, error) { return hosts, nil },
+		})
+		t.Cleanup(p.Close)
+		p.Handle(map[string]Handler{"who": func(context.Context, Caller, []byte) ([]byte, error) { return []byte(members[i]), nil }})
+		p.Serve()
+		ports = append(ports, p)
+		_, number, _ = net.SplitHostPort(l.Addr().String())
+	}
+	all := net.JoinHostPort("nodes.test", number)
+	for _, m := range members {
+		b.set(m, all)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	for i, p := range ports {
+		for _, m := range members {
+			if m == members[i] {
+				continue
+			}
+			if got, err := p.Call(ctx, m, "who", nil); err != nil || string(got) != m {
+				t.Errorf("%s asks for %s: %s, %v", members[i], m, got, err)
+			}
+		}
+		if got, err := p.CallAddress(ctx, all, "who", nil); err != nil || string(got) == members[i] {
+			t.Errorf("%s asks anybody: %s, %v", members[i], got, err)
+		}
+		if _, err := p.CallAddress(ctx, p.Addr().String(), "who", nil); !errors.Is(err, ErrSelf) {
+			t.Errorf("%s asks itself: %v", members[i], err)
+		}
+	}
+}
+
+// TestSilence: a member that takes connections and says nothing costs no time-out for each of them: all
+// end but those whose users wait with a limit, and he is reached again when he speaks.
+func TestSilence(t *testing.T) {
+	b := &book{at: map[string][]string{}}
+	one, two := port(t, b, "n1@1", "c", nil), port(t, b, "n2@2", "c", nil)
+	two.Listener(0)
+	one.Serve()
+	two.Serve()
+	links := serveproc.NewLinks()
+	t.Cleanup(links.Close)
+	at, err := links.Listen("n2", two.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.set("n2@2", at)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := one.Call(ctx, "n2@2", "echo", nil); err != nil {
+		t.Fatal(err)
+	}
+	dial := func() net.Conn {
+		c, err := one.Dial("n2@2", 0, 10*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	idle, limited := dial(), dial()
+	links.Set("n2", "n1", serveproc.Link{Held: true})
+	if err := limited.SetReadDeadline(time.Now().Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := idle.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("the connection to a silent node is open: %v", err)
+	}
+	if err := limited.SetReadDeadline(time.Now()); err != nil {
+		t.Errorf("a connection with a limit of its own has ended before that: %v", err)
+	}
+	links.Heal()
+	for {
+		if _, err := one.Call(ctx, "n2@2", "echo", nil); err == nil {
+			break
+		} else if ctx.Err() != nil {
+			t.Fatal(err)
+		}
+	}
+}

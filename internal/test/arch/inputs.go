@@ -1,0 +1,144 @@
+package arch
+
+import (
+	"go/ast"
+	"go/token"
+	"go/types"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// rawReaders lists, by package, the functions that read input without normalizing it, and the
+// replacement for each.
+var rawReaders = map[string]map[string]string{
+	"os": {
+		"Getenv": "typed.Value(os.Getenv(...))", "LookupEnv": "typed.Value(os.Getenv(...))", "Environ": "typed.Value(os.Getenv(...))",
+		"ExpandEnv": "typed.Path", "ReadFile": "typed.ReadFile", "Open": "typed.ReadFile", "DirFS": "typed.ReadFile", "OpenRoot": "typed.ReadFile",
+	},
+	"time":               {"ParseDuration": "typed.Duration"},
+	"crypto/tls":         {"LoadX509KeyPair": "typed.KeyPair"},
+	"flag":               {"Parse": "kong with config.Flags", "NewFlagSet": "kong with config.Flags"},
+	"go.yaml.in/yaml/v3": {"Unmarshal": "yamlfile.Parse", "NewDecoder": "yamlfile.Parse"},
+}
+
+// rawMethods is like rawReaders, but for methods, which are matched by name only.
+var rawMethods = map[string]string{
+	"AppendCertsFromPEM": "typed.AddAuthorities", "FormValue": "typed.Form", "PostFormValue": "typed.Form",
+}
+
+// Inputs finds files, variables, durations, command lines and forms that are read without internal/typed or
+// internal/yamlfile. exempt holds directories and functions ("dir.name", "dir.type.name")
+// that may do so, each with the reason. TestEveryFlagIsReadAsTyped in cmd/assent checks single flags.
+func Inputs(t *Tree, exempt map[string]string) (found []Finding) {
+	needed := map[string]bool{}
+	t.each(false, func(f *File) {
+		for _, decl := range f.AST.Decls {
+			raw := t.rawInputs(f, decl)
+			place := f.Dir
+			if fn, ok := decl.(*ast.FuncDecl); ok && exempt[place] == "" {
+				place += "." + funcName(fn)
+			}
+			needed[place] = needed[place] || len(raw) > 0
+			if exempt[place] == "" {
+				found = append(found, raw...)
+			}
+		}
+	})
+	for _, place := range slices.Sorted(maps.Keys(exempt)) {
+		if !needed[place] {
+			found = append(found, Finding{Text: place + " reads no raw input any more: remove it from RawInputs in internal/test/arch"})
+		}
+	}
+	return found
+}
+
+func (t *Tree) rawInputs(f *File, decl ast.Decl) (found []Finding) {
+	type member struct{ pkg, name string }
+	imported, uses := map[token.Pos]member{}, map[member]bool{}
+	selectors(&ast.File{Name: f.AST.Name, Imports: f.AST.Imports, Decls: []ast.Decl{decl}}, func(at token.Pos, pkg, name string) {
+		imported[at], uses[member{pkg, name}] = member{pkg, name}, true
+	})
+	const typed, config = Module + "/internal/typed", Module + "/internal/config"
+	cleaned := map[ast.Expr]bool{} // functions whose result is passed directly to package typed
+	ast.Inspect(decl, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.CallExpr:
+			if _, direct := n.Fun.(*ast.SelectorExpr); direct && imported[n.Pos()].pkg == typed {
+				for _, arg := range n.Args {
+					if inner, ok := arg.(*ast.CallExpr); ok {
+						cleaned[inner.Fun] = true
+					}
+				}
+			}
+		case *ast.SelectorExpr:
+			name, instead := n.Sel.Name, rawMethods[n.Sel.Name]
+			m := imported[n.Pos()]
+			switch _, qualified := n.X.(*ast.Ident); {
+			case qualified && m == member{"github.com/alecthomas/kong", "New"} && f.Dir != "internal/config" && !uses[member{config, "Flags"}]:
+				instead = "the option config.Flags"
+			case qualified && m.pkg != "":
+				instead = rawReaders[m.pkg][name]
+			case name == "ParseForm" && !uses[member{typed, "Form"}], name == "Query" && isURL(n.X):
+				instead = "typed.Form"
+			}
+			if instead != "" && !cleaned[n] {
+				found = append(found, t.finding(n.Pos(), "%s takes input as it stands: use %s, or list the function in RawInputs if no person writes this input", name, instead))
+			}
+		}
+		return true
+	})
+	return found
+}
+
+// funcName returns the function's name, prefixed with the receiver type if it is a method.
+func funcName(fn *ast.FuncDecl) string {
+	if fn.Recv == nil {
+		return fn.Name.Name
+	}
+	return strings.TrimPrefix(types.ExprString(fn.Recv.List[0].Type), "*") + "." + fn.Name.Name
+}
+
+// isURL reports whether x selects a field named URL, such as that of an HTTP request.
+func isURL(x ast.Expr) bool {
+	sel, ok := x.(*ast.SelectorExpr)
+	return ok && sel.Sel.Name == "URL"
+}
+
+// RawInputs are the directories and functions that may bypass internal/typed, and why.
+var RawInputs = map[string]string{
+	"internal/typed":    "the reader itself",
+	"internal/yamlfile": "the reader itself",
+
+	"cmd/assent.syncDirectory":      "opens a directory",
+	"cmd/assent.restoreCmd.Run":     "a backup is binary",
+	"cmd/assent.readInput":          "a file or standard input, decoded by typed.Text",
+	"cmd/assent.secureCertCmd.node": "copies the files that secure init wrote",
+	"cmd/assent.keepHeapFloor":      "checks whether a variable of the Go runtime is set",
+	"cmd/assent.addSyncThread":      "checks whether a variable of the Go runtime is set",
+
+	"discovery.Config.complete":         "Split is typed.List",
+	"discovery.RefusedError.readDetail": "reads a node's response",
+	"participant.binding.inDoubt":       "reads a node's request",
+	"participant.newDoor":               "typed.ReadSecret resolves the file name",
+
+	"internal/config.file.Resolve": "checks whether a variable is set; kong reads it through the flag's mapper",
+	"internal/config.settle":       "checks whether a variable is blank",
+	"internal/config.Unread":       "lists the names of variables",
+
+	"internal/telemetry.prepareLibraries": "lists the names of variables",
+
+	"internal/cluster": "reads the node's own files in the data directory",
+	"internal/replog":  "reads the node's own files in the data directory",
+
+	"examples/patterns":       "uses only what users can import",
+	"examples/stripe":         "uses only what users can import",
+	"internal/test/arch":      "test tool",
+	"internal/demo/bench":     "reads /proc, and passes the environment on",
+	"internal/failpoint":      "test builds only",
+	"internal/mutant":         "test builds only",
+	"internal/test/pgtest":    "test bed",
+	"internal/demo/serveproc": "test bed",
+	"internal/test/wiretest":  "test bed",
+	"scripts/openapi":         "build tool",
+}

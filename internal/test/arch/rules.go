@@ -1,0 +1,196 @@
+package arch
+
+import (
+	"encoding/json"
+	"fmt"
+	"go/ast"
+	"go/token"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Imports checks that every package is in the table, and that the table allows each import in its
+// non-test files.
+func Imports(t *Tree, table map[string]Package, libraries map[string][]string) (found []Finding) {
+	for _, dir := range t.sorted() {
+		if _, ok := table[dir]; !ok {
+			found = append(found, t.finding(t.Dirs[dir][0].AST.Package,
+				"package %s is not in the table of internal/test/arch: add it with its ring and what it may import", dir))
+		}
+	}
+	t.each(false, func(f *File) {
+		row, ok := table[f.Dir]
+		if !ok {
+			return
+		}
+		for _, spec := range f.AST.Imports {
+			p := importPath(spec)
+			if spec.Name != nil && spec.Name.Name == "." {
+				found = append(found, t.finding(spec.Pos(), "dot import of %s hides where names come from", p))
+			}
+			ours, isOurs := strings.CutPrefix(p, Module+"/")
+			if p == Module {
+				ours, isOurs = ".", true
+			}
+			if !isOurs {
+				found = append(found, t.library(f, spec, p, row.Ring, libraries)...)
+				continue
+			}
+			if !slices.Contains(row.Imports, ours) && !slices.Contains(row.Imports, "...") {
+				found = append(found, t.finding(spec.Pos(), "%s may not import %s: see the table of internal/test/arch", f.Dir, ours))
+			}
+		}
+	})
+	return found
+}
+
+func (t *Tree) library(f *File, spec *ast.ImportSpec, p string, ring Ring, libraries map[string][]string) (found []Finding) {
+	if ring == Pure && !slices.Contains(pureImports, p) {
+		return []Finding{t.finding(spec.Pos(), "the pure ring may not import %s: its inputs are values, time and randomness included", p)}
+	}
+	for prefix, dirs := range libraries {
+		if under(p, prefix) && !slices.Contains(dirs, f.Dir) {
+			found = append(found, t.finding(spec.Pos(), "%s may not import %s; it belongs to %s", f.Dir, p, strings.Join(dirs, ", ")))
+		}
+	}
+	return found
+}
+
+// Clock finds uses of the real clock outside the edges.
+func Clock(t *Tree, table map[string]Package) (found []Finding) {
+	t.each(false, func(f *File) {
+		ring := table[f.Dir].Ring
+		if ring == Edge || ring == Public && !slices.Contains(clockFree, f.Dir) {
+			return
+		}
+		selectors(f.AST, func(at token.Pos, pkg, name string) {
+			if slices.Contains(clock[pkg], name) {
+				found = append(found, t.finding(at, "%s.%s outside the edges: take the time as a value", pkg, name))
+			}
+		})
+	})
+	return found
+}
+
+// Names finds packages and directories with meaningless names, such as util.
+func Names(t *Tree) (found []Finding) {
+	for _, dir := range t.sorted() {
+		name := strings.TrimSuffix(t.Dirs[dir][0].AST.Name.Name, "_test")
+		if slices.Contains(badNames, name) || slices.Contains(badNames, path.Base(dir)) {
+			found = append(found, t.finding(t.Dirs[dir][0].AST.Package, "package %s in %s: name it after what it owns", name, dir))
+		}
+	}
+	return found
+}
+
+// Comments requires a package comment in every package, including those that contain only tests.
+func Comments(t *Tree) (found []Finding) {
+	for _, dir := range t.sorted() {
+		files := t.Dirs[dir]
+		if !slices.ContainsFunc(files, func(f *File) bool { return f.AST.Doc != nil && strings.TrimSpace(f.AST.Doc.Text()) != "" }) {
+			found = append(found, t.finding(files[0].AST.Package, "package %s has no package comment", dir))
+		}
+	}
+	return found
+}
+
+// Skips finds tests that skip themselves. A test must fail if something that it needs is not installed.
+func Skips(t *Tree) (found []Finding) {
+	t.each(true, func(f *File) {
+		if !f.Test && !slices.ContainsFunc(f.AST.Imports, func(s *ast.ImportSpec) bool { return importPath(s) == "testing" }) {
+			return
+		}
+		ast.Inspect(f.AST, func(n ast.Node) bool {
+			call, ok := n.(*ast.CallExpr)
+			if !ok {
+				return true
+			}
+			if sel, ok := call.Fun.(*ast.SelectorExpr); ok && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, sel.Sel.Name) {
+				found = append(found, t.finding(call.Pos(), "a test may not skip itself: let it fail and say what is missing"))
+			}
+			return true
+		})
+		selectors(f.AST, func(at token.Pos, pkg, name string) {
+			if pkg == "testing" && name == "Short" {
+				found = append(found, t.finding(at, "testing.Short skips in disguise: bound the test by a flag with a default"))
+			}
+		})
+	})
+	return found
+}
+
+// Notes finds comments that defer work, such as those that start with TODO.
+func Notes(t *Tree) (found []Finding) {
+	t.each(true, func(f *File) {
+		if f.Generated {
+			return
+		}
+		for _, group := range f.AST.Comments {
+			for _, c := range group.List {
+				text := strings.TrimLeft(c.Text, "/* \t")
+				for _, word := range []string{"TODO", "FIXME", "XXX", "HACK"} {
+					if strings.HasPrefix(text, word) {
+						found = append(found, t.finding(c.Pos(), "%s: do it, or open an issue", word))
+					}
+				}
+			}
+		}
+	})
+	return found
+}
+
+// Replaces finds replace and exclude directives in go.mod. They apply only to the main module, so users
+// of this module would build with different dependencies. It also checks the module path. mod is the output
+// of `go mod edit -json`.
+func Replaces(mod []byte) (found []Finding) {
+	var m struct {
+		Module           struct{ Path string }
+		Replace, Exclude []json.RawMessage
+	}
+	if err := json.Unmarshal(mod, &m); err != nil {
+		return []Finding{{Text: fmt.Sprintf("go.mod: %v", err)}}
+	}
+	if m.Module.Path != Module {
+		found = append(found, Finding{Text: fmt.Sprintf("go.mod is of %q, not of %q", m.Module.Path, Module)})
+	}
+	for _, r := range append(m.Replace, m.Exclude...) {
+		found = append(found, Finding{Text: fmt.Sprintf("go.mod: no replace or exclude directive: %s", r)})
+	}
+	return found
+}
+
+// dependencyRow matches a Markdown table row that starts with a module path.
+var dependencyRow = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
+
+// Dependencies checks that page lists exactly the module's direct requirements. mod is the output of
+// `go mod edit -json`.
+func Dependencies(mod, page []byte) (found []Finding) {
+	var m struct {
+		Require []struct {
+			Path     string
+			Indirect bool
+		}
+	}
+	if err := json.Unmarshal(mod, &m); err != nil {
+		return []Finding{{Text: fmt.Sprintf("go.mod: %v", err)}}
+	}
+	var listed []string
+	for _, row := range dependencyRow.FindAllSubmatch(page, -1) {
+		listed = append(listed, string(row[1]))
+	}
+	for _, r := range m.Require {
+		i := slices.Index(listed, r.Path)
+		switch {
+		case i >= 0 && !r.Indirect:
+			listed = slices.Delete(listed, i, i+1)
+		case i < 0 && !r.Indirect:
+			found = append(found, Finding{Text: fmt.Sprintf("docs/internals/dependencies.md does not say why go.mod requires %s", r.Path)})
+		}
+	}
+	for _, p := range listed {
+		found = append(found, Finding{Text: fmt.Sprintf("docs/internals/dependencies.md lists %s twice, or go.mod does not require it directly", p)})
+	}
+	return found
+}

@@ -1,0 +1,168 @@
+package arch
+
+// Module is the path of the module that this package guards.
+const Module = "github.com/assent-tx/assent"
+
+// Ring is a package's architectural layer, which determines what the package may do.
+type Ring uint8
+
+// The rings of docs/internals/architecture.md.
+const (
+	Pure   Ring = iota + 1 // a function of its inputs: no clock, goroutine, channel, random, I/O or map order
+	Edge                   // thin shells around the pure ring: goroutines, clocks, sockets, disks
+	Quiet                  // neither pure nor in need of a clock
+	Public                 // what users compile: nothing internal
+)
+
+// Package is one entry of Table.
+type Package struct {
+	Ring Ring
+	// Imports lists the packages of this module that non-test files may import, relative to the module
+	// root. "..." allows all of them. Test files are not restricted.
+	Imports []string
+}
+
+// Table lists every package of the module, keyed by directory.
+var Table = map[string]Package{
+	".":             {Ring: Public, Imports: []string{"discovery", "internal/unanswered"}},
+	"participant":   {Ring: Public, Imports: []string{"discovery", "internal/auth/signature", "internal/typed", "internal/unanswered"}},
+	"discovery":     {Ring: Public, Imports: []string{"internal/typed"}},
+	"api/assent/v1": {Ring: Public},
+
+	"internal/typed": {Ring: Public}, // needed by discovery; users do not call it
+
+	"internal/auth/signature": {Ring: Public, Imports: []string{"internal/typed"}}, // for participant
+	"internal/unanswered":     {Ring: Public},                                      // shared by the client and participant
+
+	"internal/txnid":  {Ring: Pure},
+	"internal/trace":  {Ring: Pure},
+	"internal/reason": {Ring: Pure},
+	"internal/lock":   {Ring: Pure, Imports: []string{"internal/txnid", "internal/mutant"}},
+	"internal/txn":    {Ring: Pure, Imports: []string{"internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
+	"internal/shard":  {Ring: Pure, Imports: []string{"internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
+
+	"internal/mutant":            {Ring: Quiet}, // compiled to a constant in every ordinary build
+	"internal/failpoint":         {Ring: Quiet}, // likewise
+	"internal/test/arch":         {Ring: Quiet},
+	"internal/test/compat":       {Ring: Quiet},
+	"internal/visible":           {Ring: Quiet},
+	"internal/demo/contention":   {Ring: Quiet},
+	"internal/config":            {Ring: Quiet, Imports: []string{"internal/agent", "internal/reason", "internal/typed", "internal/yamlfile"}},
+	"internal/yamlfile":          {Ring: Quiet, Imports: []string{"internal/typed"}},
+	"internal/test/check":        {Ring: Quiet},
+	"internal/test/check/linear": {Ring: Quiet},
+	"internal/test/check/replay": {Ring: Quiet, Imports: []string{"internal/test/check"}},
+	"internal/test/sim":          {Ring: Quiet, Imports: []string{"internal/shard", "internal/txn"}},
+	"internal/test/sim/actions":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
+	"internal/test/sim/single":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
+	"internal/test/sim/sessions": {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
+	"internal/test/sim/cluster":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/sim/sessions", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
+	"internal/test/sim/steady":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
+	"internal/test/sim/exhaust":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
+
+	"internal/wire":        {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
+	"internal/server/rest": {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
+	"internal/replog":      {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
+	"internal/rm":          {Ring: Edge, Imports: []string{"internal/txnid"}},
+	"internal/rm/queue":    {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
+	"internal/rm/http":     {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed"}},
+	"rm/rmtest":            {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/auth/signature"}}, // imported by participants' tests only
+	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant", "internal/telemetry"}},
+	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
+	"internal/driver": {Ring: Edge, Imports: []string{
+		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
+		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep",
+	}},
+	"internal/telemetry":         {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid", "internal/typed"}},
+	"internal/cluster/placement": {Ring: Pure},
+	"internal/listen":            {Ring: Edge},
+	"internal/auth/pki":          {Ring: Quiet, Imports: []string{"internal/typed"}},
+	"internal/backup":            {Ring: Quiet},
+	"internal/cluster/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
+	"internal/cluster": {Ring: Edge, Imports: []string{
+		"internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
+	}},
+	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
+
+	"internal/auth/access": {Ring: Quiet, Imports: []string{"internal/wire"}},
+	"internal/auth/login":  {Ring: Edge, Imports: []string{"internal/auth/access", "internal/reason", "internal/typed", "internal/wire", "internal/yamlfile"}},
+	"internal/server": {Ring: Edge, Imports: []string{
+		"internal/server/rest", "internal/wire", "internal/reason", "internal/trace", "internal/txnid", "api/assent/v1",
+		"internal/auth/access", "internal/auth/login", "internal/findings",
+		"internal/console",
+		"internal/backup", // the format of the backup response
+		"internal/listen",
+		"internal/lock", // key validation
+		"internal/typed", "internal/visible",
+	}},
+
+	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/rm", "internal/typed", "internal/visible", "internal/wire"}},
+
+	"internal/node": {Ring: Edge, Imports: []string{
+		"internal/cluster", "internal/listen", "internal/driver", "internal/cluster/peer", "internal/auth/pki", "internal/replog", "internal/server",
+		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire",
+	}},
+
+	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog"}}, // imported by users' tests only
+
+	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
+	"examples/stripe":   {Ring: Edge},
+
+	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
+	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed"}},
+
+	// Test beds and the demo.
+	"internal/demo/ledger":    {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
+	"internal/test/pgtest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc"}}, // only for FreeAddress
+	"internal/test/wiretest":  {Ring: Quiet},
+	"internal/demo/serveproc": {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
+	"internal/test/e2e":       {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
+	"internal/demo/bench":     {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed"}},
+
+	"internal/auth/login/jwttest": {Ring: Edge},
+
+	"cmd/assent":      {Ring: Edge, Imports: []string{"..."}},
+	"scripts/openapi": {Ring: Quiet},
+}
+
+// Libraries maps an import path prefix to the packages whose non-test files may import it. Libraries
+// that are not listed are unrestricted.
+var Libraries = map[string][]string{
+	"github.com/hashicorp/raft":           {"internal/replog"},
+	"github.com/hashicorp/go-hclog":       {"internal/replog"},
+	"github.com/cockroachdb/pebble":       {"internal/replog"},
+	"database/sql":                        {"participant", "internal/agent/postgres", "internal/demo/ledger", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/cluster/peer", "cmd/assent"},
+	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
+	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
+	"github.com/tidwall/btree":            {"internal/driver"},
+	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
+	"go.yaml.in/yaml":                     {"internal/auth/login", "cmd/assent", "internal/config", "internal/yamlfile"},
+	"math/rand":                           {"internal/demo/contention", "internal/test/sim", "internal/demo/bench", "internal/demo/ledger", "internal/replog", "internal/demo/serveproc", "internal/driver", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
+	"github.com/anishathalye/porcupine":   {"internal/test/check/linear"},
+	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test/pgtest", "internal/test/sim", "internal/test/wiretest"},
+}
+
+// pureImports lists the only packages from outside this module that the pure ring may import. All are
+// deterministic, which rules out time, context, sync, os, io, net, rand, runtime, log, unsafe and reflect.
+var pureImports = []string{
+	"bytes", "cmp", "container/heap", "container/list", "crypto/sha256", "encoding/binary", "encoding/hex", "errors", "fmt",
+	"hash", "hash/crc32", "hash/fnv", "iter", "maps", "math", "math/bits", "slices", "sort", "strconv",
+	"strings", "unicode", "unicode/utf8", "golang.org/x/text/unicode/norm",
+}
+
+// clock lists the functions that read or wait for the real clock, by package.
+var clock = map[string][]string{
+	"time":    {"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"},
+	"context": {"WithTimeout", "WithTimeoutCause", "WithDeadline", "WithDeadlineCause"},
+}
+
+// clockFree are the public packages that need no clock.
+var clockFree = []string{"api/assent/v1"}
+
+// badNames lists package names that say nothing about what the package owns.
+var badNames = []string{
+	"common", "util", "utils", "helper", "helpers", "type", "types", "impl", "base", "interfaces",
+	"manager", "managers", "misc", "shared", "lib", "core",
+}

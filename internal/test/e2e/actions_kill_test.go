@@ -1,0 +1,158 @@
+package e2e
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
+)
+
+// story is one course of a transaction with actions.
+type story struct {
+	name    string
+	checked bool // an outbox whose client falls silent; otherwise a trip over all services
+	commits bool
+	steps   string // its records, in capitals, and its calls
+}
+
+var stories = []story{
+	{"commit", false, true, "BEGIN prepare prepare START do ACTED do ACTED COMMIT commit commit ACK ACK do ACTED"},
+	{"abort", false, false, "BEGIN prepare prepare START do ACTED do ACTED do ACTED ABORT rollback rollback ACK ACK undo ACK undo ACK"},
+	{"check says yes", true, true, "OPEN ENLIST START do ACTED SEAL COMMIT do ACTED"},
+	{"check says no", true, false, "OPEN ENLIST START do ACTED ABORT"},
+}
+
+// points are those before and after each step. The transaction is alone in its process, so
+// "the third do" names one call.
+func (s story) points() (list []string) {
+	seen := map[string]int{}
+	for step := range strings.FieldsSeq(s.steps) {
+		seen[step]++
+		stages := []string{"before-call", "after-call"}
+		if step == strings.ToUpper(step) {
+			stages = []string{"before-append", "after-apply", "after-append"}
+		}
+		for _, stage := range stages {
+			list = append(list, fmt.Sprintf("%s:%s@%d", stage, step, seen[step]))
+		}
+	}
+	return list
+}
+
+// played is what the client of a story knows in the end.
+type played struct {
+	id   string
+	slow bool // aborted by a limit of time, as may be on a busy machine
+	err  error
+}
+
+func (s story) play(ctx context.Context, a *agency) played {
+	if s.checked {
+		silence := errors.New("the client says no more")
+		id, err := a.hotel.bookLocally(ctx, a.client, 200*time.Millisecond, func(_ string, local *sql.Tx) error {
+			if s.commits {
+				if err := local.Commit(); err != nil {
+					return err
+				}
+			}
+			return silence
+		})
+		if errors.Is(err, silence) || givenUp(err) {
+			return played{id: id, slow: givenUp(err)}
+		}
+		return played{err: fmt.Errorf("the client did not come to its local commit: %w", err)}
+	}
+	told, err := a.submit(ctx, !s.commits)
+	switch {
+	case told == nil:
+		return played{err: err}
+	case told.Committed() && s.commits, told.Aborted() && !s.commits && told.Abort.Reason == "ACTION_REFUSED":
+		return played{id: told.ID}
+	case told.Aborted() && told.Abort.Reason == "PREPARED_TOO_LONG":
+		return played{id: told.ID, slow: true}
+	}
+	return played{err: fmt.Errorf("the client was told %+v, %+v", *told, told.Abort)}
+}
+
+// TestKillAroundActions: the coordinator kills itself before and after every record and call
+// of transactions with actions, and each ends as it would have without that.
+func TestKillAroundActions(t *testing.T) {
+	build(t)
+	var all sync.WaitGroup // they mostly wait for starts: t.Parallel would run only one for each core
+	for _, s := range stories {
+		all.Go(func() { t.Run(s.name, s.killEverywhere) })
+	}
+	all.Wait()
+}
+
+func (s story) killEverywhere(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(*rounds)*10*time.Minute)
+	defer cancel()
+	a := newAgency(ctx, t)
+	proc := a.serve(ctx, "coordinator", "--shards", "1")
+	a.register(ctx, proc.URL)
+	if !s.checked {
+		a.openDatabases(ctx, proc, build(t))
+	}
+	committed := map[string]bool{}
+	for range *rounds {
+		for _, point := range s.points() {
+			for !s.killAt(ctx, a, proc, point, committed) {
+				t.Log("too slow to come to", point)
+			}
+		}
+	}
+	for id, want := range committed { // no later start has done anything again
+		a.audit(ctx, id, want)
+	}
+	if !s.checked {
+		a.nothingInDoubt(ctx)
+	}
+	t.Logf("%d points", len(s.points()))
+}
+
+// killAt plays the story with one point armed, and audits it. Only a transaction that ran
+// out of time may miss the point.
+func (s story) killAt(ctx context.Context, a *agency, proc *serveproc.Process, point string, committed map[string]bool) (reached bool) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	defer func() {
+		if a.t.Failed() {
+			a.t.Fatalf("at %s\n%s", point, proc.Report(context.WithoutCancel(ctx)))
+		}
+	}()
+	proc.Kill()
+	a.ok(proc.Start(ctx, "ASSENT_FAILPOINT="+point))
+	result, astray := make(chan played, 1), make(chan struct{})
+	go func() {
+		p := s.play(ctx, a)
+		if result <- p; p.slow || p.err != nil {
+			close(astray)
+		}
+	}()
+	select {
+	case <-proc.Exited():
+		if reached = true; proc.ExitCode() != -1 {
+			a.t.Fatalf("the coordinator was not killed, but ended with exit code %d", proc.ExitCode())
+		}
+	case <-astray:
+		proc.Kill()
+	case <-ctx.Done():
+		a.t.Fatal("the point was never reached")
+	}
+	a.ok(proc.Start(ctx))
+	p := <-result
+	a.ok(p.err)
+	if p.id != "" { // else it was given up before the client heard that it had begun
+		committed[p.id] = s.commits && !p.slow
+		a.audit(ctx, p.id, committed[p.id])
+	}
+	a.ok(proc.Settled(ctx))
+	return reached
+}

@@ -1,0 +1,131 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/test/pgtest"
+)
+
+// TestSweepAsksItsOwnCluster: the agent's coordinator tells an address at which another cluster
+// is found. That one has never heard of the transaction that the agent has prepared a branch
+// of, and the agent must not take it for aborted.
+func TestSweepAsksItsOwnCluster(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	binary, dir := build(t), t.TempDir()
+	near := serve(ctx, t, binary, filepath.Join(dir, "near"))
+	far := serve(ctx, t, binary, filepath.Join(dir, "far"), "--advertise-http", near.URL)
+	if view, err := far.Get(ctx, "/v1/cluster"); err != nil || !strings.Contains(string(view), near.URL) {
+		t.Fatalf("the address is not told: %s, %v", view, err)
+	}
+	server := pgtest.Start(t)
+	if err := server.SQL(ctx, "postgres", "CREATE TABLE account (balance int)", "INSERT INTO account VALUES (100)"); err != nil {
+		t.Fatal(err)
+	}
+	address := freeAddress(t)
+	agent := &child{
+		log: filepath.Join(dir, "agent.log"), env: []string{"ASSENT_AGENT_DSN=" + server.DSN("postgres")},
+		args: []string{"agent", "postgres", "--service", "bank", "--listen", address, "--coordinator", far.URL, "--sweep-interval", "100ms", "--orphan-after", "1ms"},
+	}
+	agent.start(t, binary)
+	t.Cleanup(agent.kill)
+	registered(ctx, t, far, []string{"bank"})
+
+	voted := make(chan struct{}) // closed when the other service may vote
+	shop := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		if r.URL.Path == "/prepare" {
+			select {
+			case <-voted:
+			case <-r.Context().Done():
+			}
+		}
+		_, _ = io.WriteString(w, `{"vote":"yes"}`)
+	}))
+	t.Cleanup(shop.Close)
+	vote := sync.OnceFunc(func() { close(voted) })
+	t.Cleanup(vote) // or the shop would not close
+	send := func(method, path, body string) (string, error) {
+		req, err := http.NewRequestWithContext(ctx, method, far.URL+path, strings.NewReader(body))
+		if err != nil {
+			return "", err
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return "", err
+		}
+		defer resp.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		return string(text), err
+	}
+	put := fmt.Sprintf(`{"limits":{"prepare_timeout":"1m"},"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, shop.URL)
+	if text, err := send(http.MethodPut, "/v1/services/shop", put); err != nil || !strings.Contains(text, `"active"`) {
+		t.Fatal(text, err)
+	}
+	type outcome struct {
+		text string
+		err  error
+	}
+	ended := make(chan outcome, 1)
+	go func() {
+		text, err := send(http.MethodPost, "/v1/transactions", `{"timeout":"1m","wait":"completed","operations":[
+			{"service":"bank","payload":{"statements":[{"sql":"UPDATE account SET balance = balance - 30"}]}},{"service":"shop","payload":1}]}`)
+		ended <- outcome{text, err}
+	}()
+
+	await := func(what string, ok func() bool) {
+		t.Helper()
+		for !ok() {
+			select {
+			case <-ctx.Done():
+				t.Fatal("not reached: ", what)
+			case <-time.After(20 * time.Millisecond):
+			}
+		}
+	}
+	prepared := func() string {
+		n, err := server.Query(ctx, "postgres", "SELECT count(*) FROM pg_prepared_xacts")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.TrimSpace(n)
+	}
+	sweeps := func() (n int) {
+		resp, err := http.Get("http://" + address + "/metrics")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, after, _ := strings.Cut(string(text), "\nassent_agent_sweeps_total{service=\"bank\"} ")
+		if _, err := fmt.Sscan(after, &n); err != nil {
+			t.Fatalf("no sweeps in the metrics: %v", err)
+		}
+		return n
+	}
+	await("the branch is prepared", func() bool { return prepared() == "1" })
+	first := sweeps()
+	await("several sweeps have seen it", func() bool { return sweeps() >= first+5 })
+	if n := prepared(); n != "1" {
+		t.Errorf("%s branches are prepared", n)
+	}
+	vote()
+	if o := <-ended; o.err != nil || !strings.Contains(o.text, `"state":"committed"`) || strings.Contains(o.text, "hazard") {
+		t.Errorf("%s %v", o.text, o.err)
+	}
+	if b, err := server.Query(ctx, "postgres", "SELECT balance FROM account"); err != nil || strings.TrimSpace(b) != "70" {
+		t.Errorf("the balance is %s, %v", b, err)
+	}
+}

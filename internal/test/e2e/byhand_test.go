@@ -1,0 +1,43 @@
+package e2e
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/test/pgtest"
+)
+
+// TestBenchByHand: transactions of both kinds and the loop beside them are committed once, and measured.
+func TestBenchByHand(t *testing.T) {
+	r := benchByHand(t, 4, "--rounds", "1", "--duration", "300ms", "--warmup", "50ms")
+	for name, row := range map[string]*bench.ByHandRow{"loop": &r.Loop, "decided": &r.Decided, "completed": &r.Completed} {
+		if row.Transactions == 0 || row.TxnPerSecond <= 0 || row.P50 <= 0 || row.P50ToLoop <= 0 || row.RateToLoop <= 0 {
+			t.Errorf("%s: %+v", name, row)
+		}
+	}
+}
+
+// BenchmarkByHand is the table of docs/reference/performance.md.
+func BenchmarkByHand(b *testing.B) {
+	for _, clients := range []int{1, 16, 64} {
+		b.Run(fmt.Sprintf("%d_clients", clients), func(b *testing.B) {
+			for b.Loop() {
+				r := benchByHand(b, clients, "--rounds", "5", "--duration", "5s", "--warmup", "1s")
+				b.ReportMetric(r.Loop.P50, "loop_p50_ms")
+				b.ReportMetric(r.Loop.TxnPerSecond, "loop/s")
+				for name, row := range map[string]*bench.ByHandRow{"decided": &r.Decided, "completed": &r.Completed} {
+					b.ReportMetric(row.P50, name+"_p50_ms")
+					b.ReportMetric(row.P50ToLoop, name+"_p50_ratio")
+					b.ReportMetric(row.RateToLoop, name+"_rate_ratio")
+				}
+			}
+		})
+	}
+}
+
+func benchByHand(t testing.TB, clients int, flags ...string) *bench.ByHand {
+	t.Helper()
+	return benchReport[bench.ByHand](t, append([]string{"--concurrency", strconv.Itoa(clients), "--by-hand", pgtest.Start(t).DSN("postgres")}, flags...)...)
+}

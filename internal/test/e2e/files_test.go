@@ -1,0 +1,82 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
+)
+
+// TestIdleClients: more connections than the process may open files, held by clients that do
+// nothing, at every port. The log goes on, and so does who is served.
+func TestIdleClients(t *testing.T) {
+	binary, dir := build(t), t.TempDir()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	limited := filepath.Join(dir, "assent")
+	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n 256 && exec '%s' \"$@\"\n", binary), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	peer, err := serveproc.FreeAddress()
+	if err != nil {
+		t.Fatal(err)
+	}
+	proc := serve(ctx, t, limited, filepath.Join(dir, "data"), "--snapshot-bytes", "1MiB", "--node", "n1", "--peer", peer, "--cluster", "n1="+peer)
+	participant := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, map[bool]string{true: `{"vote":"yes"}`, false: `{}`}[r.URL.Path == "/prepare"])
+	}))
+	defer participant.Close()
+
+	client := &http.Client{Transport: &http.Transport{}}
+	defer client.CloseIdleConnections()
+	ask := func(method, path, body string) {
+		t.Helper()
+		r, err := http.NewRequestWithContext(ctx, method, proc.URL+path, strings.NewReader(body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Header.Set("Content-Type", "application/json")
+		a, err := client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, _ := io.ReadAll(a.Body)
+		_ = a.Body.Close()
+		if a.StatusCode != http.StatusOK {
+			t.Fatalf("%s %s: %d %.500s", method, path, a.StatusCode, text)
+		}
+	}
+	ask(http.MethodPut, "/v1/services/s", fmt.Sprintf(`{"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, participant.URL))
+	for _, address := range []string{strings.TrimPrefix(proc.URL, "http://"), peer} {
+		for range 300 {
+			c, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", address)
+			if err != nil {
+				break // the system's queue is full
+			}
+			defer func() { _ = c.Close() }()
+		}
+	}
+	submission := `{"operations":[{"service":"s","payload":"` + strings.Repeat("x", 100_000) + `","locks":[{"key":"k"}]}]}`
+	for range 50 { // five snapshots
+		ask(http.MethodPost, "/v1/transactions", submission)
+	}
+	client.CloseIdleConnections()
+	ask(http.MethodPost, "/v1/transactions", submission) // on a new connection
+	if text, _ := os.ReadFile(proc.LogFile()); !strings.Contains(string(text), "ulimit -n") {
+		t.Errorf("nothing is said of the limit:\n%s", text)
+	}
+	if code := proc.Terminate(); code != 0 {
+		t.Errorf("exit code %d", code)
+	}
+}

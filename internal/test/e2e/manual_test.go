@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
+)
+
+var codeBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```")
+
+// blocks are the code blocks of a page, of one language, that hold a text.
+func blocks(t *testing.T, page, language, holds string) []string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var found []string
+	for _, b := range codeBlock.FindAllStringSubmatch(string(text), -1) {
+		if b[1] == language && strings.Contains(b[2], holds) {
+			found = append(found, b[2])
+		}
+	}
+	if len(found) == 0 {
+		t.Fatalf("%s has no example with %q", page, holds)
+	}
+	return found
+}
+
+// abridges reports whether the decoded JSON value short equals full, except for omitted object fields.
+func abridges(short, full any) bool {
+	switch short := short.(type) {
+	case map[string]any:
+		fields, ok := full.(map[string]any)
+		for name, value := range short {
+			ok = ok && abridges(value, fields[name])
+		}
+		return ok
+	case []any:
+		items, ok := full.([]any)
+		return ok && slices.EqualFunc(short, items, abridges)
+	default:
+		return short == full
+	}
+}
+
+// TestManual runs the quickstart and the examples of the API reference and the Go client guide in one
+// shell, changing only the ports. It also compares the README's response with the real one.
+func TestManual(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	repo, err := filepath.Abs(filepath.Join("..", "..", ".."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	program := filepath.Join(dir, "main.go")
+	if err := os.WriteFile(program, []byte(blocks(t, "docs/guides/go-client.md", "go", "package main")[0]), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	quickstart := blocks(t, "docs/start/quickstart.md", "", "")
+	build, steps, cleanup := quickstart[0], quickstart[1:len(quickstart)-1], quickstart[len(quickstart)-1]
+	if build != "go build -o bin/assent ./cmd/assent\n" { // the symbolic link below replaces this step
+		t.Fatalf("the quickstart begins with %q instead of the build", build)
+	}
+	request := slices.Index(steps, blocks(t, "README.md", "", "curl ")[0])
+	if request < 0 {
+		t.Fatal("the README's request is not a step of the quickstart")
+	}
+	steps[request] = "{\n" + steps[request] + "} | tee response.json"
+	script := strings.Join([]string{
+		"set -euo pipefail",
+		strings.Join(steps, "\n"),
+		strings.Join(blocks(t, "docs/reference/api.md", "", "curl "), "\n"),
+		fmt.Sprintf("(cd '%s' && go run '%s')", repo, program),
+		cleanup,
+		"echo; echo all ended",
+	}, "\n")
+	if id := regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-7`).FindString(script); id != "" {
+		t.Errorf("an example names an id, %s…, which is too old once the coordinator has forgotten its first transaction", id)
+	}
+	var ports []string
+	for _, port := range []string{"7070", "7071", "7081", "7082"} {
+		address, err := serveproc.FreeAddress()
+		if err != nil {
+			t.Fatal(err)
+		}
+		ports = append(ports, "127.0.0.1:"+port, address)
+	}
+	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(must(t, released), filepath.Join(dir, "bin", "assent")); err != nil {
+		t.Fatal(err)
+	}
+	shell := exec.CommandContext(ctx, "bash", "-c", strings.NewReplacer(ports...).Replace(script))
+	shell.Dir, shell.Env = dir, append(os.Environ(), "ASSENT_URL=http://"+ports[1])
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that what it has started ends with it
+	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
+	shell.WaitDelay = time.Second
+	defer func() { _ = shell.Cancel() }()
+	out, err := shell.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for _, want := range []string{`{"ledger":"bank-a","account":1,"balance":70}`, `"reason":"VOTED_NO"`, "error: <nil>", "all ended"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("%s is missing", want)
+		}
+	}
+	if strings.Contains(string(out), "google.rpc.ErrorInfo") {
+		t.Error("an example is refused")
+	}
+	response, err := os.ReadFile(filepath.Join(dir, "response.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var shown, got any
+	err = errors.Join(json.Unmarshal([]byte(blocks(t, "README.md", "json", "")[0]), &shown), json.Unmarshal(response, &got))
+	if err != nil || !abridges(shown, got) {
+		t.Errorf("the README's response does not match %s (error: %v)", response, err)
+	}
+	if t.Failed() {
+		t.Logf("%s", out)
+	}
+}

@@ -1,0 +1,391 @@
+package actions
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
+)
+
+// book holds what the log records about a transaction. Its int fields are log indexes; 0 means not yet.
+type book struct {
+	begun     bool
+	called    bool // a do or undo has been sent
+	decision  sim.Decision
+	decidedAt int
+	decidedUs int64
+	decidedMs uint64
+	answered  []int // by branch: where the response to its do was recorded
+	doubted   []int
+	ended     []int
+	heldAt    int // where a hazard began to hold back the post-commit actions
+	freedAt   int // where an operator resolved that hazard
+	settled   []bool
+	dropped   bool
+}
+
+func newBook(parts int) book {
+	return book{answered: make([]int, parts), doubted: make([]int, parts), ended: make([]int, parts), settled: make([]bool, parts)}
+}
+
+// auditor checks the core's behavior against the log and the state of the services.
+type auditor struct {
+	w *world
+	// forgotten lists, per service, the increasing watermarks sent to it, each with the sender's applied
+	// index at that time.
+	forgotten map[string][]told
+	// held is true from a restore with a hold until the log records the release.
+	held bool
+}
+
+type told struct {
+	below txnid.ID
+	at    int
+}
+
+func newAuditor(w *world) auditor { return auditor{w: w, forgotten: map[string][]told{}} }
+
+func decisionOf(t *txn.Txn) sim.Decision {
+	switch {
+	case !t.Status.Decided():
+		return sim.Undecided
+	case t.Abort != nil:
+		return sim.Abort
+	}
+	return sim.Commit
+}
+
+// recorded processes an entry that has just been appended to the log.
+func (a *auditor) recorded(lines []string, effects []txn.Effect) {
+	for _, line := range lines {
+		if words := strings.Fields(line); words[0] == "RESOLVE" && words[len(words)-1] == "drop" {
+			if id, err := txnid.Parse(words[1]); err == nil {
+				a.w.byID[id].dropped = true
+			}
+		}
+	}
+	for i := range effects {
+		e := &effects[i]
+		a.checkHold(e)
+		j := a.w.byID[e.ID]
+		if j == nil {
+			continue
+		}
+		if e.Kind == txn.EffectWounded && !e.Waiting && j.called {
+			a.w.Fail("%s gives way although an action of it may be done, and it waits for nobody", a.w.short(j.id.String()))
+		}
+		if t := a.w.log.tip.Get(e.ID); t != nil {
+			a.follow(j, t)
+		}
+	}
+}
+
+// follow records the changes to a transaction and checks that they are justified.
+func (a *auditor) follow(j *job, t *txn.Txn) {
+	w, at := a.w, len(a.w.log.entries)
+	j.begun = true
+	if d := decisionOf(t); d != j.decision {
+		if j.decision != sim.Undecided {
+			w.Fail("%s was decided: %s, and is now: %s", w.short(j.id.String()), j.decision, d)
+		}
+		j.decision, j.decidedAt, j.decidedUs, j.decidedMs = d, at, w.NowUs(), t.DecidedMs
+		a.decided(j)
+		for i := len(t.Branches); i < len(j.parts); i++ { // the client never enlisted these branches
+			j.ended[i] = at
+		}
+	}
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		if b.Act != nil && b.Act.Progress == txn.Done && j.answered[i] == 0 {
+			if j.answered[i] = at; j.doubted[i] != 0 {
+				w.Hit(DoubtUndone)
+			}
+		}
+		if b.Act != nil && b.Act.Progress == txn.Doubted && j.doubted[i] == 0 {
+			j.doubted[i] = at
+		}
+		if b.Fate != txn.FateOpen && b.Fate != txn.FateFinishing && b.Fate != txn.FatePosted && j.ended[i] == 0 {
+			j.ended[i] = at
+			a.ends(j, i, b)
+		}
+	}
+	j.listed = j.listed || t.Status.Ended() && t.Marked()
+	held := t.Hazard() && t.Resolution == ""
+	switch {
+	case held && j.heldAt <= j.freedAt:
+		j.heldAt = at
+		if t.Posted() {
+			w.Hit(HeldBack)
+		}
+	case !held && j.heldAt > j.freedAt:
+		j.freedAt = at
+		if t.Posted() {
+			w.Hit(RanAfterAll)
+		}
+	}
+}
+
+// decided checks that a commit is justified by the state of every service.
+func (a *auditor) decided(j *job) {
+	w := a.w
+	if j.decision == sim.Abort {
+		w.Hit(Aborted)
+		return
+	}
+	w.Hit(Committed)
+	for i := range j.parts {
+		p := &j.parts[i]
+		o := p.service.row(j.id, uint32(i)).outcome
+		ready := o == sim.Done
+		if p.kind == 0 {
+			ready = o == sim.Prepared || o == sim.ReadOnly
+		}
+		if p.kind != txn.Retriable && p.kind != txn.Check && !ready && !p.byHand {
+			w.Fail("%s commits, and %s is %s", w.short(j.id.String()), w.name(j.id, uint32(i)), o)
+		}
+	}
+	if j.parts[0].kind == txn.Check && j.local != sim.Committed {
+		w.Fail("%s commits, and its client's own transaction has not", w.short(j.id.String()))
+	}
+}
+
+// ends checks that a branch that has ended according to the log has also ended at its service.
+func (a *auditor) ends(j *job, i int, b *txn.Branch) {
+	w, p, f := a.w, &j.parts[i], b.Fate
+	o := p.service.row(j.id, uint32(i)).outcome
+	wrong := false
+	switch {
+	case j.settled[i] || p.byHand:
+	case f == txn.FateDropped:
+		wrong = !j.dropped
+		w.Hit(Dropped)
+	case f == txn.FateHazardUnknown && p.kind == txn.Undoable: // left to an operator
+		wrong, p.byHand = j.doubted[i] == 0 || w.NowUs() < j.decidedUs+minute-5*second, true
+		w.Hit(DoubtHazard)
+	case f == txn.FateNeverContacted && p.kind == txn.Undoable:
+		if wrong = p.sent; b.Act.Progress == txn.Started {
+			w.Hit(NotContacted)
+		}
+	case p.kind == 0:
+		wrong = o == sim.Prepared
+	case p.kind == txn.Undoable && j.decision == sim.Abort:
+		wrong = o == sim.Done
+	case p.kind == txn.Retriable && j.decision == sim.Commit:
+		wrong = o != sim.Done
+	}
+	if wrong {
+		w.Fail("%s is over by the log, as %s, and is %s at its service", w.name(j.id, uint32(i)), f, o)
+	}
+}
+
+// over reports whether a branch no longer needs its keys.
+func (a *auditor) over(j *job, i int) bool {
+	p := &j.parts[i]
+	if p.kind == txn.Retriable || p.kind == txn.Check || p.byHand {
+		return true
+	}
+	if j.ended[i] == 0 {
+		return false
+	}
+	o := p.service.row(j.id, uint32(i)).outcome
+	return o != sim.Prepared && (o != sim.Done || j.decision == sim.Commit)
+}
+
+// forgets checks that a branch has ended before the watermark allows its service to delete the row.
+func (a *auditor) forgets(at ref, r *row) {
+	j := a.w.byID[at.id]
+	if j.ended[at.branch] == 0 && j.begun {
+		a.w.Fail("a service may forget %s, which is %s and not over", a.w.name(at.id, at.branch), r.outcome)
+	}
+}
+
+// called checks a call against the prefix of the log that the calling node has applied.
+func (a *auditor) called(n *node, c *shard.Call) {
+	w, j, i := a.w, a.w.byID[c.ID], int(c.Branch)
+	p := &j.parts[i]
+	known := func(entry int) bool { return entry != 0 && entry <= n.applied }
+	unless := func(ok bool, why string) {
+		if !ok {
+			w.Fail("node %d: %s of %s %s", n.index, c.Phase, w.name(c.ID, c.Branch), why)
+		}
+	}
+	unless(!n.sh.State().Held(), "while the shard is held")
+	decided := sim.Undecided
+	if known(j.decidedAt) {
+		decided = j.decision
+	}
+	switch c.Phase {
+	case shard.PhasePrepare:
+		unless(decided == sim.Undecided, "after the decision")
+		unless(a.ready(j, i, known), "before what it comes after")
+		return
+	case shard.PhaseCommit:
+		unless(decided == sim.Commit, "before COMMIT is in the log")
+		return
+	case shard.PhaseRollback:
+		unless(decided == sim.Abort, "before ABORT is in the log")
+		return
+	case shard.PhaseExecute:
+		unless(false, "which has nothing to execute")
+	case shard.PhaseDo, shard.PhaseUndo:
+	}
+	unless(len(c.Operations) == 1 && string(c.Operations[0]) == string(payload), "without its payload")
+	unless(!known(j.ended[i]), "which is over")
+	a.notForgotten(n, c)
+	j.called = true
+	switch {
+	case c.Phase == shard.PhaseUndo:
+		unless(decided == sim.Abort, "before ABORT is in the log")
+		unless(known(j.answered[i]) || p.service.sdk, "before the answer to its do is in the log")
+		for k := range j.parts {
+			unless(known(j.ended[k]) || known(j.doubted[k]) || !a.undoneBefore(j, k, i), "before that of "+w.name(c.ID, uint32(k)).String())
+		}
+	case p.kind == txn.Retriable:
+		unless(decided == sim.Commit, "before COMMIT is in the log")
+		unless(j.heldAt <= j.freedAt || !known(j.heldAt), "beside a hazard that nobody has resolved")
+		unless(w.time().WallMs >= j.decidedMs+p.delayMs, "too early")
+		for k := range j.parts {
+			if j.parts[k].kind != txn.Retriable || slices.Contains(p.after, uint32(k)) {
+				unless(known(j.ended[k]), "before the end of "+w.name(c.ID, uint32(k)).String())
+			}
+		}
+	default:
+		unless(n.sh.State().Get(c.ID).Branches[i].Act.Progress != txn.Idle, "before its start is in the log")
+		unless(!known(j.answered[i]), "which has answered")
+		unless(decided != sim.Commit, "after the commit")
+		if decided == sim.Undecided {
+			unless(a.ready(j, i, known), "before what it comes after")
+		} else {
+			unless(!p.service.sdk, "which can be undone without it")
+			w.Hit(AskedFirst)
+		}
+	}
+}
+
+// before returns the undoable action that immediately precedes branch i, or -1 if there is none. Actions
+// that run as part of their step precede all others.
+func (j *job) before(i int) int {
+	last := -1
+	for k := range j.parts {
+		if j.parts[k].kind == txn.Undoable && j.turn(k) < j.turn(i) && (last < 0 || j.turn(k) > j.turn(last)) {
+			last = k
+		}
+	}
+	return last
+}
+
+func (j *job) turn(k int) int {
+	if j.parts[k].now {
+		return k
+	}
+	return len(j.parts) + k
+}
+
+// notBefore reports whether k is an undoable action that is not ordered before i, or depends on one.
+func (j *job) notBefore(k, i int) bool {
+	p := &j.parts[k]
+	return p.kind == txn.Undoable && j.turn(k) >= j.turn(i) || slices.ContainsFunc(p.after, func(m uint32) bool { return j.notBefore(int(m), i) })
+}
+
+// ready reports whether every predecessor of branch i is prepared or done.
+func (a *auditor) ready(j *job, i int, known func(int) bool) bool {
+	p := &j.parts[i]
+	needs := slices.Clone(p.after)
+	if p.inOrder && !p.now {
+		for k := range j.parts {
+			if o := &j.parts[k]; (o.kind == 0 || o.kind == txn.Undoable) && !j.notBefore(k, i) {
+				needs = append(needs, uint32(k))
+			}
+		}
+	}
+	for _, k := range needs {
+		o := &j.parts[k]
+		yes := known(j.answered[k])
+		if o.kind == 0 {
+			has := o.service.row(j.id, k).outcome
+			overtaken := o.prepared && j.decidedAt != 0 && !known(j.decidedAt) // a newer leader has decided and ended the branch
+			yes = has == sim.Prepared || has == sim.ReadOnly || o.byHand || overtaken
+		}
+		if !yes {
+			return false
+		}
+	}
+	return true
+}
+
+// undoneBefore reports whether k must be compensated before i. That is the case if k names i as a
+// dependency, or if k follows i in any other way and it is too early for an undo to count as stuck.
+func (a *auditor) undoneBefore(j *job, k, i int) bool {
+	p := &j.parts[k]
+	if k == i || p.kind != txn.Undoable {
+		return false
+	}
+	return slices.Contains(p.after, uint32(i)) || j.behind(k, i) && a.w.NowUs() < j.decidedUs+minute
+}
+
+// behind reports whether k waits for i, directly or through other branches.
+func (j *job) behind(k, i int) bool {
+	leads := func(m uint32) bool { return int(m) == i || j.behind(int(m), i) }
+	p, before := &j.parts[k], j.before(k)
+	return slices.ContainsFunc(p.after, leads) || p.inOrder && before >= 0 && leads(uint32(before))
+}
+
+// notForgotten checks that no action is called after its service was allowed to forget it, as far as the
+// caller's prefix of the log shows.
+func (a *auditor) notForgotten(n *node, c *shard.Call) {
+	list := a.forgotten[c.Service]
+	for _, t := range list {
+		if t.at <= n.applied && c.ID.Less(t.below) {
+			a.w.Fail("node %d: %s of %s, which %s was told to forget", n.index, c.Phase, a.w.name(c.ID, c.Branch), c.Service)
+		}
+	}
+	if len(list) == 0 || list[len(list)-1].below.Less(c.Forgotten) {
+		a.forgotten[c.Service] = append(list, told{c.Forgotten, n.applied})
+	}
+}
+
+// settled reports whether nothing is left to do.
+func (a *auditor) settled() bool {
+	tip := a.w.log.tip
+	return tip.Live() == 0 && len(tip.Posted()) == 0 && tip.Hazards() == 0 && !tip.Held()
+}
+
+// final compares the state of the services with the log at the end of the run.
+func (a *auditor) final() {
+	w := a.w
+	if !a.settled() || w.log.tip.LockOwners() > 0 {
+		w.Fail("something does not end:\n%s", w.log.tip)
+	}
+	for _, j := range w.jobs {
+		if j.forked {
+			a.finalForked(j)
+			continue
+		}
+		if j.begun && j.parts[0].kind == txn.Check && (j.decision == sim.Commit) != (j.local == sim.Committed) {
+			w.Fail("%s is decided: %s, and its client's own transaction is %s", w.short(j.id.String()), j.decision, j.local)
+		}
+		for i := range j.parts {
+			p := &j.parts[i]
+			r := p.service.row(j.id, uint32(i))
+			if j.doubted[i] != 0 && p.byHand && !j.listed {
+				w.Fail("%s is left to an operator, and was never listed", w.name(j.id, uint32(i)))
+			}
+			if !j.fits(i) && !p.byHand || r.effects > 1 {
+				w.Fail("%s is decided: %s, but %s is %s, and was done %d times", w.short(j.id.String()), j.decision, w.name(j.id, uint32(i)), r.outcome, r.effects)
+			}
+		}
+	}
+}
+
+// fits reports whether the state of a branch at its service matches the decision in the log.
+func (j *job) fits(i int) bool {
+	p := &j.parts[i]
+	o := p.service.row(j.id, uint32(i)).outcome
+	if p.kind == 0 {
+		return o.Fits(j.decision, false) && o != sim.Prepared
+	}
+	return o.FitsAction(p.kind, j.decision) || p.kind == txn.Retriable && j.dropped && o == sim.Nothing
+}

@@ -1,0 +1,70 @@
+package actions
+
+import (
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// operator handles whatever does not end by itself. It releases a hold, resolves hazards, and settles
+// branches manually, first at the service and then at the coordinator.
+func (w *world) operator() {
+	if w.log.tip.Held() && w.Chance(30) {
+		w.ask(func(token shard.Token) shard.Event { return &shard.ReleaseHold{Token: token} })
+	}
+	for _, j := range w.jobs {
+		t := w.log.tip.Get(j.id)
+		if t == nil || !t.Status.Decided() {
+			continue
+		}
+		for i := range t.Branches {
+			if f := t.Branches[i].Fate; f == txn.FateFinishing || f == txn.FatePosted {
+				late := w.opt.SettleUs > 0 && w.NowUs() > j.decidedUs+w.opt.SettleUs+int64(j.parts[i].delayMs)*ms
+				if late && !w.healed || j.settled[i] {
+					j.settle(i, f)
+				}
+			}
+		}
+		if t.Status.Ended() && t.Marked() && w.Chance(50) {
+			posted := sim.Pick(w.Dice, shard.RunPosted, shard.DropPosted)
+			w.ask(func(token shard.Token) shard.Event {
+				return &shard.Resolve{Token: token, ID: j.id, Note: "seen", Posted: posted}
+			})
+		}
+	}
+}
+
+// settle ends a branch at its service and reports the resulting state to the coordinator.
+func (j *job) settle(i int, f txn.Fate) {
+	p := &j.parts[i]
+	r := p.service.row(j.id, uint32(i))
+	j.settled[i], p.byHand = true, true
+	switch {
+	case p.kind == 0 && (r.outcome == sim.Prepared || r.outcome == sim.Nothing):
+		r.outcome = sim.RolledBack
+		if j.decision == sim.Commit && j.w.Chance(80) {
+			r.outcome = sim.Committed
+		}
+	case f == txn.FatePosted && r.outcome == sim.Nothing && j.w.Chance(50):
+		r.outcome = sim.Done
+		r.effects++
+	case p.kind != 0 && r.outcome == sim.Nothing, p.kind == txn.Undoable && r.outcome == sim.Done && j.w.Chance(70):
+		r.outcome = sim.Undone
+	}
+	if p.kind != 0 {
+		j.w.Hit(SettledAction)
+	}
+	did := r.outcome == sim.Committed || r.outcome == sim.Done
+	j.w.Line("operator: %s is %s", j.w.name(j.id, uint32(i)), r.outcome)
+	j.w.ask(func(token shard.Token) shard.Event {
+		return &shard.Settle{Token: token, ID: j.id, Branch: uint32(i), Committed: did, Reason: "gone", Force: true}
+	})
+}
+
+// ask sends one request to the leader, without retrying.
+func (w *world) ask(ev func(shard.Token) shard.Event) {
+	w.lastToken++
+	if n := w.nodes[w.log.leader]; n.sh != nil {
+		n.step(ev(w.lastToken))
+	}
+}

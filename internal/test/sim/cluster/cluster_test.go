@@ -1,0 +1,21 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/test/sim"
+)
+
+// TestSeeds runs a batch of seeds. Each must keep every invariant, and together
+// they must meet every situation.
+func TestSeeds(t *testing.T) {
+	sim.Seeds(t, 300, Run).MustMeet(slices.Concat(ofClients, situations)...)
+}
+
+// TestSameSeed: a seed is a run.
+func TestSameSeed(t *testing.T) { sim.SameSeed(t, 16, Run) }
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -1,0 +1,73 @@
+package cluster
+
+import (
+	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/test/sim/sessions"
+)
+
+// The situations that a batch of seeds must reach, in addition to ofClients.
+var (
+	situations sim.Situations
+
+	Nodes   = situations.New("nodes")
+	Entries = situations.New("log entries")
+
+	Elected                   = situations.New("leader elected")
+	ElectedBeforeFirstCommit  = situations.New("leader change between decision and first commit call")
+	ElectedBetweenCommits     = situations.New("leader change between first and last commit")
+	LedWithOpen               = situations.New("led with open transactions")
+	LeadRepeated              = situations.New("LEAD lost and repeated in its term")
+	FlipsMerged               = situations.New("shard heard of two leaderships as of one")
+	Transferred               = situations.New("leadership handed over")
+	LeaseLost                 = situations.New("leader heard no majority and stepped down")
+	PreVoteRefused            = situations.New("pre-vote refused while a leader is heard")
+	RemovedNotHeard           = situations.New("vote asked for by no member")
+	NonVoterNotElected        = situations.New("vote asked for by who is no voter as far as is known")
+	ProposalFailed            = situations.New("proposal failed")
+	ProposalDoubled           = situations.New("proposal appended again in a later term")
+	CommittedAfterDeposed     = situations.New("proposal committed after its leader was deposed")
+	DecidedAfterDeposed       = situations.New("decision committed after its leader was deposed")
+	TailOverwritten           = situations.New("conflicting tail overwritten")
+	ConfigOverwritten         = situations.New("configuration overwritten")
+	UnsyncedLost              = situations.New("unsynced tail lost at a crash")
+	AllRestarted              = situations.New("all nodes restarted at once")
+	StaleEntryIgnored         = situations.New("entry of another term ignored")
+	SecondDecisionIgnored     = situations.New("second decision ignored")
+	AbortBeatBegin            = situations.New("ABORT(id) of one leader beat the BEGIN that another was asked for")
+	RevokedTooLate            = situations.New("one-phase transaction revoked, but committed before")
+	SnapshotSent              = situations.New("snapshot installed")
+	SnapshotWithOpenInstalled = situations.New("snapshot with open transactions installed")
+	OwnSnapshotWithOpen       = situations.New("own snapshot with open transactions restored")
+	RestoredWhileLeading      = situations.New("snapshot installed where the shard believed to lead")
+	ZombieCalled              = situations.New("deposed leader called a participant")
+	ZombieMessaged            = situations.New("deposed leader sent a message to another shard")
+	ZombieTold                = situations.New("deposed leader answered a client")
+	ZombieRefused             = situations.New("participant refused a deposed leader by its term")
+	PartitionFull             = situations.New("full partition")
+	PartitionMinority         = situations.New("minority cut off")
+	PartitionBridge           = situations.New("bridge")
+	PartitionOneWay           = situations.New("one-way partition")
+	MinorityRefused           = situations.New("minority refused a request")
+	NoLeaderRefused           = situations.New("request refused for want of a leader")
+	Forwarded                 = situations.New("request forwarded")
+	TerminalToldByFollower    = situations.New("outcome told by a follower")
+	MessageAtNonLeader        = situations.New("message between shards came to a follower")
+	BothSidesFailedOver       = situations.New("both sides of a cross-shard lock failed over")
+	ClaimAfterRelease         = situations.New("late lock request after its release")
+	MembersChangedWithOpen    = situations.New("members changed with open transactions")
+	LearnerPromoted           = situations.New("learner promoted")
+	VoterRemoved              = situations.New("voter removed")
+	LeaderRemoved             = situations.New("leader removed itself")
+	GoneRemoved               = situations.New("dead member removed")
+	NodeReplaced              = situations.New("node lost for ever and replaced")
+	ClocksDiffer              = situations.New("node with a wrong clock")
+	ClocksFarApart            = situations.New("node with a clock that is wrong by minutes or hours")
+	ClockJumped               = situations.New("wall clock jumped")
+	WaitGivenUp               = situations.New("wait given up")
+	Forgotten                 = situations.New("transaction forgotten")
+)
+
+// ofClients lists the client and participant situations that a batch must also reach.
+var ofClients = sim.Situations{
+	sessions.Committed, sessions.Aborted, sessions.Unknown, sessions.Questioned, sessions.Untimely, sessions.Overloaded, sessions.OldTerm, sessions.Revoked, sessions.Verified,
+}

@@ -1,0 +1,160 @@
+package single
+
+import (
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// told checks a response to a client.
+func (a *auditor) told(q *request, rep *shard.Reply) {
+	if rep.Err == nil && rep.View == nil && rep.Service == nil {
+		a.w.Fail("an answer that says nothing")
+	}
+	if rep.View != nil {
+		a.toldState(q, rep)
+	}
+	if rep.Err != nil {
+		a.refused(q, rep.Err)
+	}
+}
+
+func (a *auditor) toldState(q *request, rep *shard.Reply) {
+	t := &rep.View.Txn
+	r := a.rec(t.ID)
+	applied := a.h.log.applied
+	if t.ID != q.id {
+		a.w.Fail("asked for %s, told of %s", short(q.id), short(t.ID))
+	}
+	if r.beginIndex > applied || !r.begun && r.decision == sim.Undecided {
+		a.w.Fail("told %s of %s before its record is applied", t.Status, short(r.id))
+	}
+	known := r.decision
+	if r.decisionIndex > applied {
+		known = sim.Undecided
+	}
+	switch {
+	case t.Status == txn.Committing || t.Status == txn.Committed:
+		if known == sim.Commit {
+			break
+		}
+		if !r.onePhase || r.decision == sim.Abort || len(r.branches) != 1 || r.branches[0].effects == 0 {
+			a.w.Fail("told %s of %s, which the log does not say", t.Status, short(r.id))
+		}
+		r.toldCommitted = true
+	case t.Status.Decided() && known != sim.Abort:
+		a.w.Fail("told %s of %s before that decision is durable and applied", t.Status, short(r.id))
+	case !t.Status.Decided():
+		// A response may be slightly stale, but a status response must not predate its request.
+		if q.kind == reqGet && !q.givenUp && q.decided {
+			a.w.Fail("told %s of %s, which was decided before the question", t.Status, short(r.id))
+		}
+		if q.kind == reqGet && !q.givenUp && a.h.log.ordinal <= q.proposals {
+			a.w.Fail("told %s of %s without a record proposed after the question", t.Status, short(r.id))
+		}
+	}
+	for i := range r.branches { // a one-phase outcome is reported before it is recorded
+		if b := &r.branches[i]; t.Status.Ended() && known != sim.Undecided && r.awaits(b) && !b.ackSeen {
+			a.w.Fail("told %s of %s, which %s has not acknowledged", t.Status, short(r.id), b.service)
+		}
+	}
+	for i := range rep.View.Branches {
+		for _, v := range rep.View.Branches[i].Results {
+			if string(v) != resultOf(t.Branches[i].Service) {
+				a.w.Fail("%s is told the result %s for its branch at %s", short(r.id), v, t.Branches[i].Service)
+			}
+		}
+	}
+	if q.kind == reqSubmit && rep.Err == nil { // an id conflict also carries a view of the transaction
+		a.submitTold(q, rep, r)
+	}
+	if q.kind == reqSettle && !q.givenUp {
+		a.settleTold(q, rep, r)
+	}
+	if rep.Err == nil && q.kind == reqRollback && !q.givenUp && known != sim.Abort {
+		a.w.Fail("rollback of %s answered with %s", short(r.id), t.Status)
+	}
+	if rep.Err == nil && q.kind == reqGet && !q.givenUp && r.onePhase && t.Status == txn.Preparing {
+		a.w.Fail("status of one-phase transaction %s told while its participant is asked", short(r.id))
+	}
+}
+
+func (a *auditor) submitTold(q *request, rep *shard.Reply, r *record) {
+	t := &rep.View.Txn
+	if r.begun && r.digest != q.body.digest {
+		a.w.Fail("%s was begun with another body, but this one is told %s", short(r.id), t.Status)
+	}
+	if t.NeverBegun {
+		a.w.Hit(AbortBeatBegin)
+	}
+	if rep.View.Repeated {
+		a.w.Hit(RepeatAnswered)
+	}
+	switch {
+	case q.givenUp:
+	case q.wait == shard.WaitDecided && !t.Status.Decided(),
+		q.wait == shard.WaitCompleted && !t.Status.Ended():
+		a.w.Fail("submission of %s (wait mode %d) told %s", short(r.id), q.wait, t.Status)
+	}
+}
+
+// refused checks an error response.
+func (a *auditor) refused(q *request, err *reason.Error) {
+	w := a.w
+	r := a.rec(q.id)
+	applied := a.h.log.applied
+	// kept is true if the process must have a record, given the entries that it has applied.
+	kept := r.begun && r.beginIndex <= applied || r.decision != sim.Undecided && r.decisionIndex <= applied
+	kept = kept && !r.forgotten
+	switch err.Code {
+	case reason.NotFound:
+		w.Hit(NotFoundTold)
+		if q.begun && !r.forgotten {
+			w.Fail("told that %s is not found, but its record was durable before the question", short(q.id))
+		}
+		if a.h.log.ordinal <= q.proposals {
+			w.Fail("told that %s is not found without a record proposed after the question", short(q.id))
+		}
+	case reason.IDExpired:
+		switch {
+		case q.kind == reqSubmit && r.begun:
+			w.Hit(WatermarkRefusedRetry)
+		case q.kind == reqGet && r.forgotten:
+			w.Hit(ForgottenAsked)
+		}
+		if kept {
+			w.Fail("told that %s is expired, but its record is kept", short(q.id))
+		}
+		if !a.h.log.oracle.Past(q.id) {
+			w.Fail("told that %s is expired, but it is above the watermark", short(q.id))
+		}
+	case reason.IDConflict:
+		w.Hit(ConflictRefused)
+		if !r.begun || r.digest == q.body.digest {
+			w.Fail("conflict told for the body that began %s", short(q.id))
+		}
+	case reason.IDFromFuture:
+		w.Hit(FutureIDRefused)
+	case reason.Overloaded:
+		w.Hit(RequestOverloaded)
+	case reason.OutcomeUnknown:
+		w.Hit(OutcomeUnknownTold)
+	case reason.AlreadyCommitted:
+		w.Hit(RollbackTooLate)
+		if !(r.decision == sim.Commit && r.decisionIndex <= applied) && !r.onePhase {
+			w.Fail("told that %s is committed, which the log does not say", short(q.id))
+		}
+	case reason.ServiceDraining, reason.UnknownService:
+		if q.kind == reqSubmit {
+			w.Hit(map[bool]sim.Situation{true: DrainRefusedBegin, false: OutdatedGenerationRefused}[err.Code == reason.ServiceDraining])
+			if q.begun && r.begun && !r.forgotten {
+				w.Fail("%s refused with %s, but it has begun", short(q.id), err.Code)
+			}
+		}
+	case reason.NotLeader, reason.OnePhasePending, reason.NotAHazard, reason.InvalidService,
+		reason.NotDecided, reason.BranchEnded, reason.AlreadySettled, reason.StillAnswers, reason.UpgradePending:
+	default:
+		w.Fail("unforeseen answer %s", err)
+	}
+}
