@@ -29,22 +29,22 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
 	cluster  = "c0ffee00c0ffee00c0ffee00c0ffee00"
-	deadline = 20 * time.Second // for what must happen; never reached by a passing test
+	deadline = 20 * time.Second // upper bound for waits; a passing test never reaches it
 )
 
-// bed is one server; tests use databases of their own in it.
-type bed struct {
+// fixture is a server in which each test creates its own database.
+type fixture struct {
 	*pgtest.Cluster
 	made atomic.Int32
 }
 
 // TestAgent starts one server for all tests that can share it.
 func TestAgent(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
-	for name, test := range map[string]func(*testing.T, *bed){
+	b := &fixture{Cluster: pgtest.Start(t)}
+	for name, test := range map[string]func(*testing.T, *fixture){
 		"conforms": conforms, "statements": statements, "refusals are durable": refusalsAreDurable, "expectations": expectations,
-		"results": results, "read only": readOnly, "one trip": oneTrip, "forgotten behind the script": forgottenBehindScript, "duplicates": duplicates, "too few arguments": tooFewArguments, "wrong digest after a restart": wrongDigest,
-		"serialization": serialization40001, "locks": locks, "foreign transactions": foreign, "ended by hand": endedByHand,
+		"results": results, "read only": readOnly, "one trip": oneTrip, "forgotten during the fast path": forgottenDuringFastPath, "duplicates": duplicates, "too few arguments": tooFewArguments, "wrong digest after a restart": wrongDigest,
+		"serialization": serialization40001, "locks": locks, "foreign transactions": foreign, "ended manually": endedManually,
 		"lost connections": lostConnections, "crashes": crashes, "names": hostileIDs,
 		"outlives its call": outlivesItsCall, "executes": executes, "executes reads": executesReads, "execute refusals": executeRefusals, "execute locks": executeLocks,
 		"execute session killed": executeSessionKilled, "execute agent restarts": executeAgentRestarts, "execute limits": executeLimits, "one connection": oneConnection, "execute over HTTP": executeOverHTTP,
@@ -58,8 +58,8 @@ func TestAgent(t *testing.T) {
 	}
 }
 
-// database is a fresh one with a table to work on, and its DSN.
-func (b *bed) database(t *testing.T) string {
+// database creates a database with the test tables and returns its DSN.
+func (b *fixture) database(t *testing.T) string {
 	t.Helper()
 	name := fmt.Sprint("test", b.made.Add(1))
 	if err := b.SQL(t.Context(), "postgres", "CREATE DATABASE "+name); err != nil {
@@ -73,8 +73,8 @@ func (b *bed) database(t *testing.T) string {
 	return b.DSN(name)
 }
 
-// dress makes an agent of a database, which is reached by its methods alone.
-func dress(t *testing.T, dsn string, edit func(*agent.Settings, *Settings)) (*agent.Agent, *prometheus.Registry) {
+// openAgent opens an agent without a listener; tests call its methods directly.
+func openAgent(t *testing.T, dsn string, edit func(*agent.Settings, *Settings)) (*agent.Agent, *prometheus.Registry) {
 	t.Helper()
 	s := &Settings{DSN: dsn, LockTimeout: 300 * time.Millisecond}
 	all := &agent.Settings{Service: "bank", Database: s, Coordinator: "http://127.0.0.1:1"}
@@ -92,18 +92,18 @@ func dress(t *testing.T, dsn string, edit func(*agent.Settings, *Settings)) (*ag
 
 func start(t *testing.T, dsn string, edit func(*Settings)) *database {
 	t.Helper()
-	a, _ := dress(t, dsn, func(_ *agent.Settings, s *Settings) {
+	a, _ := openAgent(t, dsn, func(_ *agent.Settings, s *Settings) {
 		if edit != nil {
 			edit(s)
 		}
 	})
-	return base(a)
+	return databaseOf(a)
 }
 
-func base(a *agent.Agent) *database { return a.Resource().(*database) } //nolint:forcetypeassert // Open has made it
+func databaseOf(a *agent.Agent) *database { return a.Resource().(*database) } //nolint:forcetypeassert // created by Open
 
-// try opens a database that is to be refused.
-func try(ctx context.Context, dsn string) error {
+// tryOpen opens and closes an agent, and returns the error.
+func tryOpen(ctx context.Context, dsn string) error {
 	a, err := agent.Open(ctx, &agent.Settings{Service: "a", Database: &Settings{DSN: dsn}, Coordinator: "http://127.0.0.1:1"}, "http://127.0.0.1:2", nil, slog.New(slog.DiscardHandler))
 	if err == nil {
 		a.Close()
@@ -121,7 +121,7 @@ func open(t *testing.T, dsn string) *sql.DB {
 	return db
 }
 
-func ask[T any](t *testing.T, db *sql.DB, query string, args ...any) (v T) {
+func queryValue[T any](t *testing.T, db *sql.DB, query string, args ...any) (v T) {
 	t.Helper()
 	if err := db.QueryRowContext(t.Context(), query, args...).Scan(&v); err != nil {
 		t.Fatalf("%s: %v", query, err)
@@ -129,7 +129,7 @@ func ask[T any](t *testing.T, db *sql.DB, query string, args ...any) (v T) {
 	return v
 }
 
-func do(t *testing.T, db *sql.DB, statement string) {
+func mustExec(t *testing.T, db *sql.DB, statement string) {
 	t.Helper()
 	if _, err := db.ExecContext(t.Context(), statement); err != nil {
 		t.Fatalf("%s: %v", statement, err)
@@ -178,10 +178,10 @@ const take5 = `{"sql":"UPDATE account SET balance = balance - $1 WHERE id = $2",
 
 func prepared(t *testing.T, db *sql.DB) int {
 	t.Helper()
-	return ask[int](t, db, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()`)
+	return queryValue[int](t, db, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()`)
 }
 
-func conforms(t *testing.T, b *bed) {
+func conforms(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	var a *database
@@ -222,8 +222,8 @@ func conforms(t *testing.T, b *bed) {
 	})
 }
 
-// What a payload may say, and what is told about one that it may not.
-func statements(t *testing.T, b *bed) {
+// Invalid payloads are rejected with their cause.
+func statements(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	for payload, reason := range map[string]string{
@@ -242,6 +242,8 @@ func statements(t *testing.T, b *bed) {
 		op(`{"sql":"SET search_path = x"}`):                                           "begins and ends the transaction",
 		op(`{"sql":"UPDATE account SET note = 'x'; COMMIT"}`):                         "42601",
 		op(`{"sql":"UPDATE nothing SET x = 1"}`):                                      "42P01",
+		op(`{"sql":"UPDATE account SET balance = ? WHERE id = 1","args":[1]}`):        "use $1, $2",
+		`{"commands":[{"op":"get","key":"a"}]}`:                                       "for a Redis agent",
 		op(`{"sql":"SELEC 1"}`):                                                       "42601",
 		op(`{"sql":"UPDATE account SET balance = $1 WHERE id = 1","args":["many"]}`):  "22P02",
 		op(`{"sql":"UPDATE account SET balance = 1 WHERE id = $1","args":[1,2]}`):     "operations[0].statements[0]",
@@ -253,10 +255,10 @@ func statements(t *testing.T, b *bed) {
 	} {
 		vote(t, a, prepareCall(newID(), payload), "no", reason)
 	}
-	if n := ask[int](t, db, `SELECT sum(balance) FROM account`); n != 1000 || prepared(t, db) != 0 {
+	if n := queryValue[int](t, db, `SELECT sum(balance) FROM account`); n != 1000 || prepared(t, db) != 0 {
 		t.Errorf("refused statements left %d, %d prepared", n, prepared(t, db))
 	}
-	// Values of every kind arrive as what they are.
+	// Arguments of every JSON type keep their value.
 	id := newID()
 	vote(t, a, prepareCall(id, op(
 		`{"sql":"UPDATE account SET balance = $1, note = $2 WHERE id = $3","args":[9007199254740993,"it's \"ü\" ; --",1]}`,
@@ -267,34 +269,34 @@ func statements(t *testing.T, b *bed) {
 		`{"sql":"WITH a AS (SELECT 6 AS id) UPDATE account SET note = 'with' FROM a WHERE account.id = a.id","expect":{"rows":1}}`,
 	)), "yes", "")
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-	got := ask[string](t, db, `SELECT string_agg(coalesce(note, 'NULL'), '|' ORDER BY id) FROM account WHERE id < 7`)
+	got := queryValue[string](t, db, `SELECT string_agg(coalesce(note, 'NULL'), '|' ORDER BY id) FROM account WHERE id < 7`)
 	if want := `it's "ü" ; --|NULL|[1, {"b": 2}]true|semicolon|comment|with`; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	if n := ask[int64](t, db, `SELECT balance FROM account WHERE id = 1`); n != 9007199254740993 {
+	if n := queryValue[int64](t, db, `SELECT balance FROM account WHERE id = 1`); n != 9007199254740993 {
 		t.Errorf("a large number arrived as %d", n)
 	}
 }
 
-func refusalsAreDurable(t *testing.T, b *bed) {
+func refusalsAreDurable(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	for _, onePhase := range []bool{false, true} {
 		c := prepareCall(newID(), op(`{"sql":"UPDATE account SET balance = balance - 200 WHERE id = 1"}`))
 		c.OnePhase = onePhase
 		vote(t, a, c, "no", "23514")
-		do(t, db, `UPDATE account SET balance = 1000 WHERE id = 1`) // now it could
+		mustExec(t, db, `UPDATE account SET balance = 1000 WHERE id = 1`) // the statement would now succeed
 		vote(t, a, c, "no", "23514")
 		again := start(t, dsn, nil)
 		vote(t, again, c, "no", "23514")
-		do(t, db, `UPDATE account SET balance = 100 WHERE id = 1`)
+		mustExec(t, db, `UPDATE account SET balance = 100 WHERE id = 1`)
 	}
 }
 
-func expectations(t *testing.T, b *bed) {
+func expectations(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
-	vote(t, a, prepareCall(newID(), op(take5)), "yes", "") // binds the cluster: from here on in one trip
+	vote(t, a, prepareCall(newID(), op(take5)), "yes", "") // binds the cluster, which enables the fast path
 	for i := range 3 {
 		none := `{"sql":"UPDATE account SET balance = 0 WHERE id = 77","expect":{"rows":1}}`
 		two := `{"sql":"DELETE FROM account WHERE id IN (8, 9)","expect":{"rows":1}}`
@@ -306,12 +308,12 @@ func expectations(t *testing.T, b *bed) {
 			t.Fatalf("round %d: %d transactions are prepared, want the first alone", i, n)
 		}
 	}
-	if n := ask[int](t, db, `SELECT count(*) FROM effect`); n != 0 {
+	if n := queryValue[int](t, db, `SELECT count(*) FROM effect`); n != 0 {
 		t.Errorf("%d effects of refused branches", n)
 	}
 }
 
-func results(t *testing.T, b *bed) {
+func results(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a := start(t, dsn, nil)
 	id := newID()
@@ -335,31 +337,31 @@ func results(t *testing.T, b *bed) {
 	finish(t, a, id, participant.PhaseRollback, participant.OutcomeRolledBack)
 }
 
-func readOnly(t *testing.T, b *bed) {
+func readOnly(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	v := vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT balance FROM account WHERE id = $1","args":[1]}`)), "read_only", "")
 	if len(v.Results) != 1 || !strings.Contains(string(v.Results[0]), `"balance":100`) || prepared(t, db) != 0 {
 		t.Errorf("%s, %d prepared", v.Results, prepared(t, db))
 	}
-	// What looks like a query and writes is no read-only branch.
-	do(t, db, `CREATE FUNCTION spend() RETURNS bigint LANGUAGE sql AS 'UPDATE account SET balance = balance - 7 WHERE id = 2 RETURNING balance'`)
+	// A query that writes does not vote read_only.
+	mustExec(t, db, `CREATE FUNCTION spend() RETURNS bigint LANGUAGE sql AS 'UPDATE account SET balance = balance - 7 WHERE id = 2 RETURNING balance'`)
 	for _, text := range []string{"SELECT spend()", "SELECT balance FROM account WHERE id = 2 FOR UPDATE"} {
 		id := newID()
 		vote(t, a, prepareCall(id, op(`{"sql":"`+text+`"}`)), "yes", "")
 		finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 	}
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 2`); n != 93 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 2`); n != 93 {
 		t.Errorf("balance %d, want 93", n)
 	}
 }
 
-// The fast road is taken, leaves its session clean, and agrees with the slow one.
-func oneTrip(t *testing.T, b *bed) {
+// The fast path is used, leaves its session clean, and agrees with the SDK's path.
+func oneTrip(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, func(s *Settings) { s.MaxConnections = 1 }), open(t, dsn)
 	vote(t, a, prepareCall(newID(), op(take5)), "yes", "") // the first binds the cluster
-	do(t, db, `UPDATE account SET balance = 1000 WHERE id > 1`)
+	mustExec(t, db, `UPDATE account SET balance = 1000 WHERE id > 1`)
 	for i := range 30 {
 		id, account := newID(), 2+i%9
 		good := op(fmt.Sprintf(`{"sql":"UPDATE account SET balance = balance - 1 WHERE id = $1","args":[%d],"expect":{"rows":1}}`, account))
@@ -372,27 +374,27 @@ func oneTrip(t *testing.T, b *bed) {
 		}
 		finish(t, a, id, phase, want)
 	}
-	if n := ask[int](t, db, `SELECT sum(balance) FROM account WHERE id > 1`); n != 9000-20 {
+	if n := queryValue[int](t, db, `SELECT sum(balance) FROM account WHERE id > 1`); n != 9000-20 {
 		t.Errorf("sum %d, want %d", n, 9000-20)
 	}
 	if fast, slow := testutil.ToFloat64(a.metrics.fast), testutil.ToFloat64(a.metrics.slow); fast != 30 || slow != 30 {
 		t.Errorf("%v branches in one trip and %v not, want 30 and 30", fast, slow)
 	}
-	// More texts than are remembered.
+	// More statements than the cache holds.
 	for i := range maxTexts + 20 {
 		id := newID()
 		vote(t, a, prepareCall(id, op(fmt.Sprintf(`{"sql":"UPDATE account SET balance = balance + 0 WHERE id = 3 /* %d */"}`, i))), "yes", "")
 		finish(t, a, id, participant.PhaseRollback, participant.OutcomeRolledBack)
 	}
-	if n := ask[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in%'`); n != 0 {
+	if n := queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in%'`); n != 0 {
 		t.Errorf("%d sessions are left in a transaction", n)
 	}
 }
 
-// A late prepare waits for the row of a tombstone, which goes meanwhile because its
-// transaction is forgotten. The guard behind it must see that, at every level.
-func forgottenBehindScript(t *testing.T, b *bed) {
-	for level := range isolations {
+// A late prepare waits for a tombstone, which is then deleted because its transaction is
+// forgotten. The watermark check must see that at every isolation level.
+func forgottenDuringFastPath(t *testing.T, b *fixture) {
+	for _, level := range []string{"serializable", "repeatable read", "read committed"} {
 		dsn := b.database(t)
 		db := open(t, dsn)
 		a := start(t, dsn, func(s *Settings) { s.Isolation, s.LockTimeout = level, 20*time.Second })
@@ -416,30 +418,30 @@ func forgottenBehindScript(t *testing.T, b *bed) {
 		}
 		done := make(chan bool, 1)
 		go func() {
-			ok, _ := a.inOneTrip(context.WithoutCancel(t.Context()), &script, work)
+			ok, _ := a.prepareInOneTrip(context.WithoutCancel(t.Context()), &script, work)
 			done <- ok
 		}()
 		eventually(t, func() error {
-			if ask[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) != 1 {
+			if queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) != 1 {
 				return errors.New("nobody waits for the row")
 			}
 			return nil
 		})
-		do(t, db, `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (1, 0, 'ff'), (0, 0, '')
+		mustExec(t, db, `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (1, 0, 'ff'), (0, 0, '')
 			ON CONFLICT (shards, shard) DO UPDATE SET forgotten = excluded.forgotten`)
 		if err := lock.Rollback(); err != nil {
 			t.Fatal(err)
 		}
-		if <-done || ask[int](t, db, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database() AND gid LIKE '%' || $1 || '%'`, id) != 0 {
+		if <-done || queryValue[int](t, db, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database() AND gid LIKE '%' || $1 || '%'`, id) != 0 {
 			t.Errorf("%q: a forgotten transaction was prepared", level)
 		}
 		vote(t, a, prepareCall(id, op(take5)), "no", "ended")
 	}
 }
 
-// A statement that names more parameters than it has arguments must not find those
-// of the guard.
-func tooFewArguments(t *testing.T, b *bed) {
+// A statement with more placeholders than arguments must not see the parameters
+// of the agent's own statements.
+func tooFewArguments(t *testing.T, b *fixture) {
 	a := start(t, b.database(t), nil)
 	vote(t, a, prepareCall(newID(), op(take5)), "yes", "")
 	for _, sql := range []string{`{"sql":"UPDATE account SET note = $2 WHERE id = $1","args":[7]}`, `{"sql":"UPDATE account SET note = $3::text WHERE id = 8","expect":{"rows":1}}`} {
@@ -447,8 +449,8 @@ func tooFewArguments(t *testing.T, b *bed) {
 	}
 }
 
-// Duplicates at the same time, in two processes, execute once.
-func duplicates(t *testing.T, b *bed) {
+// Concurrent duplicates in two processes execute once.
+func duplicates(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	agents := []*database{start(t, dsn, nil), start(t, dsn, nil)}
 	db := open(t, dsn)
@@ -475,13 +477,13 @@ func duplicates(t *testing.T, b *bed) {
 		}
 		finish(t, agents[1], id, participant.PhaseCommit, participant.OutcomeCommitted)
 		finish(t, agents[0], id, participant.PhaseCommit, participant.OutcomeCommitted)
-		if n := ask[int](t, db, `SELECT count(*) FROM effect WHERE marker = $1`, id); n != 1 {
+		if n := queryValue[int](t, db, `SELECT count(*) FROM effect WHERE marker = $1`, id); n != 1 {
 			t.Fatalf("%d effects, want 1", n)
 		}
 	}
 }
 
-func wrongDigest(t *testing.T, b *bed) {
+func wrongDigest(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a := start(t, dsn, nil)
 	vote(t, a, prepareCall(newID(), op(`{"sql":"UPDATE account SET note = 'bound' WHERE id = 10"}`)), "yes", "")
@@ -496,7 +498,7 @@ func wrongDigest(t *testing.T, b *bed) {
 
 // Work that conflicts with a prepared branch gets no vote until that one has ended, unless waiting
 // might deadlock across databases: then the older transaction votes a retryable no.
-func serialization40001(t *testing.T, b *bed) {
+func serialization40001(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	// Write skew: each reads what the other writes. The one that is prepared cannot
@@ -524,17 +526,17 @@ func serialization40001(t *testing.T, b *bed) {
 	if v := vote(t, a, mayWait, "no", "rolled back"); v.Retryable {
 		t.Errorf("after its rollback: %+v", v)
 	}
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 {
 		t.Errorf("a failed attempt had an effect: %d", n)
 	}
 	vote(t, a, younger, "yes", "")
 	finish(t, a, younger.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 91 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 91 {
 		t.Errorf("balance %d, want 91", n)
 	}
 }
 
-func locks(t *testing.T, b *bed) {
+func locks(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	held := newID()
@@ -547,7 +549,7 @@ func locks(t *testing.T, b *bed) {
 	id := newID()
 	vote(t, a, prepareCall(id, op(take5)), "yes", "")
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 95 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 95 {
 		t.Errorf("balance %d, want 95", n)
 	}
 }
@@ -572,8 +574,8 @@ func eventually(t *testing.T, check func() error) {
 	}
 }
 
-// Nothing but an id reaches the name of a prepared transaction.
-func hostileIDs(t *testing.T, b *bed) {
+// Only valid ids reach the name of a prepared transaction.
+func hostileIDs(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	vote(t, a, prepareCall(newID(), op(take5)), "yes", "")
@@ -592,11 +594,11 @@ func hostileIDs(t *testing.T, b *bed) {
 	if prepared(t, db) != 1 {
 		t.Error("something was prepared")
 	}
-	_ = ask[int](t, db, `SELECT count(*) FROM account`)
+	_ = queryValue[int](t, db, `SELECT count(*) FROM account`)
 }
 
-// What Open refuses, it refuses with what to do, and without the password.
-func TestOpenRefuses(t *testing.T) {
+// Errors of Open name the fix and omit the password.
+func TestOpenRejects(t *testing.T) {
 	c := pgtest.Start(t, "max_prepared_transactions = 0")
 	secret := strings.Replace(c.DSN("postgres"), "postgres@", "postgres:s3cret@", 1)
 	for dsn, want := range map[string]string{
@@ -609,14 +611,14 @@ func TestOpenRefuses(t *testing.T) {
 		strings.Replace(secret, fmt.Sprint(":", c.Port), ":1", 1): "",
 		secret + "&options=-c%20synchronous_commit%3Doff":         "synchronous_commit",
 	} {
-		err := try(t.Context(), dsn)
+		err := tryOpen(t.Context(), dsn)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("want %q: %v", want, err)
 		}
 	}
 }
 
-// More branches than the server has room for vote no.
+// Branches beyond max_prepared_transactions vote no.
 func TestSlotsExhausted(t *testing.T) {
 	c := pgtest.Start(t, "max_prepared_transactions = 2")
 	if err := c.SQL(t.Context(), "postgres", "CREATE TABLE account (id int PRIMARY KEY)"); err != nil {

@@ -34,9 +34,9 @@ func (s *scanning) Prepare(ctx context.Context, c *participant.Call) (participan
 	return v, err
 }
 
-func (s *scanning) join(t *testing.T, b *bed, c *assenttest.Coordinator, service string) {
+func (s *scanning) join(t *testing.T, b *fixture, c *assenttest.Coordinator, service string) {
 	dsn := b.database(t)
-	do(t, open(t, dsn), `ANALYZE account`)
+	mustExec(t, open(t, dsn), `ANALYZE account`)
 	s.database = start(t, dsn, nil)
 	c.Register(service, participant.NewHandler(service, s, participant.Limits{}, slog.New(slog.DiscardHandler)), s.Registration)
 }
@@ -49,13 +49,13 @@ func take(service string, account int) assent.Operation {
 }
 
 // An order for another item waits for the payment of a prepared one, even if it is the older of the two.
-func conflictsAreWaitedOut(t *testing.T, b *bed) {
+func conflictsAreWaitedOut(t *testing.T, b *fixture) {
 	c := assenttest.Start(t)
-	paying, waited := make(chan struct{}), make(chan struct{})
+	paying, checkSyncCommit := make(chan struct{}), make(chan struct{})
 	var conflicts atomic.Int64
 	stock := &scanning{after: func(_ *participant.Call, _ participant.Vote, err error) {
 		if errors.Is(err, participant.ErrOverloaded) && conflicts.Add(1) == 3 {
-			close(waited)
+			close(checkSyncCommit)
 		}
 	}}
 	stock.join(t, b, c, "stock")
@@ -63,7 +63,7 @@ func conflictsAreWaitedOut(t *testing.T, b *bed) {
 	c.Service("pay").Action("charge").Answer(func(ctx context.Context, _ json.RawMessage) (any, error) {
 		pays()
 		select {
-		case <-waited:
+		case <-checkSyncCommit:
 			return nil, nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -93,7 +93,7 @@ func twoIDs() (older, younger string) {
 
 // Two transactions are each prepared in one database and conflict in the other. The older one gives
 // up long before the timeout, with the advice to retry, and the younger one commits.
-func conflictsDoNotDeadlock(t *testing.T, b *bed) {
+func conflictsDoNotDeadlock(t *testing.T, b *fixture) {
 	c := assenttest.Start(t)
 	older, younger := twoIDs()
 	for service, first := range map[string]string{"bank-a": older, "bank-b": younger} {

@@ -17,14 +17,14 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// database is the SDK's participant, extended with a fast path for the common case (fast.go).
+// database is the SDK's participant, extended with a fast path for the common case (fastpath.go).
 type database struct {
 	*participant.Participant
-	db      *sql.DB // backed by pool
-	pool    *pgxpool.Pool
-	metrics *metrics
-	texts   texts
-	log     *slog.Logger
+	db        *sql.DB // backed by pool
+	pool      *pgxpool.Pool
+	metrics   *metrics
+	textCache textCache
+	log       *slog.Logger
 }
 
 var _ agent.Database = (*database)(nil)
@@ -36,9 +36,9 @@ func (s *Settings) Open(ctx context.Context, of *agent.Environment) (agent.Datab
 		return nil, err
 	}
 	log := of.Logger.With("service", of.Service)
-	if !s.told && hostless(conf.ConnString()) {
+	if !s.warnedOfHost && hostless(conf.ConnString()) {
 		log.Warn("the DSN specifies no host: using PGHOST, or else the local machine")
-		s.told = true
+		s.warnedOfHost = true
 	}
 	d, err := connect(ctx, s.complete(), conf, of, log)
 	if err != nil {
@@ -59,19 +59,18 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, of *agent.En
 	configureSessions(conn)
 	conf.MaxConns = int32(s.MaxConnections) //nolint:gosec // complete has bounded it
 	conf.MaxConnIdleTime = 5 * time.Minute
-	conf.AfterRelease = cleaned
+	conf.AfterRelease = resetSession
 	pool, err := pgxpool.NewWithConfig(ctx, conf)
 	if err != nil {
 		return nil, err
 	}
 	d := &database{db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(of.Metrics), log: log}
-	d.Participant, err = participant.New(ctx, participant.Config{
-		Service: of.Service, DB: d.db, Dialect: participant.PostgreSQLPrepared(), Preparer: &worker{d.metrics},
-		Isolation: isolations[s.Isolation], LockTimeout: s.LockTimeout, StatementTimeout: s.StatementTimeout, MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
-		Limits: participant.Limits{MaxInFlight: of.MaxInFlight}, Logger: of.Logger,
-	})
+	cfg := s.Config(of, d.db)
+	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), &worker{d.metrics}
+	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
+	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
-		err = d.warnOfSettings(ctx, &s, of.MaxInFlight)
+		err = d.warnAboutSettings(ctx, &s, of.MaxInFlight)
 	}
 	if err == nil {
 		err = d.metrics.register(of.Registerer, pool)
@@ -93,10 +92,10 @@ func unreachable(err error) bool {
 	return errors.As(err, &connect)
 }
 
-// warnOfSettings logs warnings about settings that work, but poorly. Every prepared branch needs a slot of
+// warnAboutSettings logs warnings about settings that work, but poorly. Every prepared branch needs a slot of
 // max_prepared_transactions, and a deadlock is detected only by a session that has waited for
 // deadlock_timeout.
-func (d *database) warnOfSettings(ctx context.Context, s *Settings, maxInFlight int) error {
+func (d *database) warnAboutSettings(ctx context.Context, s *Settings, maxInFlight int) error {
 	var slots int
 	var deadlock float64
 	err := d.db.QueryRowContext(ctx, `SELECT current_setting('max_prepared_transactions')::int, extract(epoch FROM current_setting('deadlock_timeout')::interval)::float8`).
@@ -121,7 +120,7 @@ func (d *database) Cluster(ctx context.Context) (cluster string, err error) {
 	if errors.Is(err, sql.ErrNoRows) {
 		return "", nil
 	}
-	d.leaveStandby(err)
+	d.resetPoolOnStandby(err)
 	return cluster, err
 }
 
@@ -140,7 +139,7 @@ func (d *database) Rebind(ctx context.Context, from, to string) error {
 // InDoubt implements participant.Resource.
 func (d *database) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]participant.InDoubt, error) {
 	list, err := d.Participant.InDoubt(ctx, transaction, branch, limit)
-	d.leaveStandby(err)
+	d.resetPoolOnStandby(err)
 	return list, err
 }
 

@@ -8,15 +8,15 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// At the defaults of both sides the server finds a deadlock before the lock timeout does:
-// one branch is run again, and both vote yes.
-func TestDeadlockIsRunAgain(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+// With default settings the server detects a deadlock before the lock timeout:
+// one branch is retried, and both vote yes.
+func TestDeadlockIsRetried(t *testing.T) {
+	b := &fixture{Cluster: pgtest.Start(t)}
 	dsn := b.database(t)
 	db := open(t, dsn)
 	a := start(t, dsn, func(s *Settings) { s.LockTimeout, s.StatementTimeout, s.Isolation = 0, deadline, "read committed" })
-	// Each takes its first row and then waits until the other has, too.
-	do(t, db, `CREATE SEQUENCE met;
+	// Each locks its first row and then waits until the other has done so.
+	mustExec(t, db, `CREATE SEQUENCE met;
 		CREATE FUNCTION meet() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
 			PERFORM nextval('met');
 			WHILE (SELECT last_value FROM met) < 2 LOOP PERFORM pg_sleep(0.001); END LOOP;
@@ -42,7 +42,7 @@ func TestDeadlockIsRunAgain(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := ask[string](t, db, `SELECT string_agg(balance::text, ' ' ORDER BY id) FROM account WHERE id < 3`); got != "102 102" {
+	if got := queryValue[string](t, db, `SELECT string_agg(balance::text, ' ' ORDER BY id) FROM account WHERE id < 3`); got != "102 102" {
 		t.Errorf("balances %s", got)
 	}
 }

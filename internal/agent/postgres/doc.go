@@ -1,7 +1,7 @@
 // Package postgres adapts a PostgreSQL database so that package agent can run it as a participant. Operations
 // are SQL statements, and a branch is a prepared transaction.
 //
-//	prepare ──► participant SDK ──► outcome row, statements (work.go), PREPARE TRANSACTION
+//	prepare ──► participant SDK ──► outcome row, statements (worker.go), PREPARE TRANSACTION
 //	execute ──► SDK ──► outcome row, statements, in a local transaction that stays open until the prepare
 //	commit, rollback ──► SDK ──► COMMIT PREPARED, ROLLBACK PREPARED, tombstone
 //

@@ -12,30 +12,30 @@ import (
 	"github.com/assent-tx/assent/internal/typed"
 )
 
-const word = `(?:host|hostaddr|port|dbname|database|user|pass\w*|service\w*|ssl\w*|application_name|options|connect_timeout|target_session_attrs)\s*=`
+const keyword = `(?:host|hostaddr|port|dbname|database|user|pass\w*|service\w*|ssl\w*|application_name|options|connect_timeout|target_session_attrs)\s*=`
 
 var (
 	// assigned matches an assignment as in an env file: NAME=DSN or dsn: "DSN". It also matches the jdbc:
 	// prefix of a JDBC URL, which is removed in the same way.
-	assigned = regexp.MustCompile(`(?s)^(?:export\s+)?(?:[A-Z][A-Z0-9_]*\s*=|[A-Za-z_][\w.-]*\s*[=:]\s*(?:["']?(?:jdbc:)?[A-Za-z][\w+.-]*://|"` + word + `))`)
-	scheme   = regexp.MustCompile(`^([A-Za-z][\w.-]*)(?:\+[\w.-]+)?://`)
-	within   = regexp.MustCompile(`(?i)postgres(?:ql)?(?:\+\w+)?://`)
-	words    = regexp.MustCompile(`(?:^|\s)` + word)
-	placed   = regexp.MustCompile(`(?:^|[\s?&])(?:host|service)\s*=`)
-	divided  = regexp.MustCompile(`^[^'].*[,;]` + word)
-	pair     = regexp.MustCompile(`^([^\s=]+)\s*=(\s*)((?s:'(?:[^'\\]|\\.)*'|(?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*)?)(?:\s+|$)`)
-	unfilled = regexp.MustCompile(`^` + word)
-	escaped  = regexp.MustCompile(`\\.`)
-	inBraces = regexp.MustCompile(`^\$\{\w+\}$`)
+	assigned       = regexp.MustCompile(`(?s)^(?:export\s+)?(?:[A-Z][A-Z0-9_]*\s*=|[A-Za-z_][\w.-]*\s*[=:]\s*(?:["']?(?:jdbc:)?[A-Za-z][\w+.-]*://|"` + keyword + `))`)
+	scheme         = regexp.MustCompile(`^([A-Za-z][\w.-]*)(?:\+[\w.-]+)?://`)
+	embeddedURL    = regexp.MustCompile(`(?i)postgres(?:ql)?(?:\+\w+)?://`)
+	anyKeyword     = regexp.MustCompile(`(?:^|\s)` + keyword)
+	hostKeyword    = regexp.MustCompile(`(?:^|[\s?&])(?:host|service)\s*=`)
+	wrongSeparator = regexp.MustCompile(`^[^'].*[,;]` + keyword)
+	pair           = regexp.MustCompile(`^([^\s=]+)\s*=(\s*)((?s:'(?:[^'\\]|\\.)*'|(?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*)?)(?:\s+|$)`)
+	leadingKeyword = regexp.MustCompile(`^` + keyword)
+	escaped        = regexp.MustCompile(`\\.`)
+	unexpanded     = regexp.MustCompile(`^\$\{\w+\}$`)
 	// quotedOrNot matches a quoted value, or the text between two quoted values.
 	quotedOrNot = regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'?|[^']+`)
-	escape      = regexp.MustCompile(`%(?:[^0-9A-Fa-f]|[0-9A-Fa-f][^0-9A-Fa-f]|[0-9A-Fa-f]?$)|[^ :/?&=,@] +[^ :/?&=,@]`)
+	badEscape   = regexp.MustCompile(`%(?:[^0-9A-Fa-f]|[0-9A-Fa-f][^0-9A-Fa-f]|[0-9A-Fa-f]?$)|[^ :/?&=,@] +[^ :/?&=,@]`)
 )
 
-// otherNames maps the keywords of other drivers and tools to PostgreSQL's. The driver sends an unknown keyword
+// foreignKeywords maps the keywords of other drivers and tools to PostgreSQL's. The driver sends an unknown keyword
 // to the server as a setting. If that keyword was meant as the host, it connects to the default server
 // instead and sends it the password.
-var otherNames = map[string]string{
+var foreignKeywords = map[string]string{
 	"hostname": "host", "hostaddr": "host", "server": "host", "address": "host", "addr": "host", "endpoint": "host", "url": "host", "dsn": "host",
 	"username": "user", "user_name": "user", "userid": "user", "uid": "user", "login": "user",
 	"pass": "password", "passwd": "password", "pwd": "password", "db": "dbname", "db_name": "dbname", "database_name": "dbname",
@@ -44,14 +44,14 @@ var otherNames = map[string]string{
 var sslModes = []string{"disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
 
 var (
-	errOddHost = errors.New("the host in the DSN contains an invalid character: remove any quotes, and replace any variable with its value")
-	errLines   = errors.New("the DSN is a URL that spans multiple lines, or there are two URLs: specify one URL on a single line")
-	errBefore  = errors.New("the DSN has text before postgres://: specify only the DSN")
-	errPort    = errors.New("the host in the DSN includes a port: use host=… port=…")
-	errPair    = errors.New("the DSN has text that is not a name=value pair: enclose a value that contains a space or quote in '…', escape a quote as \\', and remove any other text")
-	errEscape  = errors.New("the DSN has a space, or a % that is not a valid escape: in a name or password use %20 for a space and %25 for %")
-	errFill    = errors.New("the DSN contains an unexpanded variable such as ${NAME}: replace it with its value")
-	errDivided = errors.New("the DSN has a comma or semicolon between its parameters: separate them with spaces, as in host=… user=… dbname=…")
+	errInvalidHost = errors.New("the host in the DSN contains an invalid character: remove any quotes, and replace any variable with its value")
+	errLines       = errors.New("the DSN is a URL that spans multiple lines, or there are two URLs: specify one URL on a single line")
+	errLeadingText = errors.New("the DSN has text before postgres://: specify only the DSN")
+	errPort        = errors.New("the host in the DSN includes a port: use host=… port=…")
+	errPair        = errors.New("the DSN has text that is not a name=value pair: enclose a value that contains a space or quote in '…', escape a quote as \\', and remove any other text")
+	errEscape      = errors.New("the DSN has a space, or a % that is not a valid escape: in a name or password use %20 for a space and %25 for %")
+	errUnexpanded  = errors.New("the DSN contains an unexpanded variable such as ${NAME}: replace it with its value")
+	errSeparator   = errors.New("the DSN has a comma or semicolon between its parameters: separate them with spaces, as in host=… user=… dbname=…")
 )
 
 var errNoDSN = errors.New("the DSN cannot be read: use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
@@ -62,7 +62,7 @@ var errNoDSN = errors.New("the DSN cannot be read: use postgres://user:password@
 func ParseDSN(text string) (string, error) {
 	lines := strings.Split(text, "\n")
 	for i := range lines {
-		lines[i] = uncommented(lines[i])
+		lines[i] = stripComment(lines[i])
 	}
 	dsn := typed.Value(strings.Join(lines, "\n"))
 	for {
@@ -75,19 +75,19 @@ func ParseDSN(text string) (string, error) {
 		}
 		dsn = typed.Value(dsn[strings.IndexAny(named, "=:")+1:])
 	}
-	if !strings.Contains(dsn, "://") || words.MatchString(dsn[:strings.Index(dsn, "://")]) {
-		if !words.MatchString(dsn) {
+	if !strings.Contains(dsn, "://") || anyKeyword.MatchString(dsn[:strings.Index(dsn, "://")]) {
+		if !anyKeyword.MatchString(dsn) {
 			return "", errNoDSN
 		}
-		return wordsOf(dsn)
+		return parseKeywords(dsn)
 	}
 	if strings.Contains(dsn, "\n") {
 		return "", errLines
 	}
 	found := scheme.FindStringSubmatch(dsn)
 	switch {
-	case found == nil && within.MatchString(dsn):
-		return "", errBefore
+	case found == nil && embeddedURL.MatchString(dsn):
+		return "", errLeadingText
 	case found == nil:
 		return "", errNoDSN
 	}
@@ -96,7 +96,7 @@ func ParseDSN(text string) (string, error) {
 	default:
 		return "", fmt.Errorf("the DSN begins with %.20s://, which is not a PostgreSQL scheme: use postgres://…", found[1])
 	}
-	return location(dsn[len(found[0]):])
+	return parseURL(dsn[len(found[0]):])
 }
 
 // hostless reports whether a DSN names no host, which leaves the choice of server to the environment. That
@@ -106,12 +106,12 @@ func hostless(dsn string) bool {
 	if i := strings.IndexAny(rest, "@/"); isURL && i >= 0 && rest[i] == '@' {
 		rest = rest[i+1:]
 	}
-	return (!isURL || rest == "" || strings.ContainsAny(rest[:1], ":/?")) && !placed.MatchString(rest)
+	return (!isURL || rest == "" || strings.ContainsAny(rest[:1], ":/?")) && !hostKeyword.MatchString(rest)
 }
 
-// uncommented removes a trailing comment, as used in env files. A # inside quotes or in the password of a URL
+// stripComment removes a trailing comment, as used in env files. A # inside quotes or in the password of a URL
 // does not start a comment.
-func uncommented(line string) string {
+func stripComment(line string) string {
 	for i := 1; i < len(line); i++ {
 		if line[i] != '#' || line[i-1] != ' ' && line[i-1] != '\t' {
 			continue
@@ -126,9 +126,9 @@ func uncommented(line string) string {
 	return line
 }
 
-// wordsOf validates a keyword/value DSN. It checks that no value has swallowed the next pair, which may be
+// parseKeywords validates a keyword/value DSN. It checks that no value has swallowed the next pair, which may be
 // the password and would then be sent to the server or to DNS.
-func wordsOf(dsn string) (string, error) {
+func parseKeywords(dsn string) (string, error) {
 	dsn = quotedOrNot.ReplaceAllStringFunc(dsn, func(part string) string {
 		if part[0] == '\'' {
 			return part
@@ -145,25 +145,25 @@ func wordsOf(dsn string) (string, error) {
 		if found == nil {
 			return "", errPair
 		}
-		if found[2] != "" && unfilled.MatchString(found[3]) { // the next pair was parsed as the value
+		if found[2] != "" && leadingKeyword.MatchString(found[3]) { // the next pair was parsed as the value
 			return "", fmt.Errorf("the DSN has no value for %q: set one, or omit the parameter", found[1])
 		}
 		rest = rest[len(found[0]):]
-		if divided.MatchString(found[3]) || rest != "" && found[1] != "password" && strings.ContainsAny(found[3][max(len(found[3])-1, 0):], ",;") {
-			return "", errDivided // only a password may end with a comma or semicolon
+		if wrongSeparator.MatchString(found[3]) || rest != "" && found[1] != "password" && strings.ContainsAny(found[3][max(len(found[3])-1, 0):], ",;") {
+			return "", errSeparator // only a password may end with a comma or semicolon
 		}
-		if err := checkWord(found[1], strings.Trim(found[3], "'")); err != nil {
+		if err := checkKeyword(found[1], strings.Trim(found[3], "'")); err != nil {
 			return "", err
 		}
 	}
 	return dsn, nil
 }
 
-// checkWord rejects a keyword or URL parameter that the driver would misinterpret.
-func checkWord(name, value string) error {
+// checkKeyword rejects a keyword or URL parameter that the driver would misinterpret.
+func checkKeyword(name, value string) error {
 	lower := strings.ToLower(name)
-	meant := otherNames[lower]
-	if meant == "" && lower != name && unfilled.MatchString(lower+"=") {
+	meant := foreignKeywords[lower]
+	if meant == "" && lower != name && leadingKeyword.MatchString(lower+"=") {
 		meant = lower
 	}
 	switch socket := strings.HasPrefix(value, "/") || strings.HasPrefix(value, "@"); {
@@ -172,19 +172,19 @@ func checkWord(name, value string) error {
 	case name == "sslmode" && value != "" && !slices.Contains(sslModes, value):
 		return fmt.Errorf("the DSN has an invalid sslmode: use one of %s", strings.Join(sslModes, ", "))
 	case name == "host" && !socket && !typed.Host(value):
-		return errOddHost
+		return errInvalidHost
 	case name == "host" && strings.Count(value, ":") == 1:
 		return errPort
-	case (name == "user" || name == "password") && inBraces.MatchString(value):
-		return errFill
+	case (name == "user" || name == "password") && unexpanded.MatchString(value):
+		return errUnexpanded
 	}
 	return nil
 }
 
-// location validates the part of a URL after postgres://, and returns the full URL. The driver ends the user
+// parseURL validates the part of a URL after postgres://, and returns the full URL. The driver ends the user
 // name and password at the first @ or /, so the rest of a password that contains one would be sent
 // elsewhere. An @ that can only belong to the password is escaped here.
-func location(rest string) (string, error) {
+func parseURL(rest string) (string, error) {
 	user := ""
 	if i := strings.IndexAny(rest, "@/"); i >= 0 && rest[i] == '@' {
 		host := rest[i+1:]
@@ -198,21 +198,21 @@ func location(rest string) (string, error) {
 		return "", errors.New("the DSN has an @ after its host: in a name or password use %40 for @, %2F for /, %3F for ? and %25 for %")
 	}
 	if end := strings.IndexAny(rest+"/", "/?"); !typed.Host(strings.TrimSpace(rest[:end])) {
-		return "", errOddHost
+		return "", errInvalidHost
 	}
-	if escape.MatchString(user + rest) {
+	if badEscape.MatchString(user + rest) {
 		return "", errEscape
 	}
 	name, password, _ := strings.Cut(strings.TrimSuffix(user, "@"), ":")
-	if inBraces.MatchString(name) || inBraces.MatchString(password) {
-		return "", errFill
+	if unexpanded.MatchString(name) || unexpanded.MatchString(password) {
+		return "", errUnexpanded
 	}
 	_, query, _ := strings.Cut(rest, "?")
 	for parameter := range strings.SplitSeq(query, "&") {
 		name, value, _ := strings.Cut(parameter, "=")
 		value, err := url.PathUnescape(value)
 		if err == nil {
-			err = checkWord(name, strings.TrimSpace(value))
+			err = checkKeyword(name, strings.TrimSpace(value))
 		}
 		if err != nil {
 			return "", err

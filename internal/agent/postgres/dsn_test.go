@@ -39,8 +39,8 @@ func TestDSN(t *testing.T) {
 			t.Errorf("a file with %q: %q, %v", text, got, err)
 		}
 	}
-	words := "host=h # the bank's server\r\n  user=a # by name\r\npassword=b"
-	if got, err := ParseDSN(words); err != nil || strings.Join(strings.Fields(got), " ") != "host=h user=a password=b" {
+	anyKeyword := "host=h # the bank's server\r\n  user=a # by name\r\npassword=b"
+	if got, err := ParseDSN(anyKeyword); err != nil || strings.Join(strings.Fields(got), " ") != "host=h user=a password=b" {
 		t.Errorf("words in lines: %q, %v", got, err)
 	}
 	for _, text := range []string{
@@ -51,7 +51,7 @@ func TestDSN(t *testing.T) {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
-	for text, want := range map[string]string{ // as other programs write them, or somebody copied them
+	for text, want := range map[string]string{ // DSNs from other tools, or pasted with extra text
 		"Host=h user=a password=secret": `"Host": use host`, "hostname=h user=a password=secret": `"hostname": use host`, "hostaddr=127.0.0.1 user=a password=secret": `"hostaddr": use host`, "server=h user=a password=secret": "use host",
 		"host=h username=a password=secret": `"username": use user`, "host=h\nport=1\nusername=a\npassword=secret": "use user", "postgres://h/d?username=a&password=secret": "use user", "postgres:///d?hostname=h&password=secret": "use host",
 		"host= user=a password=secret": `no value for "host"`, "host=h user=a password= dbname=d": `no value for "password"`, "host=h:1 user=a password=secret": "includes a port", "postgres:///d?host=h:1&user=a": "includes a port",

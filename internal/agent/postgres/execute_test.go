@@ -16,7 +16,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// executeCall is an execute of the last payload, behind the others.
+// executeCall returns a call that executes the last payload after the others.
 func executeCall(id string, payloads ...string) *participant.Call {
 	c := prepareCall(id, payloads...)
 	c.Phase, c.First = participant.PhaseExecute, len(payloads)-1
@@ -24,7 +24,7 @@ func executeCall(id string, payloads ...string) *participant.Call {
 	return c
 }
 
-// prepareRest is a prepare of the payloads behind those that were executed.
+// prepareRest returns a call that prepares the payloads that were not executed.
 func prepareRest(id string, executed int, payloads ...string) *participant.Call {
 	c := prepareCall(id, payloads...)
 	c.Executed, c.Operations = executed, c.Operations[executed:]
@@ -54,8 +54,8 @@ const (
 	rows1 = `{"statements":[{"row_count":1,"rows":[{"balance":%d}]}]}`
 )
 
-// answered is how many calls that execute before prepare got an answer.
-func answered(t *testing.T, r *prometheus.Registry, answer string) float64 {
+// executeCount returns the number of execute calls with the given response.
+func executeCount(t *testing.T, r *prometheus.Registry, answer string) float64 {
 	t.Helper()
 	for _, family := range must(r.Gather()) {
 		for _, m := range family.GetMetric() {
@@ -68,11 +68,11 @@ func answered(t *testing.T, r *prometheus.Registry, answer string) float64 {
 	return 0
 }
 
-// Rows come back before the commit, and what a branch does it sees.
-func executes(t *testing.T, b *bed) {
+// Rows are returned before the commit, and a branch sees its own writes.
+func executes(t *testing.T, b *fixture) {
 	dsn := b.database(t)
-	dressed, registry := dress(t, dsn, nil)
-	a, db := base(dressed), open(t, dsn)
+	dressed, registry := openAgent(t, dsn, nil)
+	a, db := databaseOf(dressed), open(t, dsn)
 	id := newID()
 	ops := []string{op(read1), op(take5), op(read1), op(`{"sql":"INSERT INTO effect (marker) VALUES ('x') RETURNING marker"}`, take5)}
 	a.mustExecute(t, executeCall(id, ops[:1]...), fmt.Sprintf(rows1, 100))
@@ -80,7 +80,7 @@ func executes(t *testing.T, b *bed) {
 	for range 2 {
 		a.mustExecute(t, executeCall(id, ops[:3]...), fmt.Sprintf(rows1, 95))
 	}
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 {
 		t.Errorf("others see %d, %d prepared", n, prepared(t, db))
 	}
 	if n := a.OpenBranches(); n != 1 {
@@ -95,11 +95,11 @@ func executes(t *testing.T, b *bed) {
 	}
 	a.mustRefuse(t, executeCall(id, ops[:1]...), participant.ReasonBranchEnded, "prepared")
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 90 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 90 {
 		t.Errorf("balance %d, want 90", n)
 	}
 	for answer, want := range map[string]float64{"executed": 4, participant.ReasonBranchEnded: 1} {
-		if n := answered(t, registry, answer); n != want {
+		if n := executeCount(t, registry, answer); n != want {
 			t.Errorf("%v executes answered %s, want %v", n, answer, want)
 		}
 	}
@@ -109,16 +109,16 @@ func executes(t *testing.T, b *bed) {
 	c := prepareRest(id, 1, op(take5))
 	c.OnePhase = true
 	vote(t, a, c, "yes", "")
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 85 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 85 {
 		t.Errorf("balance %d, want 85", n)
 	}
 }
 
-// A branch that only read needs no commit, however it read; one that wrote does.
-func executesReads(t *testing.T, b *bed) {
+// A branch needs a commit only if it wrote.
+func executesReads(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
-	do(t, db, `CREATE FUNCTION spend() RETURNS bigint LANGUAGE sql AS 'UPDATE account SET balance = balance - 7 WHERE id = 1 RETURNING balance'`)
+	mustExec(t, db, `CREATE FUNCTION spend() RETURNS bigint LANGUAGE sql AS 'UPDATE account SET balance = balance - 7 WHERE id = 1 RETURNING balance'`)
 	spend := op(`{"sql":"SELECT spend() AS balance"}`)
 	for i, c := range []struct {
 		now, later []string
@@ -147,17 +147,17 @@ func executesReads(t *testing.T, b *bed) {
 			finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 		}
 	}
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100-3*7-2*5 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100-3*7-2*5 {
 		t.Errorf("balance %d", n)
 	}
-	// A failed attempt to write leaves no trace in what the branch is.
+	// A failed attempt to write leaves the branch read-only.
 	id := newID()
 	a.mustExecute(t, executeCall(id, op(read1)), fmt.Sprintf(rows1, 69))
 	vote(t, a, prepareRest(id, 1, op(read1), op(read1)), "read_only", "")
 }
 
-// What the server says against a statement refuses the branch, for good.
-func executeRefusals(t *testing.T, b *bed) {
+// A statement that the server rejects refuses the branch permanently.
+func executeRefusals(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	patient, db := start(t, dsn, nil), open(t, dsn)
 	hasty := start(t, dsn, func(s *Settings) { s.StatementTimeout = time.Second })
@@ -192,14 +192,14 @@ func executeRefusals(t *testing.T, b *bed) {
 		}
 	}
 	left := patient.OpenBranches() + hasty.OpenBranches()
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 || left != 0 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 || left != 0 {
 		t.Errorf("balance %d, %d prepared, %d open", n, prepared(t, db), left)
 	}
 }
 
-// A wait for a row that is too long is refused, and may be tried again in a new
-// transaction; what the branch held is free.
-func executeLocks(t *testing.T, b *bed) {
+// A lock timeout is a retryable refusal, and releases the locks
+// that the branch held.
+func executeLocks(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a := start(t, dsn, func(s *Settings) { s.LockTimeout, s.Isolation = 50*time.Millisecond, "read committed" })
 	holder, waiter := newID(), newID()
@@ -214,19 +214,19 @@ func executeLocks(t *testing.T, b *bed) {
 	}
 }
 
-// The session of an open branch dies: the branch says so, and nothing of it stays.
-func executeSessionKilled(t *testing.T, b *bed) {
+// If its session is killed, an open branch reports the loss and leaves no effect.
+func executeSessionKilled(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	kill := func() {
 		t.Helper()
-		eventually(t, func() error { // one that was killed before is gone a moment after it has said so
-			if n := ask[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'`); n != 1 {
+		eventually(t, func() error { // a killed session stays listed for a moment
+			if n := queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'`); n != 1 {
 				return fmt.Errorf("%d sessions are in a transaction", n)
 			}
 			return nil
 		})
-		if n := ask[int](t, db, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+		if n := queryValue[int](t, db, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 			WHERE datname = current_database() AND state = 'idle in transaction' AND pid <> pg_backend_pid()`); n != 1 {
 			t.Fatalf("%d sessions are in a transaction", n)
 		}
@@ -252,13 +252,13 @@ func executeSessionKilled(t *testing.T, b *bed) {
 	a.mustExecute(t, executeCall(id, op(take5)), `{"statements":[{"row_count":1}]}`)
 	kill()
 	finish(t, a, id, participant.PhaseRollback, participant.OutcomeRolledBack)
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 || a.OpenBranches() != 0 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 || a.OpenBranches() != 0 {
 		t.Errorf("balance %d, %d prepared, %d open", n, prepared(t, db), a.OpenBranches())
 	}
 }
 
-// The agent is started anew between execute and prepare.
-func executeAgentRestarts(t *testing.T, b *bed) {
+// The agent restarts between execute and prepare.
+func executeAgentRestarts(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	id := newID()
@@ -266,7 +266,7 @@ func executeAgentRestarts(t *testing.T, b *bed) {
 	x := a.mustExecute(t, executeCall(id, op(take5)), `{"statements":[{"row_count":1}]}`)
 	a.Close()
 	a = start(t, dsn, nil)
-	late := executeCall(id, op(take5)) // a duplicate that was on its way begins a new transaction,
+	late := executeCall(id, op(take5)) // a delayed duplicate begins a new transaction,
 	a.mustExecute(t, late, `{"statements":[{"row_count":1}]}`)
 	c := prepareRest(id, 1, op(take5)) // but it is not the one whose results the client has seen
 	c.Execution = x.ID
@@ -276,13 +276,13 @@ func executeAgentRestarts(t *testing.T, b *bed) {
 	a.Close()
 	a = start(t, dsn, nil)
 	vote(t, a, prepareRest(id, 1, op(take5), op(read1)), "no", participant.ReasonExecutionLost)
-	if n := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 {
+	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100 || prepared(t, db) != 0 {
 		t.Errorf("balance %d, %d prepared", n, prepared(t, db))
 	}
 }
 
-// An open branch leaves room to whoever ends branches, however few connections there may be.
-func oneConnection(t *testing.T, b *bed) {
+// Open branches leave a connection for finishing branches, even in the smallest pool.
+func oneConnection(t *testing.T, b *fixture) {
 	a := start(t, b.database(t), func(s *Settings) { s.MaxConnections, s.OpenIdle = 1, time.Hour })
 	open := newID()
 	a.mustExecute(t, executeCall(open, op(read1)), fmt.Sprintf(rows1, 100))
@@ -297,11 +297,11 @@ func oneConnection(t *testing.T, b *bed) {
 	finish(t, a, open, participant.PhaseRollback, participant.OutcomeRolledBack)
 }
 
-// Open branches leave connections to those that end branches, and are closed by
-// themselves.
-func executeLimits(t *testing.T, b *bed) {
+// Open branches are limited to half of the pool, and are rolled back
+// when idle.
+func executeLimits(t *testing.T, b *fixture) {
 	dsn := b.database(t)
-	const idle = 10 * time.Second // longer than the calls take that find branches open
+	const idle = 10 * time.Second // long enough for the calls that expect the branches to be open
 	a := start(t, dsn, func(s *Settings) { s.MaxConnections, s.MaxOpenBranches, s.OpenIdle = 4, 100, idle })
 	for i := range 2 {
 		a.mustExecute(t, executeCall(newID(), op(fmt.Sprintf(`{"sql":"UPDATE account SET note = 'open' WHERE id = %d"}`, i+1))), `{"statements":[{"row_count":1}]}`)
@@ -323,8 +323,8 @@ func executeLimits(t *testing.T, b *bed) {
 	a.mustExecute(t, executeCall(newID(), op(read1)), fmt.Sprintf(rows1, 100))
 }
 
-// Over HTTP, as the coordinator calls.
-func executeOverHTTP(t *testing.T, b *bed) {
+// The same calls over HTTP.
+func executeOverHTTP(t *testing.T, b *fixture) {
 	a := start(t, b.database(t), nil)
 	if url := a.Registration("http://127.0.0.1:2/assent").HTTP.Execute; url != "http://127.0.0.1:2/assent/execute" {
 		t.Errorf("registered with %q", url)
@@ -346,11 +346,11 @@ func executeOverHTTP(t *testing.T, b *bed) {
 }
 
 // Wherever the connection of an open branch breaks, the branch ends as its vote says:
-// all that was executed and deferred is there, or nothing.
-func executeConnectionsCut(t *testing.T, b *bed) {
+// either all of its operations commit, or none.
+func executeConnectionsCut(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
-	proxy := newCutter(t, fmt.Sprintf("127.0.0.1:%d", b.Port))
+	proxy := newCutProxy(t, fmt.Sprintf("127.0.0.1:%d", b.Port))
 	through := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", proxy.Addr().(*net.TCPAddr).Port, "/"), 1)
 	a := start(t, through, func(s *Settings) { s.MaxConnections = 2 })
 	vote(t, a, prepareCall(newID(), op(read1)), "read_only", "")
@@ -406,10 +406,10 @@ func executeConnectionsCut(t *testing.T, b *bed) {
 			}
 			return err == nil, err
 		})
-		if n := ask[int](t, db, `SELECT count(*) FROM effect WHERE marker = $1`, id); n != want {
+		if n := queryValue[int](t, db, `SELECT count(*) FROM effect WHERE marker = $1`, id); n != want {
 			t.Fatalf("cut after %d bytes: voted %s, %d effects", after, v.Vote, n)
 		}
-		if left := proxy.after.Load(); left > 0 && left < 1<<59 { // it got through uncut
+		if left := proxy.after.Load(); left > 0 && left < 1<<59 { // the connection was not cut
 			break
 		}
 		if felt || refused || v.Vote == "no" {

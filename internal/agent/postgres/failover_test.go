@@ -9,15 +9,15 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// The agent follows the primary among the hosts of its DSN: when the server of before comes
-// back as a standby, at the first of its addresses, and also where poolers keep the sessions
-// alive meanwhile.
+// The agent follows the primary among the hosts of its DSN, even if the old primary returns
+// as a standby at the first address, and even if a pooler keeps the sessions
+// alive.
 func TestFailover(t *testing.T) {
 	for _, through := range []string{"nothing", "poolers"} {
 		t.Run("through "+through, func(t *testing.T) {
-			one := &bed{Cluster: pgtest.Start(t, "synchronous_commit = remote_apply")}
+			one := &fixture{Cluster: pgtest.Start(t, "synchronous_commit = remote_apply")}
 			dsn := one.database(t)
-			two := &bed{Cluster: one.Standby(t)}
+			two := &fixture{Cluster: one.Standby(t)}
 			if err := one.WaitFor(t.Context(), "standby"); err != nil {
 				t.Fatal(err)
 			}
@@ -27,7 +27,7 @@ func TestFailover(t *testing.T) {
 			}
 			dsn = strings.Replace(dsn, fmt.Sprintf("127.0.0.1:%d/", one.Port), fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d/", ports[0], ports[1]), 1)
 			a := start(t, dsn, nil)
-			for i, c := range []struct{ primary, standby *bed }{{one, two}, {two, one}} {
+			for i, c := range []struct{ primary, standby *fixture }{{one, two}, {two, one}} {
 				held := newID()
 				eventually(t, func() error {
 					v, err := a.Prepare(t.Context(), prepareCall(held, op(fmt.Sprintf(`{"sql":"UPDATE account SET balance = 7 WHERE id = %d"}`, 2+i))))
@@ -46,7 +46,7 @@ func TestFailover(t *testing.T) {
 				if err := c.primary.Restart(); err != nil {
 					t.Fatal(err)
 				}
-				// Never anything but the truth meanwhile.
+				// No response is wrong during the failover.
 				eventually(t, func() error {
 					o, err := a.Status(t.Context(), finishCall(held, participant.PhaseStatus))
 					if err == nil && o != participant.OutcomePrepared {

@@ -14,22 +14,22 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// cutter is a TCP proxy that breaks the connection after so many bytes went to the
+// cutProxy is a TCP proxy that breaks the connection after a given number of bytes to the
 // server.
-type cutter struct {
+type cutProxy struct {
 	net.Listener
 	to    string
 	after atomic.Int64
 	wg    sync.WaitGroup
 }
 
-func newCutter(t *testing.T, to string) *cutter {
+func newCutProxy(t *testing.T, to string) *cutProxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &cutter{Listener: l, to: to}
+	c := &cutProxy{Listener: l, to: to}
 	c.after.Store(1 << 60)
 	c.wg.Go(func() {
 		for {
@@ -44,7 +44,7 @@ func newCutter(t *testing.T, to string) *cutter {
 	return c
 }
 
-func (c *cutter) pass(from net.Conn) {
+func (c *cutProxy) pass(from net.Conn) {
 	defer from.Close()
 	to, err := net.Dial("tcp", c.to)
 	if err != nil {
@@ -65,7 +65,7 @@ func (c *cutter) pass(from net.Conn) {
 			}
 		}
 	})
-	buf := make([]byte, 16) // small pieces: a cut is anywhere
+	buf := make([]byte, 16) // small reads, so that a cut can fall inside a message
 	for {
 		n, err := from.Read(buf)
 		if n > 0 {
@@ -84,12 +84,12 @@ func (c *cutter) pass(from net.Conn) {
 	both.Wait()
 }
 
-// Wherever the connection breaks, the branch is prepared or it is not, a repeated
-// call finds out which, and the effect is there once or never.
-func lostConnections(t *testing.T, b *bed) {
+// Wherever the connection breaks, a retry determines whether the branch is prepared,
+// and the branch takes effect at most once.
+func lostConnections(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
-	proxy := newCutter(t, fmt.Sprintf("127.0.0.1:%d", b.Port))
+	proxy := newCutProxy(t, fmt.Sprintf("127.0.0.1:%d", b.Port))
 	through := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", proxy.Addr().(*net.TCPAddr).Port, "/"), 1)
 	a := start(t, through, func(s *Settings) { s.MaxConnections = 2 })
 	warm := newID()
@@ -135,11 +135,11 @@ func lostConnections(t *testing.T, b *bed) {
 		if phase == participant.PhaseCommit {
 			want = 1
 		}
-		if n := ask[int](t, db, `SELECT count(*) FROM effect WHERE marker = $1`, id); n != want {
+		if n := queryValue[int](t, db, `SELECT count(*) FROM effect WHERE marker = $1`, id); n != want {
 			t.Fatalf("cut after %d bytes: %d effects after %s", after, n, phase)
 		}
 		cuts++
-		if proxy.after.Load() > 0 && proxy.after.Load() < 1<<59 { // it got through uncut
+		if proxy.after.Load() > 0 && proxy.after.Load() < 1<<59 { // the connection was not cut
 			break
 		}
 	}
@@ -148,8 +148,8 @@ func lostConnections(t *testing.T, b *bed) {
 	}
 }
 
-// The server is killed between prepare and its end: what was prepared is there.
-func crashes(t *testing.T, b *bed) {
+// Prepared branches survive a server crash.
+func crashes(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	vote(t, a, prepareCall(newID(), op(`{"sql":"UPDATE account SET note = 'bound' WHERE id = 10"}`)), "yes", "")
@@ -178,7 +178,7 @@ func crashes(t *testing.T, b *bed) {
 		finish(t, a, committed, participant.PhaseCommit, participant.OutcomeCommitted)
 		finish(t, a, rolled, participant.PhaseRollback, participant.OutcomeRolledBack)
 		eventually(t, func() error { return db.PingContext(t.Context()) })
-		if got := ask[string](t, db, `SELECT string_agg(balance::text, ' ' ORDER BY id) FROM account WHERE id < 3`); got != fmt.Sprint(95-5*i, " 100") {
+		if got := queryValue[string](t, db, `SELECT string_agg(balance::text, ' ' ORDER BY id) FROM account WHERE id < 3`); got != fmt.Sprint(95-5*i, " 100") {
 			t.Errorf("round %d: %s", i, got)
 		}
 	}

@@ -13,21 +13,21 @@ import (
 )
 
 // Prepared transactions of others are neither listed nor touched.
-func foreign(t *testing.T, b *bed) {
+func foreign(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"cluster":%q,"state":"aborted"}`, cluster)
 	}))
 	t.Cleanup(srv.Close)
-	a, _ := dress(t, dsn, func(all *agent.Settings, _ *Settings) { all.Coordinator, all.OrphanAfter = srv.URL, time.Nanosecond })
+	a, _ := openAgent(t, dsn, func(all *agent.Settings, _ *Settings) { all.Coordinator, all.OrphanAfter = srv.URL, time.Nanosecond })
 	db := open(t, dsn)
-	vote(t, base(a), prepareCall(newID(), op(take5)), "yes", "")
+	vote(t, databaseOf(a), prepareCall(newID(), op(take5)), "yes", "")
 	gids := []string{
 		"app-1", "", "assent:", "assent:" + strings.Repeat("0", 32) + ":" + newID() + ":1:0123456789abcdef", // another cluster's
 		"assent:" + cluster + ":" + newID() + ":1:XYZ", "assent:" + cluster + ":not-an-id:1:0123456789abcdef",
 	}
 	for i, gid := range gids {
-		do(t, db, fmt.Sprintf(`BEGIN; UPDATE account SET note = 'theirs' WHERE id = %d; PREPARE TRANSACTION '%s'`, 2+i, gid))
+		mustExec(t, db, fmt.Sprintf(`BEGIN; UPDATE account SET note = 'theirs' WHERE id = %d; PREPARE TRANSACTION '%s'`, 2+i, gid))
 	}
 	for range 3 {
 		if err := a.Sweep(t.Context()); err != nil {
@@ -38,12 +38,12 @@ func foreign(t *testing.T, b *bed) {
 		t.Errorf("%d are prepared, want the %d foreign ones", n, len(gids))
 	}
 	for _, gid := range gids {
-		do(t, db, fmt.Sprintf(`ROLLBACK PREPARED '%s'`, gid))
+		mustExec(t, db, fmt.Sprintf(`ROLLBACK PREPARED '%s'`, gid))
 	}
 }
 
-// A person ended the branch: the coordinator hears it, and it is no success.
-func endedByHand(t *testing.T, b *bed) {
+// A branch that was ended manually is reported, not acknowledged.
+func endedManually(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	for _, c := range []struct {
@@ -58,7 +58,7 @@ func endedByHand(t *testing.T, b *bed) {
 	} {
 		id := newID()
 		vote(t, a, prepareCall(id, op(take5)), "yes", "")
-		do(t, db, c.byHand+` PREPARED '`+ask[string](t, db, `SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%'||$1||'%'`, id)+`'`)
+		mustExec(t, db, c.byHand+` PREPARED '`+queryValue[string](t, db, `SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%'||$1||'%'`, id)+`'`)
 		finish(t, a, id, c.phase, c.want)
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// TestOlderIncarnation: once a restored cluster has called, the one that it replaces changes nothing any more: on
-// the fast road neither.
+// Once a restored cluster has called, calls from the cluster that it replaces are rejected,
+// also on the fast path.
 func TestOlderIncarnation(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+	b := &fixture{Cluster: pgtest.Start(t)}
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	as := func(c *participant.Call, incarnation string) *participant.Call {
@@ -22,7 +22,7 @@ func TestOlderIncarnation(t *testing.T) {
 	vote(t, a, as(prepareCall(newID(), work, op(`{"sql":"SELECT 1"}`)), "00000001"), "yes", "") // binds the database to the cluster
 	held := newID()
 	vote(t, a, as(prepareCall(held, op(`{"sql":"UPDATE account SET balance = balance - 1 WHERE id = 2"}`)), "00000001"), "yes", "")
-	// The restored cluster calls, on the road of the SDK.
+	// The restored cluster calls, on the SDK's path.
 	if _, err := a.Finish(t.Context(), as(finishCall(newID(), participant.PhaseRollback), "00000002")); err != nil {
 		t.Fatal(err)
 	}
@@ -33,9 +33,9 @@ func TestOlderIncarnation(t *testing.T) {
 	}
 	o, err := a.Finish(t.Context(), as(finishCall(held, participant.PhaseCommit), "00000001"))
 	if !errors.Is(err, participant.ErrStale) {
-		t.Errorf("commit of the replaced cluster: %s, %v; balance %d", o, err, ask[int](t, db, `SELECT balance FROM account WHERE id = 2`))
+		t.Errorf("commit of the replaced cluster: %s, %v; balance %d", o, err, queryValue[int](t, db, `SELECT balance FROM account WHERE id = 2`))
 	}
-	// And whether a call on the fast road alone makes the new incarnation known.
+	// A call on the fast path also records the new incarnation.
 	c := start(t, b.database(t), nil)
 	vote(t, c, as(prepareCall(newID(), work, op(`{"sql":"SELECT 1"}`)), "00000001"), "yes", "")
 	vote(t, c, as(prepareCall(newID(), op(`{"sql":"UPDATE account SET balance = balance - 1 WHERE id = 4"}`)), "00000002"), "yes", "")

@@ -12,10 +12,10 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// TestRebind: a database whose coordinator is gone is not registered at the next one, until an
-// operator has said what becomes of its branches and given it to that.
+// A database whose coordinator is lost does not register with another one until an
+// operator has decided its branches and rebound it.
 func TestRebind(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+	b := &fixture{Cluster: pgtest.Start(t)}
 	next := strings.Repeat("d", 32)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/cluster" {
@@ -25,8 +25,8 @@ func TestRebind(t *testing.T) {
 	}))
 	t.Cleanup(srv.Close)
 	dsn := b.database(t)
-	dressed, _ := dress(t, dsn, func(all *agent.Settings, _ *Settings) { all.Coordinator = srv.URL })
-	a, db := base(dressed), open(t, dsn)
+	dressed, _ := openAgent(t, dsn, func(all *agent.Settings, _ *Settings) { all.Coordinator = srv.URL })
+	a, db := databaseOf(dressed), open(t, dsn)
 	if at, err := dressed.Binding(t.Context()); err != nil || at.Cluster != "" || at.Coordinator != next || len(at.InDoubt) != 0 {
 		t.Errorf("before anybody has called: %+v, %v", at, err)
 	}
@@ -60,7 +60,7 @@ func TestRebind(t *testing.T) {
 	if err := dressed.Rebind(t.Context(), at, end); err == nil {
 		t.Error("it was given away twice")
 	}
-	if n := ask[int](t, db, `SELECT count(*) FROM account WHERE balance = 7`); n != 1 || ask[int](t, db, `SELECT balance FROM account WHERE id = 1`) != 7 {
+	if n := queryValue[int](t, db, `SELECT count(*) FROM account WHERE balance = 7`); n != 1 || queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`) != 7 {
 		t.Errorf("%d accounts have changed", n)
 	}
 	for id, want := range map[string]participant.Outcome{keep: participant.OutcomeCommitted, undo: participant.OutcomeRolledBack, late: participant.OutcomeRolledBack} {
@@ -78,9 +78,9 @@ func TestRebind(t *testing.T) {
 	}
 }
 
-// TestOtherData: neither road takes a call that is meant for other data.
-func TestOtherData(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+// Both paths reject a call that is meant for another database identity.
+func TestIdentityMismatch(t *testing.T) {
+	b := &fixture{Cluster: pgtest.Start(t)}
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	work := op(`{"sql":"UPDATE account SET balance = balance - 1 WHERE id = 1"}`)
@@ -99,7 +99,7 @@ func TestOtherData(t *testing.T) {
 	if o, err := a.Finish(t.Context(), c); !errors.Is(err, participant.ErrIdentity) {
 		t.Errorf("commit: %s, %v", o, err)
 	}
-	if n := ask[int](t, db, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()`); n != 1 {
+	if n := queryValue[int](t, db, `SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()`); n != 1 {
 		t.Errorf("%d branches are prepared", n)
 	}
 }

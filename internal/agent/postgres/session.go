@@ -36,7 +36,7 @@ func configureSessions(c *pgx.ConnConfig) {
 				return err
 			}
 		}
-		return greet(ctx, pg)
+		return checkServer(ctx, pg)
 	}
 }
 
@@ -46,8 +46,8 @@ const throughPooler = "assent pooler"
 // errStandby makes pgx try the next host of the DSN.
 var errStandby = errors.New("the server is a standby: the agent needs the primary")
 
-// greet rejects a standby, and records whether the connection goes through a pooler.
-func greet(ctx context.Context, pg *pgconn.PgConn) error {
+// checkServer rejects a standby, and records whether the connection goes through a pooler.
+func checkServer(ctx context.Context, pg *pgconn.PgConn) error {
 	results, err := pg.Exec(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`).ReadAll()
 	if err != nil {
 		return fmt.Errorf("check whether the server is the primary: %w", err)
@@ -62,20 +62,20 @@ func greet(ctx context.Context, pg *pgconn.PgConn) error {
 	return nil
 }
 
-// leaveStandby closes all sessions if err says that the server is read-only. The address may lead to a
+// resetPoolOnStandby closes all sessions if err says that the server is read-only. The address may lead to a
 // different server by now, and new sessions look for the primary.
-func (d *database) leaveStandby(err error) {
+func (d *database) resetPoolOnStandby(err error) {
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) && coded.SQLState() == readOnlyTransaction {
 		d.pool.Reset()
 	}
 }
 
-// waited is a query that fails if the session's settings let a commit skip the wait for synchronous standbys,
+// checkSyncCommit is a query that fails if the session's settings let a commit skip the wait for synchronous standbys,
 // or hide the notice that the wait was canceled. A role or database may have such settings, and they cannot
 // be overridden for COMMIT PREPARED, which must run outside a transaction. If the query fails, the SDK's
 // Finish does the waiting.
-const waited = `SELECT 1 / (current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') NOT IN ('local', 'off')
+const checkSyncCommit = `SELECT 1 / (current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') NOT IN ('local', 'off')
 	AND current_setting('client_min_messages') NOT IN ('error', 'fatal', 'panic'))::int`
 
 // poolerHint returns advice for an error that comes from PgBouncer itself, or "".
@@ -92,6 +92,6 @@ func poolerHint(err error) string {
 // Status implements participant.Resource.
 func (d *database) Status(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
 	o, err := d.Participant.Status(ctx, c)
-	d.leaveStandby(err)
+	d.resetPoolOnStandby(err)
 	return o, err
 }

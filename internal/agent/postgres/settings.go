@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"database/sql"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/typed"
 )
 
@@ -43,28 +43,16 @@ type Settings struct {
 	DSN     string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Database connection string: postgres://user@host:port/database?sslmode=verify-full, or key=value pairs. Other users can read it on the command line: use the environment or --dsn-file."`
 	DSNFile string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
 
-	Isolation        string        `group:"database" enum:"serializable,repeatable read,read committed" default:"serializable" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. A branch that executes before prepare uses read committed."`
-	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections; never less than 2."`
-	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
-	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
-	LockTimeout      time.Duration `group:"database" default:"1.5s" help:"Maximum wait for a database lock, after which the branch votes no. Keep it below --prepare-timeout, and above the server's deadlock_timeout."`
-	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
+	sqlagent.Sessions
+	LockTimeout time.Duration `group:"database" default:"1.5s" help:"Maximum wait for a database lock, after which the branch votes no. Keep it below --prepare-timeout, and above the server's deadlock_timeout."`
 
-	told bool // the warning that the DSN names no host has been logged
+	warnedOfHost bool // the warning that the DSN names no host has been logged
 }
-
-// minOpenIdle is long enough for the gap between consecutive calls of one transaction.
-const minOpenIdle = 100 * time.Millisecond
 
 // Validate implements agent.Opener.
 func (s *Settings) Validate() error {
-	switch half := max(s.MaxConnections/2, 1); {
-	case s.MaxConnections < 1:
-		return fmt.Errorf("--max-connections is %d: use 1 or more", s.MaxConnections)
-	case s.MaxOpenBranches < 0 || s.MaxOpenBranches > half:
-		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; the other half prepares and ends branches", s.MaxOpenBranches, half)
-	case s.OpenIdle < minOpenIdle:
-		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
+	if err := s.Check(); err != nil {
+		return err
 	}
 	_, err := s.pool()
 	return err
@@ -76,23 +64,8 @@ func (s *Settings) complete() Settings {
 	if c.LockTimeout <= 0 {
 		c.LockTimeout = 1500 * time.Millisecond // above the deadlock_timeout of most servers
 	}
-	if c.StatementTimeout <= 0 {
-		c.StatementTimeout = 2 * time.Second
-	}
-	if c.MaxConnections <= 0 {
-		c.MaxConnections = 32
-	}
-	// An open branch holds a connection, and another must remain for the calls that finish branches.
-	c.MaxConnections = min(max(c.MaxConnections, 2), 10_000)
-	if half := c.MaxConnections / 2; c.MaxOpenBranches <= 0 || c.MaxOpenBranches > half {
-		c.MaxOpenBranches = half
-	}
+	c.Sessions = s.WithDefaults()
 	return c
-}
-
-var isolations = map[string]sql.IsolationLevel{
-	"": sql.LevelSerializable, "serializable": sql.LevelSerializable,
-	"repeatable read": sql.LevelRepeatableRead, "read committed": sql.LevelReadCommitted,
 }
 
 // pool returns the connection pool's configuration, parsed from the DSN.

@@ -11,19 +11,19 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A yes and a commit are told when the synchronous standby has them, whatever lets the
-// server itself off: settings of the role, the database, the DSN and the statement, and
-// whoever cancels the wait.
+// A yes vote or a commit is reported only once the synchronous standby has it, regardless of
+// the settings of the role, the database, the DSN and the statement, and even if
+// the wait is canceled.
 func TestSynchronousStandby(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+	b := &fixture{Cluster: pgtest.Start(t)}
 	s := b.Standby(t)
 	admin := open(t, b.DSN("postgres"))
 	if err := b.WaitFor(t.Context(), "standby"); err != nil {
 		t.Fatal(err)
 	}
-	do(t, admin, `CREATE ROLE hasty SUPERUSER LOGIN`)
-	do(t, admin, `ALTER ROLE hasty SET synchronous_commit = local`)
-	do(t, admin, `ALTER ROLE hasty SET client_min_messages = error`)
+	mustExec(t, admin, `CREATE ROLE hasty SUPERUSER LOGIN`)
+	mustExec(t, admin, `ALTER ROLE hasty SET synchronous_commit = local`)
+	mustExec(t, admin, `ALTER ROLE hasty SET client_min_messages = error`)
 
 	type target struct {
 		a         *database
@@ -52,7 +52,7 @@ func TestSynchronousStandby(t *testing.T) {
 			dsn = c.dsn(dsn)
 		}
 		v := &target{a: start(t, dsn, nil), statement: c.statement, onePhase: c.onePhase, old: newID()}
-		vote(t, v.a, prepareCall(newID(), op(take5)), "yes", "") // binds the cluster: from now on by the fast road
+		vote(t, v.a, prepareCall(newID(), op(take5)), "yes", "") // binds the cluster, which enables the fast path
 		vote(t, v.a, prepareCall(v.old, op(`{"sql":"UPDATE account SET balance = 7 WHERE id = 9"}`)), "yes", "")
 		targets[name] = v
 	}
@@ -82,7 +82,7 @@ func TestSynchronousStandby(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), deadline)
 					told := make(chan error, 1)
 					go func() { told <- call(ctx) }()
-					// Whoever waits is sent away, until the call gives up.
+					// Cancel every wait until the call gives up.
 					sent := 0
 					for waits := true; waits; {
 						select {
@@ -92,7 +92,7 @@ func TestSynchronousStandby(t *testing.T) {
 							}
 							waits = false
 						default:
-							sent += ask[int](t, admin, `SELECT count(`+end+`(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
+							sent += queryValue[int](t, admin, `SELECT count(`+end+`(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
 						}
 					}
 					if ctx.Err() != nil || sent == 0 {

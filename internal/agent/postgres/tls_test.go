@@ -24,8 +24,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// The agent's sessions are encrypted, and a server that cannot show who it is gets
-// nothing: neither the password nor a branch.
+// Sessions are encrypted, and a server that fails verification receives
+// neither the password nor a branch.
 func TestTLS(t *testing.T) {
 	ours, others := newAuthority(t), newAuthority(t)
 	c := pgtest.Start(t)
@@ -55,7 +55,7 @@ func TestTLS(t *testing.T) {
 	}
 	refused := func(dsn, want string) {
 		t.Helper()
-		err := try(t.Context(), dsn)
+		err := tryOpen(t.Context(), dsn)
 		if err == nil {
 			t.Fatalf("accepted; want %q", want)
 		}
@@ -76,11 +76,11 @@ func TestTLS(t *testing.T) {
 	again := newID()
 	vote(t, a, prepareCall(again, op(`{"sql":"UPDATE account SET balance = balance - 5 WHERE id = 2","expect":{"rows":1}}`)), "yes", "") // in one trip
 	finish(t, a, again, participant.PhaseCommit, participant.OutcomeCommitted)
-	if got := ask[string](t, db, `SELECT count(*) > 0 AND bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = 'assent agent bank'`); got != "true" {
+	if got := queryValue[string](t, db, `SELECT count(*) > 0 AND bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = 'assent agent bank'`); got != "true" {
 		t.Errorf("all sessions are encrypted: %s", got)
 	}
 
-	// Work that is rolled back leaves its session, here too.
+	// A rollback also cancels running work over TLS.
 	ctx, cancel := context.WithCancel(t.Context())
 	gone, given := make(chan error, 1), newID()
 	go func() {
@@ -89,7 +89,7 @@ func TestTLS(t *testing.T) {
 	}()
 	waits := func(want int) func() error {
 		return func() error {
-			if n := ask[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE usename = 'app' AND wait_event_type = 'Lock'`); n != want {
+			if n := queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE usename = 'app' AND wait_event_type = 'Lock'`); n != want {
 				return fmt.Errorf("%d sessions wait for a row, want %d", n, want)
 			}
 			return nil
@@ -110,7 +110,7 @@ func TestTLS(t *testing.T) {
 	start(t, dsn("verify-ca", ours.file), nil)
 }
 
-// presents reports whether the server shows the certificate to new sessions.
+// presents reports whether the server presents the certificate to new sessions.
 func presents(ctx context.Context, c *pgtest.Cluster, cert []byte) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", c.Port))
 	if err != nil {
@@ -128,7 +128,7 @@ func presents(ctx context.Context, c *pgtest.Cluster, cert []byte) error {
 	if _, err := conn.Read(answer); err != nil || answer[0] != 'S' {
 		return fmt.Errorf("the server answers %q to a request for TLS: %w", answer, err)
 	}
-	client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is looked at below
+	client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // compared below
 	if err := client.HandshakeContext(ctx); err != nil {
 		return err
 	}

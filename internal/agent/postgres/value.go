@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
 // Values are exchanged in PostgreSQL's text format in both directions, and in UTF-8 regardless of the
@@ -20,26 +21,10 @@ import (
 
 const clientEncoding = "client_encoding"
 
-// speaksUTF8 reports whether the server says that the session's client encoding is UTF-8.
-func speaksUTF8(pg *pgconn.PgConn) bool {
+// usesUTF8 reports whether the server says that the session's client encoding is UTF-8.
+func usesUTF8(pg *pgconn.PgConn) bool {
 	encoding := strings.ToUpper(strings.ReplaceAll(pg.ParameterStatus(clientEncoding), "-", ""))
 	return encoding == "" || encoding == "UTF8" || encoding == "UNICODE" // a proxy may not report it
-}
-
-// encodeRow encodes a row as a JSON object, with its members in column order.
-func encodeRow(columns []pgconn.FieldDescription, values [][]byte) json.RawMessage {
-	var b bytes.Buffer
-	b.WriteByte('{')
-	for i, c := range columns {
-		if i > 0 {
-			b.WriteByte(',')
-		}
-		b.Write(quote(c.Name))
-		b.WriteByte(':')
-		b.Write(encodeValue(c.DataTypeOID, values[i]))
-	}
-	b.WriteByte('}')
-	return b.Bytes()
 }
 
 // encodeValue encodes a value as JSON. Numbers, booleans and JSON keep their type, and numbers keep the
@@ -59,26 +44,18 @@ func encodeValue(kind uint32, v []byte) []byte {
 			return v
 		}
 	case pgtype.TimestamptzOID: // RFC 3339 where possible
-		if at, ok := moment(string(v)); ok {
-			return quote(at)
+		if at, ok := rfc3339(string(v)); ok {
+			return sqlagent.Quote(at)
 		}
 	case pgtype.ByteaOID:
-		return quote(hexBytes(v))
+		return sqlagent.Quote(hexBytes(v))
 	}
-	return quote(string(v))
+	return sqlagent.Quote(string(v))
 }
 
-func quote(text string) []byte {
-	quoted, err := json.Marshal(text)
-	if err != nil {
-		panic(err) // marshaling a string cannot fail
-	}
-	return quoted
-}
-
-// moment converts a timestamptz to RFC 3339. It returns false for values that the format cannot represent:
+// rfc3339 converts a timestamptz to RFC 3339. It returns false for values that the format cannot represent:
 // infinities, dates BC and dates after the year 9999.
-func moment(text string) (string, bool) {
+func rfc3339(text string) (string, bool) {
 	for _, layout := range []string{"2006-01-02 15:04:05-07", "2006-01-02 15:04:05-07:00", "2006-01-02 15:04:05-07:00:00"} {
 		if at, err := time.Parse(layout, text); err == nil {
 			at = at.Local()
@@ -115,13 +92,13 @@ func hexBytes(v []byte) string {
 
 // arguments returns the statement's parameters in text format. A JSON array becomes a PostgreSQL array if the
 // parameter has an array type, and otherwise stays JSON. Only the server knows the parameter's type.
-func (s *statement) arguments(ctx context.Context, conn *pgx.Conn) ([][]byte, error) {
+func arguments(ctx context.Context, conn *pgx.Conn, s *sqlagent.Statement) ([][]byte, error) {
 	var kinds []uint32
 	values := make([][]byte, len(s.Args))
 	for i, raw := range s.Args {
 		var err error
 		if values[i], err = argument(raw); err != nil {
-			return nil, &refusedError{"payload", fmt.Sprintf("args[%d]: %v", i, err)}
+			return nil, sqlagent.Reject(sqlagent.ClassPayload, "args[%d]: %v", i, err)
 		}
 		if raw[0] != '[' {
 			continue
@@ -136,21 +113,21 @@ func (s *statement) arguments(ctx context.Context, conn *pgx.Conn) ([][]byte, er
 		if i >= len(kinds) {
 			continue // too many arguments; the server will report that
 		}
-		array, ofJSON, err := arrayKind(ctx, conn, kinds[i])
+		array, ofJSON, err := arrayType(ctx, conn, kinds[i])
 		if err != nil {
 			return nil, err
 		}
 		if array {
 			if values[i], err = appendArray(nil, raw, ofJSON); err != nil {
-				return nil, &refusedError{"payload", fmt.Sprintf("args[%d]: %v", i, err)}
+				return nil, sqlagent.Reject(sqlagent.ClassPayload, "args[%d]: %v", i, err)
 			}
 		}
 	}
 	return values, nil
 }
 
-// arrayKind reports whether a type is an array type, and whether its elements are JSON.
-func arrayKind(ctx context.Context, conn *pgx.Conn, kind uint32) (array, ofJSON bool, err error) {
+// arrayType reports whether a type is an array type, and whether its elements are JSON.
+func arrayType(ctx context.Context, conn *pgx.Conn, kind uint32) (array, ofJSON bool, err error) {
 	if known, ok := conn.TypeMap().TypeForOID(kind); ok {
 		codec, array := known.Codec.(*pgtype.ArrayCodec)
 		return array, array && isJSON(codec.ElementType.OID), nil

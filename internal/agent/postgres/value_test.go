@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Results are what the server says, digit by digit, in a form that JSON can hold.
-func values(t *testing.T, b *bed) {
+// Results keep the server's exact digits, in valid JSON.
+func values(t *testing.T, b *fixture) {
 	a := start(t, b.database(t)+"&timezone=Asia/Kolkata", nil)
 	for expression, want := range map[string]string{
 		`0.1::real`:                            `0.1`,
@@ -60,7 +60,7 @@ func values(t *testing.T, b *bed) {
 	finish(t, a, id, participant.PhaseRollback, participant.OutcomeRolledBack)
 }
 
-// A bytea is told in one form, whatever the database writes.
+// A bytea is returned as hex, regardless of bytea_output.
 func TestHexBytes(t *testing.T) {
 	for text, want := range map[string]string{`\x00ff`: `\x00ff`, `a\\b\000\377`: `\x615c6200ff`, ``: `\x`} {
 		if got := hexBytes([]byte(text)); got != want {
@@ -70,12 +70,12 @@ func TestHexBytes(t *testing.T) {
 }
 
 // A JSON array is an array for a parameter that takes one, and JSON for any other.
-func arrays(t *testing.T, b *bed) {
+func arrays(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
-	do(t, db, `CREATE TYPE mood AS ENUM ('sad', 'so "so"'); CREATE DOMAIN few AS int[];
+	mustExec(t, db, `CREATE TYPE mood AS ENUM ('sad', 'so "so"'); CREATE DOMAIN few AS int[];
 		CREATE TABLE list (i int[], t text[], j jsonb, js jsonb[], m mood[], f few, plain text)`)
-	for range 2 { // by both roads
+	for range 2 { // on both paths
 		vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT 1 FROM account WHERE id = ANY($1)","args":[[3,4,77]],"expect":{"rows":2}}`)), "read_only", "")
 		id := newID()
 		vote(t, a, prepareCall(id, op(`{"sql":"INSERT INTO list VALUES ($1, $2, $3, $4, $5, $6, $7)","args":`+
@@ -83,15 +83,15 @@ func arrays(t *testing.T, b *bed) {
 		finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 	}
 	const want = `{{1,2},{3,NULL}}|{"a,\"b\\","","NULL",NULL,"{ü}"}|[1, [2]]|{[1],"\"x\"","{\"a\": \"b\"}"}|{sad,"so \"so\""}|{7}|[1, 2]`
-	if got := ask[string](t, db, `SELECT string_agg(DISTINCT concat_ws('|', i, t, j, js, m, f, plain), ' and ') FROM list`); got != want {
+	if got := queryValue[string](t, db, `SELECT string_agg(DISTINCT concat_ws('|', i, t, j, js, m, f, plain), ' and ') FROM list`); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT 1","args":[[1]]}`)), "no", "operations[0].statements[0]")
 	vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT $1::int[]","args":[["x"]]}`)), "no", "22P02")
 }
 
-// Texts are the same in the database and outside, whatever either is encoded in.
-func encodings(t *testing.T, b *bed) {
+// Text survives any database and client encoding.
+func encodings(t *testing.T, b *fixture) {
 	for _, encoding := range []string{"LATIN1", "SQL_ASCII"} {
 		name := "encoded_" + strings.ToLower(encoding)
 		if err := b.SQL(t.Context(), "postgres", "CREATE DATABASE "+name+" ENCODING '"+encoding+"' TEMPLATE template0 LOCALE 'C'"); err != nil {
@@ -99,13 +99,13 @@ func encodings(t *testing.T, b *bed) {
 		}
 		for _, dsn := range []string{b.DSN(name), b.DSN(name) + "&client_encoding=LATIN1"} {
 			a, db := start(t, dsn, nil), open(t, b.DSN(name)+"&client_encoding=UTF8")
-			do(t, db, `DROP TABLE IF EXISTS "größe"; CREATE TABLE "größe" (id int, "maß" text CHECK ("maß" <> 'zu groß'))`)
-			for i := range 2 { // by both roads
+			mustExec(t, db, `DROP TABLE IF EXISTS "größe"; CREATE TABLE "größe" (id int, "maß" text CHECK ("maß" <> 'zu groß'))`)
+			for i := range 2 { // on both paths
 				id := newID()
 				vote(t, a, prepareCall(id, op(fmt.Sprintf(`{"sql":"INSERT INTO \"größe\" VALUES (%d, $1)","args":["Müller"],"expect":{"rows":1}}`, i))), "yes", "")
 				finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 			}
-			if got := ask[string](t, db, `SELECT string_agg("maß", ' ') FROM "größe"`); got != "Müller Müller" {
+			if got := queryValue[string](t, db, `SELECT string_agg("maß", ' ') FROM "größe"`); got != "Müller Müller" {
 				t.Errorf("%s holds %q", encoding, got)
 			}
 			v := vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT \"maß\" FROM \"größe\" WHERE id = 0"}`)), "read_only", "")
@@ -117,15 +117,15 @@ func encodings(t *testing.T, b *bed) {
 		}
 	}
 	db := open(t, b.DSN("encoded_sql_ascii"))
-	do(t, db, `CREATE TABLE raw AS SELECT convert_from('\xfc', 'SQL_ASCII') AS v`)
+	mustExec(t, db, `CREATE TABLE raw AS SELECT convert_from('\xfc', 'SQL_ASCII') AS v`)
 	vote(t, start(t, b.DSN("encoded_sql_ascii"), nil), prepareCall(newID(), op(`{"sql":"SELECT v FROM raw"}`)), "no", "22021")
 }
 
-// A statement goes on as it is written when the tables behind it are others.
-func definitionsChange(t *testing.T, b *bed) {
+// A statement uses the current column types after a table is altered.
+func definitionsChange(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, func(s *Settings) { s.MaxConnections = 1 }), open(t, dsn)
-	do(t, db, `CREATE TABLE visit (at date, w real); INSERT INTO visit VALUES (now(), 0);
+	mustExec(t, db, `CREATE TABLE visit (at date, w real); INSERT INTO visit VALUES (now(), 0);
 		CREATE FUNCTION day(v date) RETURNS text LANGUAGE sql AS 'SELECT v::text'`)
 	run := func(want string) {
 		t.Helper()
@@ -134,14 +134,14 @@ func definitionsChange(t *testing.T, b *bed) {
 			vote(t, a, prepareCall(id, op(`{"sql":"UPDATE visit SET at = $1, w = $2`+returning+`","args":["2024-01-02 13:45",0.1],"expect":{"rows":1}}`,
 				`{"sql":"UPDATE account SET note = day($1) WHERE id = 1","args":["2024-01-02 13:45"]}`)), "yes", "")
 			finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-			if got := ask[string](t, db, `SELECT concat_ws(' | ', at, w, note) FROM visit, account WHERE id = 1`); got != want {
+			if got := queryValue[string](t, db, `SELECT concat_ws(' | ', at, w, note) FROM visit, account WHERE id = 1`); got != want {
 				t.Errorf("stored %s, want %s", got, want)
 			}
 		}
 	}
 	run("2024-01-02 | 0.1 | 2024-01-02")
 	run("2024-01-02 | 0.1 | 2024-01-02")
-	do(t, db, `ALTER TABLE visit ALTER at TYPE timestamp, ALTER w TYPE float8;
+	mustExec(t, db, `ALTER TABLE visit ALTER at TYPE timestamp, ALTER w TYPE float8;
 		DROP FUNCTION day; CREATE FUNCTION day(v timestamp) RETURNS text LANGUAGE sql AS 'SELECT v::text'`)
 	run("2024-01-02 13:45:00 | 0.1 | 2024-01-02 13:45:00")
 }

@@ -10,18 +10,18 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A prepare that the coordinator gives up goes on where it is, on either road: the next try finds
-// its vote, instead of beginning all statements anew.
-func outlivesItsCall(t *testing.T, b *bed) {
+// On both paths, a prepare keeps running after the coordinator's attempt times out. The retry
+// gets its vote instead of starting again.
+func outlivesItsCall(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a := start(t, dsn, func(s *Settings) { s.LockTimeout, s.StatementTimeout = deadline, deadline })
 	db := open(t, dsn)
 	bound := newID()
-	vote(t, a, prepareCall(bound, op(take5)), "yes", "") // from now on by the fast road
+	vote(t, a, prepareCall(bound, op(take5)), "yes", "") // enables the fast path
 	finish(t, a, bound, participant.PhaseCommit, participant.OutcomeCommitted)
 	for i, statement := range []string{
 		`{"sql":"UPDATE account SET balance = balance - 5 WHERE id = 1"}`,
-		`{"sql":"UPDATE account SET balance = balance - 5 WHERE id = 1 RETURNING id"}`, // by the SDK's
+		`{"sql":"UPDATE account SET balance = balance - 5 WHERE id = 1 RETURNING id"}`, // on the SDK's path
 	} {
 		held, err := db.Begin()
 		if err != nil {
@@ -61,13 +61,13 @@ func outlivesItsCall(t *testing.T, b *bed) {
 			t.Error(err)
 		}
 		finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-		if got, want := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`), 90-5*i; got != want {
+		if got, want := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`), 90-5*i; got != want {
 			t.Errorf("the balance is %d, want %d", got, want)
 		}
 	}
 }
 
-// waiting is the session that waits for a lock; there is one.
+// waiting returns the only session that waits for a lock.
 func waiting(t *testing.T, db *sql.DB) (pid int) {
 	t.Helper()
 	for end := time.Now().Add(deadline); time.Now().Before(end); time.Sleep(time.Millisecond) {

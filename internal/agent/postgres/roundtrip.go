@@ -10,10 +10,10 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// trip is one round trip to the server, encoded directly in the wire protocol. Only the errors and the last
+// roundTrip is one round trip to the server, encoded directly in the wire protocol. Only the errors and the last
 // command tag of the response matter. It therefore sends no Describe, builds no results, and needs no
 // goroutine to watch the context.
-type trip struct {
+type roundTrip struct {
 	buf  []byte
 	err  error // first encoding error
 	bind pgproto3.Bind
@@ -21,23 +21,23 @@ type trip struct {
 	done int // commands completed
 }
 
-var trips = sync.Pool{New: func() any { return new(trip) }}
+var tripPool = sync.Pool{New: func() any { return new(roundTrip) }}
 
 const maxPooledTrip = 64 << 10
 
-func newTrip() *trip { return trips.Get().(*trip) } //nolint:forcetypeassert // the pool holds only *trip
+func newTrip() *roundTrip { return tripPool.Get().(*roundTrip) } //nolint:forcetypeassert // the pool holds only *trip
 
 // free resets the trip and returns it to the pool.
-func (t *trip) free() {
+func (t *roundTrip) free() {
 	if cap(t.buf) > maxPooledTrip {
 		t.buf = nil
 	}
 	t.buf, t.err, t.ends, t.done = t.buf[:0], nil, 0, 0
 	t.bind = pgproto3.Bind{}
-	trips.Put(t)
+	tripPool.Put(t)
 }
 
-func (t *trip) put(m pgproto3.FrontendMessage) {
+func (t *roundTrip) put(m pgproto3.FrontendMessage) {
 	if t.err == nil {
 		t.buf, t.err = m.Encode(t.buf)
 	}
@@ -49,26 +49,26 @@ var (
 )
 
 // prepared queues the execution of a statement that is prepared in the session.
-func (t *trip) prepared(name string, params [][]byte) {
+func (t *roundTrip) prepared(name string, params [][]byte) {
 	t.bind.PreparedStatement, t.bind.Parameters = name, params
 	t.put(&t.bind)
 	t.put(executeAll)
 }
 
-// once queues a statement as an unnamed one, which the session does not keep.
-func (t *trip) once(st *participant.Statement) {
+// unnamed queues a statement as an unnamed one, which the session does not keep.
+func (t *roundTrip) unnamed(st *participant.Statement) {
 	t.put(&pgproto3.Parse{Query: st.SQL})
 	t.prepared("", st.Params)
 }
 
 // statement queues one of the agent's own statements. It uses a named prepared statement unless the
 // connection goes through a pooler.
-func (t *trip) statement(ctx context.Context, pg *pgconn.PgConn, st *participant.Statement) error {
+func (t *roundTrip) statement(ctx context.Context, pg *pgconn.PgConn, st *participant.Statement) error {
 	if pg.CustomData()[throughPooler] != nil {
-		t.once(st)
+		t.unnamed(st)
 		return nil
 	}
-	name, err := inSession(ctx, pg, st.SQL)
+	name, err := preparedName(ctx, pg, st.SQL)
 	if err == nil {
 		t.prepared(name, st.Params)
 	}
@@ -76,20 +76,20 @@ func (t *trip) statement(ctx context.Context, pg *pgconn.PgConn, st *participant
 }
 
 // end queues a Sync, which ends the current batch.
-func (t *trip) end() {
+func (t *roundTrip) end() {
 	t.put(endTrip)
 	t.ends++
 }
 
 // alone queues a statement that must run in a batch of its own, as a simple query.
-func (t *trip) alone(sql string) {
+func (t *roundTrip) alone(sql string) {
 	t.put(&pgproto3.Query{String: sql})
 	t.ends++
 }
 
 // run sends the queued messages and returns the last command tag and the first error. After a server error,
 // the session may be in an aborted transaction. After an I/O error, or when ctx is done, it is closed.
-func (t *trip) run(ctx context.Context, pg *pgconn.PgConn) (tag string, err error) {
+func (t *roundTrip) run(ctx context.Context, pg *pgconn.PgConn) (tag string, err error) {
 	if t.err != nil {
 		return "", t.err
 	}

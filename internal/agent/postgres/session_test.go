@@ -10,12 +10,12 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A branch may take another role and search path for itself: it is held and ended all the same.
-func roles(t *testing.T, b *bed) {
+// A branch that changes its role and search path is still prepared and finished.
+func roles(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
-	name := ask[string](t, db, `SELECT current_database()`)
-	do(t, db, `DO $$ BEGIN CREATE ROLE app LOGIN; CREATE ROLE tenant; GRANT tenant TO app; EXCEPTION WHEN duplicate_object THEN END $$;
+	name := queryValue[string](t, db, `SELECT current_database()`)
+	mustExec(t, db, `DO $$ BEGIN CREATE ROLE app LOGIN; CREATE ROLE tenant; GRANT tenant TO app; EXCEPTION WHEN duplicate_object THEN END $$;
 		GRANT ALL ON DATABASE `+name+` TO app; GRANT ALL ON SCHEMA public TO app; GRANT ALL ON account TO app;
 		CREATE SCHEMA theirs AUTHORIZATION tenant; SET ROLE tenant; CREATE TABLE theirs.account (id int, balance int); INSERT INTO theirs.account VALUES (1, 0);
 		CREATE FUNCTION theirs.take() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('role', 'tenant', true); RETURN NEW; END $$;
@@ -43,19 +43,19 @@ func roles(t *testing.T, b *bed) {
 		finish(t, a, id, end.phase, end.outcome)
 		c := prepareCall(newID(), op(tenant, `{"sql":"SELECT balance FROM account"}`))
 		vote(t, a, c, "read_only", "")
-		do(t, db, `GRANT ALL ON ALL TABLES IN SCHEMA public TO tenant`)
-		id = newID() // a trigger does it, on the fast road
+		mustExec(t, db, `GRANT ALL ON ALL TABLES IN SCHEMA public TO tenant`)
+		id = newID() // changed by a trigger, on the fast path
 		vote(t, a, prepareCall(id, op(`{"sql":"UPDATE account SET balance = 5 WHERE id = 7"}`)), "yes", "")
 		finish(t, a, id, end.phase, end.outcome)
-		do(t, db, `REVOKE ALL ON ALL TABLES IN SCHEMA public FROM tenant`)
+		mustExec(t, db, `REVOKE ALL ON ALL TABLES IN SCHEMA public FROM tenant`)
 	}
-	if got := ask[int](t, db, `SELECT balance FROM theirs.account`); got != 3 || prepared(t, db) != 0 {
+	if got := queryValue[int](t, db, `SELECT balance FROM theirs.account`); got != 3 || prepared(t, db) != 0 {
 		t.Errorf("balance %d, want 3; %d prepared", got, prepared(t, db))
 	}
 }
 
-// rested waits until no session is in use, or being cleaned: the next call then gets the last one.
-func rested(t *testing.T, a *database) {
+// waitForIdlePool waits until no session is in use or being reset, so that the next call reuses the last one.
+func waitForIdlePool(t *testing.T, a *database) {
 	t.Helper()
 	eventually(t, func() error {
 		if n := a.pool.Stat().AcquiredConns(); n != 0 {
@@ -65,12 +65,12 @@ func rested(t *testing.T, a *database) {
 	})
 }
 
-// What one branch leaves in a session is gone for the next.
-func sessions(t *testing.T, b *bed) {
+// Session state does not leak from one branch to the next.
+func sessions(t *testing.T, b *fixture) {
 	for _, pooled := range []bool{false, true} {
 		dsn := b.database(t)
 		db := open(t, dsn)
-		do(t, db, `CREATE SCHEMA other; CREATE TABLE other.account AS SELECT * FROM account;
+		mustExec(t, db, `CREATE SCHEMA other; CREATE TABLE other.account AS SELECT * FROM account;
 			CREATE FUNCTION settle_in() RETURNS int LANGUAGE plpgsql AS $$ BEGIN SET search_path = other; PERFORM pg_advisory_lock(7); RETURN 1; END $$`)
 		if pooled {
 			through, err := url.Parse(dsn)
@@ -83,10 +83,10 @@ func sessions(t *testing.T, b *bed) {
 		a := start(t, dsn, func(s *Settings) { s.MaxConnections = 1 })
 		for _, leaves := range []string{
 			`{"sql":"CREATE TEMP TABLE account AS SELECT * FROM public.account"}`, `{"sql":"CREATE TEMP VIEW account AS SELECT * FROM public.account"}`,
-			`{"sql":"SELECT settle_in()"}`, `{"sql":"UPDATE public.account SET balance = balance + 0 * settle_in() WHERE id = 2"}`, // on the fast road
+			`{"sql":"SELECT settle_in()"}`, `{"sql":"UPDATE public.account SET balance = balance + 0 * settle_in() WHERE id = 2"}`, // on the fast path
 		} {
-			before := ask[int](t, db, `SELECT balance FROM public.account WHERE id = 1`)
-			rested(t, a)
+			before := queryValue[int](t, db, `SELECT balance FROM public.account WHERE id = 1`)
+			waitForIdlePool(t, a)
 			c := prepareCall(newID(), op(leaves))
 			c.OnePhase = !strings.Contains(leaves, "UPDATE")
 			if v := must(a.Prepare(t.Context(), c)); v.Vote == "no" {
@@ -98,26 +98,26 @@ func sessions(t *testing.T, b *bed) {
 			for _, onePhase := range []bool{true, false} {
 				c := prepareCall(newID(), op(take5))
 				c.OnePhase = onePhase
-				rested(t, a)
+				waitForIdlePool(t, a)
 				vote(t, a, c, "yes", "")
 				finish(t, a, c.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)
 			}
-			if now := ask[int](t, db, `SELECT balance FROM public.account WHERE id = 1`); now != before-10 {
+			if now := queryValue[int](t, db, `SELECT balance FROM public.account WHERE id = 1`); now != before-10 {
 				t.Errorf("pooled %t: behind %s two debits of 5 make %d of %d", pooled, leaves, now, before)
 			}
 		}
-		if n := ask[int](t, db, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`); n != 0 {
+		if n := queryValue[int](t, db, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`); n != 0 {
 			t.Errorf("pooled %t: %d advisory locks are held", pooled, n)
 		}
 	}
 }
 
-// What a branch has read counts for others at SERIALIZABLE, though it ends with its vote: a
-// report of a closed batch is not followed by a receipt in that batch.
-func readsCount(t *testing.T, b *bed) {
+// At SERIALIZABLE, the reads of a read-only branch still conflict with later writes: after a
+// report on a closed batch, no receipt can be added to that batch.
+func readsCount(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
-	do(t, db, `CREATE TABLE control (batch int); INSERT INTO control VALUES (1); CREATE TABLE receipt (batch int, amount int)`)
+	mustExec(t, db, `CREATE TABLE control (batch int); INSERT INTO control VALUES (1); CREATE TABLE receipt (batch int, amount int)`)
 	receipt, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelSerializable})
 	if err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func readsCount(t *testing.T, b *bed) {
 	if err := receipt.QueryRow(`SELECT batch FROM control`).Scan(&batch); err != nil {
 		t.Fatal(err)
 	}
-	do(t, db, `BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE control SET batch = batch + 1; COMMIT`)
+	mustExec(t, db, `BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE control SET batch = batch + 1; COMMIT`)
 	c := prepareCall(newID(), op(`{"sql":"SELECT count(*) FROM receipt WHERE batch < (SELECT batch FROM control)"}`))
 	for range 2 {
 		if v := vote(t, a, c, "read_only", ""); !strings.Contains(string(v.Results[0]), `"count":0`) {

@@ -11,26 +11,26 @@ import (
 // transactionControl returns the first keyword of a statement that would end or alter the branch's local
 // transaction, or "". The server rejects several statements in one string, so the first keyword is enough.
 func transactionControl(sql string) string {
-	switch word := firstWord(sql); word {
+	switch keyword := firstWord(sql); keyword {
 	case "SET":
 		if constraints.MatchString(code(sql)) { // SET CONSTRAINTS lasts only until the transaction ends
 			return ""
 		}
-		return word
+		return keyword
 	case "BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "SAVEPOINT", "RELEASE", "PREPARE", "EXECUTE", "DEALLOCATE",
 		"RESET", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY", "DECLARE", "FETCH", "MOVE", "CLOSE", "COPY", "VACUUM", "DO", "CALL":
-		return word
+		return keyword
 	}
 	return ""
 }
 
 var constraints = regexp.MustCompile(`(?i)^[\s(]*SET\s+CONSTRAINTS\s`)
 
-// outlives explains why a statement's effects would outlast the branch in its session, or returns "". The
+// sessionEffect explains why a statement's effects would outlast the branch in its session, or returns "". The
 // session serves other transactions afterwards. It also rejects pg_notify here: PREPARE TRANSACTION fails
 // after a notification, but a branch that appears read-only is never prepared and would escape that check.
-func outlives(sql string) string {
-	if !mayOutlive(sql) {
+func sessionEffect(sql string) string {
+	if !mayAffectSession(sql) {
 		return ""
 	}
 	sql = code(sql)
@@ -43,6 +43,14 @@ func outlives(sql string) string {
 		return "the session would keep the value that set_config sets: pass true as its last argument"
 	}
 	return ""
+}
+
+var numberedPlaceholder = regexp.MustCompile(`\$[0-9]`)
+
+// usesQuestionMarks reports whether a statement has a ? and no numbered placeholder. A ? alone proves nothing,
+// because it is also a jsonb operator.
+func usesQuestionMarks(sql string) bool {
+	return strings.Contains(sql, "?") && !numberedPlaceholder.MatchString(sql) && strings.Contains(code(sql), "?")
 }
 
 var setConfig = regexp.MustCompile(`(?i)\bset_config"?\s*\(`)
@@ -70,8 +78,8 @@ func setsForSession(code string) bool {
 	return false
 }
 
-// mayOutlive is a cheap filter for outlives. It reports whether sql contains "pg_" or "set_".
-func mayOutlive(sql string) bool {
+// mayAffectSession is a cheap filter for outlives. It reports whether sql contains "pg_" or "set_".
+func mayAffectSession(sql string) bool {
 	for at := 0; ; at++ {
 		next := strings.IndexByte(sql[at:], '_')
 		if next < 0 {
@@ -138,10 +146,10 @@ func returning(text string) bool { return hasWord(text, "RETURNING") }
 
 // hasWord reports whether text contains any of the words, even in string literals and comments. A false
 // positive only costs a look at the result.
-func hasWord(text string, words ...string) bool {
+func hasWord(text string, anyKeyword ...string) bool {
 	return slices.ContainsFunc(strings.FieldsFunc(strings.ToUpper(text), func(r rune) bool {
 		return (r < 'A' || r > 'Z') && r != '_'
-	}), func(w string) bool { return slices.Contains(words, w) })
+	}), func(w string) bool { return slices.Contains(anyKeyword, w) })
 }
 
 var dollarTag = regexp.MustCompile(`^\$(?:[A-Za-z_\x80-\xff][A-Za-z0-9_\x80-\xff]*)?\$`)
@@ -154,7 +162,7 @@ func code(sql string) string {
 		skipped := 0
 		switch {
 		case rest[0] == '\'':
-			skipped = textLength(rest, i > 0 && sql[i-1]|0x20 == 'e')
+			skipped = literalLength(rest, i > 0 && sql[i-1]|0x20 == 'e')
 		case strings.HasPrefix(rest, "--"):
 			skipped = lineLength(rest)
 		case strings.HasPrefix(rest, "/*"):
@@ -177,8 +185,8 @@ func code(sql string) string {
 	return b.String()
 }
 
-// textLength returns the length of the string literal at the start of sql.
-func textLength(sql string, escapes bool) int {
+// literalLength returns the length of the string literal at the start of sql.
+func literalLength(sql string, escapes bool) int {
 	for i := 1; i < len(sql); i++ {
 		switch {
 		case escapes && sql[i] == '\\':

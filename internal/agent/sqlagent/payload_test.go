@@ -1,23 +1,22 @@
-package postgres
+package sqlagent
 
 import (
 	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
+	"strings"
 	"testing"
-
-	_ "github.com/jackc/pgx/v5/stdlib"
 )
 
 func FuzzDecode(f *testing.F) {
-	f.Add([]byte(op(take5)))
-	f.Add([]byte(op(`{"sql":"/* x */ -- y\nSELECT 1","args":[null,"a",1.5,true,{"a":[]}],"expect":{"rows":0}}`)))
+	f.Add([]byte(`{"statements":[{"sql":"UPDATE a SET b = $1","args":[5],"expect":{"rows":1}}]}`))
+	f.Add([]byte(`{"statements":[{"sql":"/* x */ -- y\nSELECT 1","args":[null,"a",1.5,true,{"a":[]}],"expect":{"rows":0}}]}`))
 	f.Add([]byte(`{"statements":[{"sql":"a","args":[`))
 	f.Add([]byte(` { "statements" : [ {"expect":{"rows":-1},"args":["\u0000é\ud800",-0,1e9,false, null],"sql":"\"x\" \n"} , {} ] } `))
 	f.Add([]byte(`{"statements":[],"statements":[{"args":[],"args":[1],"sql":"","expect":{}}]}`))
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		var scanned, decoded operation
+		var scanned, decoded Operation
 		if scan(payload, &scanned) {
 			dec := json.NewDecoder(bytes.NewReader(payload))
 			dec.DisallowUnknownFields()
@@ -29,30 +28,37 @@ func FuzzDecode(f *testing.F) {
 				t.Fatalf("%q: scanned %s, decoded %s", payload, got, want)
 			}
 		}
-		o, err := decode(payload)
+		o, err := Decode(payload)
 		if err != nil {
 			return
 		}
-		for i := range o.Statements {
-			s := &o.Statements[i]
+		for _, s := range o.Statements {
 			for _, raw := range s.Args {
-				value, err := argument(raw)
-				var text any
-				_ = json.Unmarshal(raw, &text)
-				if want, isText := text.(string); isText && err == nil && want != string(value) || (text == nil) != (value == nil) && err == nil {
-					t.Errorf("%s became %q", raw, value)
+				var want string
+				if raw[0] != '"' || json.Unmarshal(raw, &want) != nil {
+					continue
 				}
-			}
-			_, _ = new(texts).plain(s)
-			if word := transactionControl(s.SQL); word != "" {
-				t.Errorf("%q passed with %s", s.SQL, word)
+				if got, err := Unquote(raw); err != nil || got == nil || string(got) != want {
+					t.Errorf("%s became %q, %v", raw, got, err)
+				}
 			}
 		}
 	})
 }
 
-// mustJSON is v as JSON without what makes no difference: an empty list is none.
-func mustJSON(t *testing.T, v operation) string {
+func TestPayloadForAnotherAgent(t *testing.T) {
+	for payload, want := range map[string]string{
+		`{"commands":[{"op":"get","key":"a"}]}`:  "for a Redis agent",
+		`{"messages":[{"topic":"a","value":1}]}`: "publish action",
+	} {
+		if _, err := Decode([]byte(payload)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", payload, err, want)
+		}
+	}
+}
+
+// mustJSON encodes v, with empty and nil lists alike.
+func mustJSON(t *testing.T, v Operation) string {
 	t.Helper()
 	for i := range v.Statements {
 		if len(v.Statements[i].Args) == 0 {

@@ -8,14 +8,14 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A branch that waits in vain for a row waits once, whichever road it is on: twice would be over
-// the time that a coordinator gives a prepare, and it would never hear the vote.
-func TestWaitsInVainOnce(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+// On both paths, a branch waits for a lock timeout only once. A second wait would exceed
+// the prepare timeout, so the coordinator would never receive the vote.
+func TestLockTimeoutIsWaitedOnce(t *testing.T) {
+	b := &fixture{Cluster: pgtest.Start(t)}
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
 	bound := newID()
-	vote(t, a, prepareCall(bound, op(take5)), "yes", "") // from now on by the fast road
+	vote(t, a, prepareCall(bound, op(take5)), "yes", "") // enables the fast path
 	finish(t, a, bound, participant.PhaseCommit, participant.OutcomeCommitted)
 	held, err := db.Begin()
 	if err != nil {
@@ -29,7 +29,7 @@ func TestWaitsInVainOnce(t *testing.T) {
 	if err := held.Rollback(); err != nil {
 		t.Fatal(err)
 	}
-	vote(t, a, prepareCall(id, op(take5)), "no", "55P03, retryable") // it is on record
+	vote(t, a, prepareCall(id, op(take5)), "no", "55P03, retryable") // the vote is stored
 	if n := strings.Count(b.Log(), "ERROR:  canceling statement due to lock timeout"); n != 1 {
 		t.Errorf("it waited %d times", n)
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Behind a real PgBouncer everything works in session and in transaction mode, with the
-// time limits in force; statement mode, in which nothing can, is refused with that word.
+// The agent and its timeouts work behind PgBouncer in session and transaction mode.
+// Statement mode is rejected by name.
 func TestPgBouncer(t *testing.T) {
-	b := &bed{Cluster: pgtest.Start(t)}
+	b := &fixture{Cluster: pgtest.Start(t)}
 	for name, settings := range map[string][]string{
 		"session":     {"pool_mode = session"},
 		"transaction": {"pool_mode = transaction", "default_pool_size = 5"},
-		// Swallowed, they would be limits that nobody keeps.
+		// Ignoring these parameters would silently disable the timeouts.
 		"ignoring": {"pool_mode = transaction", "ignore_startup_parameters = statement_timeout,lock_timeout,options"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -29,7 +29,7 @@ func TestPgBouncer(t *testing.T) {
 			through := strings.Replace(direct, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", pooler.Port, "/"), 1)
 			a, db := start(t, through, func(s *Settings) { s.Isolation = "read committed" }), open(t, direct)
 
-			// More branches at once than the pooler has sessions, by every road.
+			// More concurrent branches than the pooler has sessions, on every path.
 			var wg sync.WaitGroup
 			for worker := range 8 {
 				wg.Go(func() {
@@ -48,7 +48,7 @@ func TestPgBouncer(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			if n := ask[int](t, db, `SELECT sum(balance) FROM account`); n != 1000+8*10 {
+			if n := queryValue[int](t, db, `SELECT sum(balance) FROM account`); n != 1000+8*10 {
 				t.Errorf("the balances sum up to %d", n)
 			}
 			vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT balance FROM account WHERE id = $1","args":[1]}`)), "read_only", "")
@@ -62,8 +62,8 @@ func TestPgBouncer(t *testing.T) {
 			vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT pg_sleep(60)"}`)), "no", "57014")
 			vote(t, a, prepareCall(newID(), op(`{"sql":"UPDATE account SET note = pg_sleep(60)::text WHERE id = 2"}`)), "no", "57014")
 			finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-			for _, name := range []string{"lock_timeout", "statement_timeout"} { // which others share the sessions with
-				if got := ask[string](t, open(t, through+"&default_query_exec_mode=exec"), `SELECT current_setting('`+name+`')`); got != "0" {
+			for _, name := range []string{"lock_timeout", "statement_timeout"} { // other clients share the sessions
+				if got := queryValue[string](t, open(t, through+"&default_query_exec_mode=exec"), `SELECT current_setting('`+name+`')`); got != "0" {
 					t.Errorf("%s = %s is left behind", name, got)
 				}
 			}
@@ -77,7 +77,7 @@ func TestPgBouncer(t *testing.T) {
 		b.Bouncer(t).DSN("postgres") + "&options=-c%20search_path%3Dpublic": "ALTER ROLE",
 		b.Bouncer(t).DSN("postgres") + "&statement_timeout=1000":            "ALTER ROLE",
 	} {
-		err := try(ctx, dsn)
+		err := tryOpen(ctx, dsn)
 		var away *agent.UnreachableError
 		if err == nil || !strings.Contains(err.Error(), want) || errors.As(err, &away) {
 			t.Errorf("want %q, and not to be tried again: %v", want, err)

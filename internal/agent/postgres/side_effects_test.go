@@ -18,11 +18,11 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// The server takes some functions that write for reads: a branch of them is none.
-func writesByFunctions(t *testing.T, b *bed) {
+// Some functions write even in read-only mode. A branch that calls one is not read-only.
+func writesByFunctions(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
-	do(t, db, `CREATE FUNCTION made() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM pg_largeobject_metadata'`)
+	mustExec(t, db, `CREATE FUNCTION made() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM pg_largeobject_metadata'`)
 	want := 0
 	for _, onePhase := range []bool{false, true} {
 		for _, sql := range []string{`SELECT lo_from_bytea(0, 'abc')`, `SELECT pg_logical_emit_message(true, 'outbox', 'placed')`} {
@@ -33,7 +33,7 @@ func writesByFunctions(t *testing.T, b *bed) {
 			c.OnePhase = onePhase
 			vote(t, a, c, "yes", "")
 			finish(t, a, c.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)
-			if got := ask[int](t, db, `SELECT made()`); got != want {
+			if got := queryValue[int](t, db, `SELECT made()`); got != want {
 				t.Errorf("%s, one phase %t: %d large objects, want %d", sql, onePhase, got, want)
 			}
 		}
@@ -44,7 +44,7 @@ func writesByFunctions(t *testing.T, b *bed) {
 	}
 	vote(t, a, prepareRest(id, 1, step), "yes", "")
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-	if got := ask[int](t, db, `SELECT made()`); got != want+1 {
+	if got := queryValue[int](t, db, `SELECT made()`); got != want+1 {
 		t.Errorf("executed: %d large objects, want %d", got, want+1)
 	}
 	vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT made()"}`)), "read_only", "")
@@ -60,8 +60,8 @@ func becomes(t *testing.T, what string, so func() bool) {
 	})
 }
 
-// What a session would keep for the transactions that it serves next is refused.
-func TestOutlives(t *testing.T) {
+// Statements whose effect would outlast the transaction are rejected.
+func TestSessionEffect(t *testing.T) {
 	for sql, refused := range map[string]bool{
 		`SELECT pg_notify('c', 'x')`:                                            true,
 		`SELECT pg_advisory_lock(7)`:                                            true,
@@ -92,12 +92,12 @@ func TestOutlives(t *testing.T) {
 	}
 }
 
-// With synchronous replication nobody is told of a yes or a commit that no standby has,
-// also when the call is repeated, and when a time limit has ended the wait.
-func standby(t *testing.T, b *bed) {
+// With synchronous replication, a yes vote or a commit is reported only once the standby has it,
+// even after a retry or a timeout.
+func standby(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, func(s *Settings) { s.StatementTimeout = time.Second }), open(t, dsn)
-	vote(t, a, prepareCall(newID(), op(take5)), "yes", "") // from now on by the fast road
+	vote(t, a, prepareCall(newID(), op(take5)), "yes", "") // enables the fast path
 	old := prepareCall(newID(), op(`{"sql":"UPDATE account SET balance = 7 WHERE id = 2"}`))
 	vote(t, a, old, "yes", "")
 	waitFor := func(standby string) {
@@ -117,7 +117,7 @@ func standby(t *testing.T, b *bed) {
 		}
 	})
 	becomes(t, "it waits", func() bool {
-		return ask[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) > 0 && prepared(t, db) == 3
+		return queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) > 0 && prepared(t, db) == 3
 	})
 	for range 2 {
 		short, cancel := context.WithTimeout(all, 1500*time.Millisecond)
@@ -135,8 +135,8 @@ func standby(t *testing.T, b *bed) {
 	first.Wait()
 }
 
-// A server that ends an idle session has not refused the branch: its work is lost.
-func idleSessionEnded(t *testing.T, b *bed) {
+// When the server ends an idle session, the branch's work is lost, not refused.
+func idleSessionEnded(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a := start(t, dsn+"&options=-c%20idle_in_transaction_session_timeout%3D300", nil)
 	db := open(t, dsn)
@@ -145,7 +145,7 @@ func idleSessionEnded(t *testing.T, b *bed) {
 		t.Fatal(x, err)
 	}
 	becomes(t, "the session is gone", func() bool {
-		return ask[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'`) == 0
+		return queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'`) == 0
 	})
 	v, err := a.Prepare(t.Context(), prepareRest(id, 1, steps...))
 	if err != nil || v.Vote != "no" || !strings.Contains(v.Reason, "EXECUTION_LOST") {
@@ -153,12 +153,12 @@ func idleSessionEnded(t *testing.T, b *bed) {
 	}
 }
 
-// pooler lends server sessions for a transaction each, and does not know named statements.
+// pooler assigns a server session to each transaction, and does not track named statements.
 type pooler struct {
 	net.Listener
 	servers []*pgconn.HijackedConn
 	mu      []sync.Mutex
-	next    atomic.Int32 // which one is lent
+	next    atomic.Int32 // selects the session
 }
 
 func newPooler(t *testing.T, dsn string, n int) *pooler {
@@ -273,9 +273,9 @@ func (p *pooler) transaction(client *pgproto3.Backend) bool {
 	return false
 }
 
-// A session behind a pooler may have been another process's before: what that has prepared
-// there is never taken for one's own statement.
-func behindPooler(t *testing.T, b *bed) {
+// Behind a pooler, another process may have used the session. Its prepared statements
+// must not be mistaken for the agent's.
+func behindPooler(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	p := newPooler(t, dsn, 2)
@@ -301,10 +301,10 @@ func behindPooler(t *testing.T, b *bed) {
 	run(other, credit)
 	run(other, credit)
 	run(one, debit)
-	if got := ask[int](t, db, `SELECT balance FROM account WHERE id = 1`); got != 10 {
+	if got := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); got != 10 {
 		t.Errorf("after three debits of 30 the account holds %d", got)
 	}
-	if got := ask[int](t, db, `SELECT balance FROM account WHERE id = 2`); got != 160 {
+	if got := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 2`); got != 160 {
 		t.Errorf("after two credits of 30 the other holds %d", got)
 	}
 }

@@ -5,11 +5,11 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -35,23 +35,23 @@ var _ interface {
 // by the connection, or may not recur on a retry, are returned unchanged for the SDK to handle.
 func (w *worker) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]json.RawMessage, error) {
 	results, err := w.prepare(ctx, tx, b)
-	w.metrics.voted(err)
+	w.metrics.CountVote(err, sqlState(err) == serialization || sqlState(err) == deadlock)
 	return results, err
 }
 
 func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]json.RawMessage, error) {
-	operations := make([]*operation, len(b.Operations))
+	operations := make([]*sqlagent.Operation, len(b.Operations))
 	queries := true
 	for i, payload := range b.Operations {
 		op, err := decode(payload)
 		if err != nil {
-			return nil, no("payload", "operations[%d]: %v", i, err)
+			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: %v", i, err)
 		}
 		operations[i] = op
-		queries = queries && op.looksLikeQuery()
+		queries = queries && onlyQueries(op)
 	}
-	if late, ok := ctx.Value(lateKey{}).(*lateError); ok {
-		return nil, w.verdict(ctx, tx, late.in(operations))
+	if timeout, ok := ctx.Value(timeoutKey{}).(*timeoutError); ok {
+		return nil, w.classify(ctx, tx, timeout.in(operations))
 	}
 	if queries && b.Executed > 0 {
 		wrote, err := executedWrote(ctx, tx)
@@ -64,44 +64,44 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 		results, only, err := w.readOnly(ctx, tx, operations, b.Executed)
 		switch {
 		case err != nil:
-			return nil, w.verdict(ctx, tx, err)
+			return nil, w.classify(ctx, tx, err)
 		case only:
 			// Rolling back to the savepoint undoes the local settings, but the reads still count.
 			if _, err := tx.ExecContext(ctx, `ROLLBACK TO SAVEPOINT assent_read`); err != nil {
 				return nil, err
 			}
-			return told(results), participant.ReadOnlyCommit
+			return sqlagent.VoteResults(results), participant.ReadOnlyCommit
 		}
 	}
 	results, err := w.run(ctx, tx, operations, b.Executed)
 	if err == nil && b.OnePhase {
-		err = onSession(ctx, tx, leaveNothing)
+		err = onSession(ctx, tx, dropTemporaryObjects)
 	}
 	if err != nil {
-		return nil, w.verdict(ctx, tx, err)
+		return nil, w.classify(ctx, tx, err)
 	}
-	return told(results), nil
+	return sqlagent.VoteResults(results), nil
 }
 
 // Execute runs the statements of the last operation. It classifies errors in the same way as Prepare.
 func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
 	op, err := decode(b.Operations[b.Executed])
 	if err != nil {
-		return nil, no("payload", "operations[%d]: %v", b.Executed, err)
+		return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: %v", b.Executed, err)
 	}
-	operations := make([]*operation, b.Executed+1)
+	operations := make([]*sqlagent.Operation, b.Executed+1)
 	operations[b.Executed] = op
-	if op.looksLikeQuery() {
+	if onlyQueries(op) {
 		results, only, err := w.readOnly(ctx, tx, operations, b.Executed)
 		switch {
 		case err != nil:
-			return nil, w.verdict(ctx, tx, err)
+			return nil, w.classify(ctx, tx, err)
 		case only:
 			// Leave read-only mode, so that later operations can write.
 			if _, err := tx.ExecContext(ctx, `RELEASE SAVEPOINT assent_read`); err != nil {
 				return nil, err
 			}
-			return results[0].encoded, nil
+			return results[0].Encoded, nil
 		}
 		if _, err := tx.ExecContext(ctx, `SELECT set_config('`+wroteSetting+`', 'on', true)`); err != nil {
 			return nil, err
@@ -109,9 +109,9 @@ func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 	}
 	results, err := w.run(ctx, tx, operations, b.Executed)
 	if err != nil {
-		return nil, w.verdict(ctx, tx, err)
+		return nil, w.classify(ctx, tx, err)
 	}
-	return results[0].encoded, nil
+	return results[0].Encoded, nil
 }
 
 // wroteSetting is set in a local transaction after an executed operation that looked like a query turned out
@@ -126,7 +126,7 @@ func executedWrote(ctx context.Context, tx *sql.Tx) (bool, error) {
 
 // readOnly runs operations[first:] in read-only mode, so that the server determines whether they only read.
 // If they write, it rolls back to its savepoint and returns false, and they have had no effect.
-func (w *worker) readOnly(ctx context.Context, tx *sql.Tx, operations []*operation, first int) (results []operationResult, only bool, err error) {
+func (w *worker) readOnly(ctx context.Context, tx *sql.Tx, operations []*sqlagent.Operation, first int) (results []sqlagent.Result, only bool, err error) {
 	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_read; SET LOCAL transaction_read_only = on; SELECT set_config('assent.writers', `+writers+`, true)`); err != nil {
 		return nil, false, err
 	}
@@ -155,19 +155,18 @@ func sqlState(err error) string {
 	return ""
 }
 
-// verdict converts a statement's error to a no vote, or returns it unchanged for the SDK to handle. The SDK
+// classify converts a statement's error to a no vote, or returns it unchanged for the SDK to handle. The SDK
 // retries serialization failures and deadlocks. An error that is not caused by the statement is not a vote.
-func (w *worker) verdict(ctx context.Context, tx *sql.Tx, err error) error {
-	var own *refusedError
-	if errors.As(err, &own) {
-		return no(own.class, "%v", err)
+func (w *worker) classify(ctx context.Context, tx *sql.Tx, err error) error {
+	if no := sqlagent.VoteFor(err); no != nil {
+		return no
 	}
 	var server *pgconn.PgError
 	if !errors.As(err, &server) {
 		if _, broken := tx.ExecContext(ctx, `SELECT 1`); broken != nil {
 			return err
 		}
-		return no("statement", "%v", err) // the driver rejected it, for example for a wrong number of arguments
+		return sqlagent.No(sqlagent.ClassStatement, "%v", err) // the driver rejected it, for example for a wrong number of arguments
 	}
 	switch {
 	case server.Code == serialization, server.Code == deadlock:
@@ -175,32 +174,16 @@ func (w *worker) verdict(ctx context.Context, tx *sql.Tx, err error) error {
 	case server.Code == "25P03", server.Code == "25P04": // the server ended the session: idle or open for too long
 		return err
 	case server.Code == lockNotAvailable:
-		return conflict("lock_timeout", "%s, retryable: %v", server.Code, err)
+		return sqlagent.Conflict(sqlagent.ClassLockTimeout, "%s, retryable: %v", server.Code, err)
 	case server.Code == canceled:
-		return conflict("statement_timeout", "%s, retryable: %v", server.Code, err)
+		return sqlagent.Conflict(sqlagent.ClassStatementTimeout, "%s, retryable: %v", server.Code, err)
 	case server.Code == "08P01" && server.SeverityUnlocalized == "ERROR": // wrong number of arguments
-		return no("statement", "%v", err)
+		return sqlagent.No(sqlagent.ClassStatement, "%v", err)
 	}
 	for _, class := range []string{"08", "57", "58", "F0", "XX"} { // errors of the connection or the server, not of the statement
 		if strings.HasPrefix(server.Code, class) {
 			return err
 		}
 	}
-	return no("statement", "%v", err)
-}
-
-// classedError is a refusal with its class for the metrics.
-type classedError struct {
-	class string
-	error
-}
-
-func (e *classedError) Unwrap() error { return e.error }
-
-func no(class, format string, args ...any) error {
-	return &classedError{class, participant.No(fmt.Sprintf(format, args...))}
-}
-
-func conflict(class, format string, args ...any) error {
-	return &classedError{class, participant.Conflict(fmt.Sprintf(format, args...))}
+	return sqlagent.No(sqlagent.ClassStatement, "%v", err)
 }

@@ -1,4 +1,4 @@
-package postgres
+package sqlagent
 
 import (
 	"bytes"
@@ -10,11 +10,11 @@ import (
 // scan is a fast decoder for payloads in the usual form, without reflection or copying. A result of false does
 // not mean that the payload is invalid, only that encoding/json must decode it. Where scan succeeds, both
 // produce the same result.
-func scan(payload []byte, op *operation) bool {
+func scan(payload []byte, op *Operation) bool {
 	s := scanner{rest: payload}
 	ok := s.object(func(key string) bool {
 		return key == "statements" && op.Statements == nil && s.array(func() bool {
-			op.Statements = append(op.Statements, statement{})
+			op.Statements = append(op.Statements, Statement{})
 			return s.statement(&op.Statements[len(op.Statements)-1])
 		})
 	})
@@ -22,7 +22,7 @@ func scan(payload []byte, op *operation) bool {
 	return ok && len(s.rest) == 0
 }
 
-func (s *scanner) statement(st *statement) bool {
+func (s *scanner) statement(st *Statement) bool {
 	var sql bool
 	return s.object(func(key string) bool {
 		switch key {
@@ -42,7 +42,7 @@ func (s *scanner) statement(st *statement) bool {
 			if st.Expect != nil {
 				return false
 			}
-			st.Expect = new(expectation)
+			st.Expect = new(Expectation)
 			return s.object(func(key string) bool {
 				if key != "rows" || st.Expect.Rows != nil {
 					return false

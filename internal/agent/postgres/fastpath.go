@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -26,28 +27,28 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 func (d *database) prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
 	if script, ok := d.Script(c); ok {
 		if work, ok := d.plainWork(c); ok {
-			done, late := d.inOneTrip(ctx, &script, work)
+			done, timeout := d.prepareInOneTrip(ctx, &script, work)
 			if done {
 				d.Prepared(c)
 				d.metrics.Voted("yes")
 				d.metrics.fast.Inc()
 				return participant.Vote{Vote: "yes"}, nil
 			}
-			if late != nil {
-				ctx = context.WithValue(ctx, lateKey{}, late)
+			if timeout != nil {
+				ctx = context.WithValue(ctx, timeoutKey{}, timeout)
 			}
 			d.metrics.slow.Inc()
 		}
 	}
 	v, err := d.Participant.Prepare(ctx, c)
-	d.leaveStandby(err)
+	d.resetPoolOnStandby(err)
 	return v, err
 }
 
 // Execute handles the calls that run operations before the prepare.
 func (d *database) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {
 	x, err := d.Participant.Execute(ctx, c)
-	d.leaveStandby(err)
+	d.resetPoolOnStandby(err)
 	d.metrics.Executed(&x, err)
 	return x, err
 }
@@ -62,7 +63,7 @@ func (d *database) finish(ctx context.Context, c *participant.Call) (participant
 		return participant.OutcomeCommitted, nil
 	}
 	o, err := d.Participant.Finish(ctx, c)
-	d.leaveStandby(err)
+	d.resetPoolOnStandby(err)
 	return o, err
 }
 
@@ -76,7 +77,7 @@ func (d *database) commit(ctx context.Context, sql string) bool {
 	defer t.free()
 	pg := conn.Conn().PgConn()
 	t.alone(sql)
-	if err := t.statement(ctx, pg, &participant.Statement{SQL: waited}); err != nil {
+	if err := t.statement(ctx, pg, &participant.Statement{SQL: checkSyncCommit}); err != nil {
 		return false
 	}
 	t.end()
@@ -95,7 +96,7 @@ func (d *database) plainWork(c *participant.Call) ([]participant.Statement, bool
 		}
 		work = slices.Grow(work, len(op.Statements))
 		for i := range op.Statements {
-			s, ok := d.texts.plain(&op.Statements[i])
+			s, ok := d.textCache.plain(&op.Statements[i])
 			if !ok {
 				return nil, false
 			}
@@ -105,16 +106,16 @@ func (d *database) plainWork(c *participant.Call) ([]participant.Statement, bool
 	return work, len(work) > 0
 }
 
-// form holds the inputs that determine a statement's text on the fast path.
-type form struct {
+// textKey holds the inputs that determine a statement's text on the fast path.
+type textKey struct {
 	sql  string
 	rows int64 // expected row count; -1 means any
 }
 
-// texts caches the fast-path text of each form. "" marks a statement that does not qualify.
-type texts struct {
-	mu   sync.RWMutex
-	made map[form]string
+// textCache caches the fast-path text of each statement. "" marks a statement that does not qualify.
+type textCache struct {
+	mu      sync.RWMutex
+	entries map[textKey]string
 }
 
 const (
@@ -122,9 +123,9 @@ const (
 	maxTextBytes = 8 << 10 // longer statements are not cached
 )
 
-func (t *texts) get(f form) string {
+func (t *textCache) get(f textKey) string {
 	t.mu.RLock()
-	text, ok := t.made[f]
+	text, ok := t.entries[f]
 	t.mu.RUnlock()
 	if ok {
 		return text
@@ -134,19 +135,19 @@ func (t *texts) get(f form) string {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.made == nil || len(t.made) >= maxTexts { // probably statements with inline values; start over
-		t.made = make(map[form]string)
+	if t.entries == nil || len(t.entries) >= maxTexts { // probably statements with inline values; start over
+		t.entries = make(map[textKey]string)
 	}
 	f.sql = strings.Clone(f.sql)
-	t.made[f] = text
+	t.entries[f] = text
 	return text
 }
 
 // plain returns the statement as the fast path sends it. The expectation must be checked before the
 // transaction is prepared. If it were checked afterwards, a crash could leave a prepared branch whose
 // expectation was never verified.
-func (t *texts) plain(s *statement) (out participant.Statement, ok bool) {
-	f := form{s.SQL, -1}
+func (t *textCache) plain(s *sqlagent.Statement) (out participant.Statement, ok bool) {
+	f := textKey{s.SQL, -1}
 	if s.Expect != nil {
 		f.rows = *s.Expect.Rows
 	}
@@ -165,7 +166,7 @@ func (t *texts) plain(s *statement) (out participant.Statement, ok bool) {
 
 // text returns the statement, wrapped so that it fails if its expectation does not hold. It returns "" if the
 // statement does not qualify for the fast path.
-func (f *form) text() string {
+func (f *textKey) text() string {
 	switch firstWord(f.sql) {
 	case "INSERT", "UPDATE", "DELETE":
 	default:
@@ -181,32 +182,32 @@ func (f *form) text() string {
 		strconv.FormatInt(f.rows, 10) + ")::int FROM assent_work"
 }
 
-// lateKey is the context key for a *lateError, which records that a statement hit a timeout on the fast path.
+// timeoutKey is the context key for a *timeoutError, which records that a statement hit a timeout on the fast path.
 // The SDK then records the vote without running the statements again, because the coordinator would not wait
 // for a second timeout.
-type lateKey struct{}
+type timeoutKey struct{}
 
-type lateError struct {
+type timeoutError struct {
 	statement int // index across all operations
 	err       error
 }
 
 // in returns the error with the statement's position in operations.
-func (e *lateError) in(operations []*operation) error {
+func (e *timeoutError) in(operations []*sqlagent.Operation) error {
 	n := e.statement
 	for i, op := range operations {
 		if n < len(op.Statements) {
-			return &statementError{operation: i, statement: n, err: e.err}
+			return &sqlagent.StatementError{Operation: i, Statement: n, Err: e.err}
 		}
 		n -= len(op.Statements)
 	}
 	return e.err
 }
 
-// inOneTrip sends the whole branch at once and reports whether it is now prepared. If a timeout in one of the
-// statements was the cause of a failure, it also returns a *lateError. The statements are parsed each time,
+// prepareInOneTrip sends the whole branch at once and reports whether it is now prepared. If a timeout in one of the
+// statements was the cause of a failure, it also returns a *timeoutError. The statements are parsed each time,
 // because one that was prepared before a column's type changed would keep the old type and truncate values.
-func (d *database) inOneTrip(ctx context.Context, s *participant.Script, work []participant.Statement) (bool, *lateError) {
+func (d *database) prepareInOneTrip(ctx context.Context, s *participant.Script, work []participant.Statement) (bool, *timeoutError) {
 	conn, err := d.pool.Acquire(ctx)
 	if err != nil {
 		return false, nil
@@ -222,36 +223,36 @@ func (d *database) inOneTrip(ctx context.Context, s *participant.Script, work []
 		return false, nil
 	}
 	for i := range work {
-		t.once(&work[i])
+		t.unnamed(&work[i])
 	}
 	if !own(&s.Settle) {
 		return false, nil
 	}
-	t.once(&participant.Statement{SQL: s.End})
+	t.unnamed(&participant.Statement{SQL: s.End})
 	t.end()
 	tag, err := t.run(ctx, pg)
 	if err == nil && tag == "PREPARE TRANSACTION" {
 		return true, nil
 	}
-	var late *lateError
+	var timeout *timeoutError
 	if n := t.done - 2; n >= 0 && n < len(work) && (sqlState(err) == lockNotAvailable || sqlState(err) == canceled) {
-		late = &lateError{n, err}
+		timeout = &timeoutError{n, err}
 	}
-	pg.CustomData()[toClean] = true // The work may have left session state, such as a lock that would block its rerun in another session.
+	pg.CustomData()[needsReset] = true // The work may have left session state, such as a lock that would block its rerun in another session.
 	if !pg.IsClosed() && pg.TxStatus() != 'I' {
 		if err := pg.Exec(ctx, "ROLLBACK").Close(); err != nil {
 			drop(pg) // the session must not be reused
 		}
 	}
-	return false, late
+	return false, timeout
 }
 
 // sessionStatements is the CustomData key for the names of a session's prepared statements, keyed by their text.
 const sessionStatements = "assent statements"
 
-// inSession returns the name under which one of the agent's few own statements is prepared in this session. The
+// preparedName returns the name under which one of the agent's few own statements is prepared in this session. The
 // first use costs an extra round trip.
-func inSession(ctx context.Context, pg *pgconn.PgConn, sql string) (string, error) {
+func preparedName(ctx context.Context, pg *pgconn.PgConn, sql string) (string, error) {
 	known, _ := pg.CustomData()[sessionStatements].(map[string]string)
 	if known == nil {
 		known = make(map[string]string)

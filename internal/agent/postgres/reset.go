@@ -11,28 +11,28 @@ import (
 // that shadows a real one, or a search path set by a function. This cannot be detected from the statement's
 // text, because any function may do it.
 
-// toClean is the CustomData key that marks a session that has run client statements.
-const toClean = "assent to clean"
+// needsReset is the CustomData key that marks a session that has run client statements.
+const needsReset = "assent to clean"
 
-const cleanTimeout = 10 * time.Second
+const resetTimeout = 10 * time.Second
 
-// cleaned resets a session to its initial state before it is reused. If it returns false, the pool closes the
+// resetSession resets a session to its initial state before it is reused. If it returns false, the pool closes the
 // connection.
-func cleaned(conn *pgx.Conn) bool {
+func resetSession(conn *pgx.Conn) bool {
 	pg := conn.PgConn()
-	if pg.CustomData()[toClean] == nil {
+	if pg.CustomData()[needsReset] == nil {
 		return true
 	}
-	delete(pg.CustomData(), toClean)
-	ctx, cancel := context.WithTimeout(context.Background(), cleanTimeout)
+	delete(pg.CustomData(), needsReset)
+	ctx, cancel := context.WithTimeout(context.Background(), resetTimeout)
 	defer cancel()
 	return pg.Exec(ctx, `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP`).Close() == nil
 }
 
-// leaveNothing drops temporary objects at the end of a transaction that commits in one phase. Behind a pooler,
+// dropTemporaryObjects drops temporary objects at the end of a transaction that commits in one phase. Behind a pooler,
 // the session passes to other clients as soon as it commits. Prepared transactions do not need this, because
 // the server does not let them have temporary objects.
-func leaveNothing(ctx context.Context, conn *pgx.Conn) error {
+func dropTemporaryObjects(ctx context.Context, conn *pgx.Conn) error {
 	if conn.PgConn().CustomData()[throughPooler] == nil {
 		return nil
 	}

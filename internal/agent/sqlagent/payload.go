@@ -1,0 +1,96 @@
+package sqlagent
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// Limits of one operation.
+const (
+	maxStatements     = 64
+	maxStatementBytes = 64 << 10
+	maxArguments      = 1000
+	maxResultRows     = 1000      // per statement
+	maxResultBytes    = 256 << 10 // per operation, as JSON
+)
+
+// Operation is the payload of an operation.
+type Operation struct {
+	Statements []Statement `json:"statements"`
+}
+
+// Statement is one SQL statement with the values of its placeholders.
+type Statement struct {
+	SQL    string            `json:"sql"`
+	Args   []json.RawMessage `json:"args"`
+	Expect *Expectation      `json:"expect"`
+}
+
+// Expectation is a condition on a statement's result. If it does not hold, the branch votes no.
+type Expectation struct {
+	Rows *int64 `json:"rows"` // rows changed or returned
+}
+
+// Decode parses a payload and checks its limits. Its errors are addressed to the payload's author. The result
+// shares memory with payload.
+func Decode(payload []byte) (*Operation, error) {
+	op := new(Operation)
+	if !scan(payload, op) {
+		*op = Operation{}
+		dec := json.NewDecoder(bytes.NewReader(payload))
+		dec.DisallowUnknownFields()
+		if err := dec.Decode(op); err != nil {
+			return nil, fmt.Errorf(`the payload is not {"statements":[{"sql":"…","args":[…],"expect":{"rows":1}}]}: %w%s`, err, otherAgentHint(payload))
+		}
+		if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+			return nil, errors.New("the payload contains more than one JSON value")
+		}
+	}
+	if n := len(op.Statements); n == 0 || n > maxStatements {
+		return nil, fmt.Errorf("%d statements; 1 to %d are allowed", n, maxStatements)
+	}
+	for i := range op.Statements {
+		switch s := &op.Statements[i]; {
+		case strings.TrimSpace(s.SQL) == "":
+			return nil, fmt.Errorf("statements[%d].sql is empty", i)
+		case len(s.SQL) > maxStatementBytes:
+			return nil, fmt.Errorf("statements[%d].sql has %d bytes; at most %d are allowed", i, len(s.SQL), maxStatementBytes)
+		case strings.ContainsRune(s.SQL, 0):
+			return nil, fmt.Errorf("statements[%d].sql contains a NUL", i)
+		case len(s.Args) > maxArguments:
+			return nil, fmt.Errorf("statements[%d] has %d args; at most %d are allowed", i, len(s.Args), maxArguments)
+		case s.Expect != nil && (s.Expect.Rows == nil || *s.Expect.Rows < 0):
+			return nil, fmt.Errorf("statements[%d].expect: rows must be set to 0 or more", i)
+		}
+	}
+	return op, nil
+}
+
+// otherAgentHint returns advice for a payload that is meant for another kind of agent, or "".
+func otherAgentHint(payload []byte) string {
+	var fields struct{ Commands, Messages json.RawMessage }
+	switch err := json.Unmarshal(payload, &fields); {
+	case err == nil && fields.Commands != nil:
+		return `; "commands" are for a Redis agent, but this service is an SQL database`
+	case err == nil && fields.Messages != nil:
+		return `; "messages" are for the publish action of a message broker's agent, but this service is an SQL database`
+	}
+	return ""
+}
+
+// Unquote returns the text of an argument that is a JSON string. The result is never nil, and may share memory
+// with raw.
+func Unquote(raw json.RawMessage) ([]byte, error) {
+	if inner := raw[1 : len(raw)-1]; literal(inner) {
+		return inner, nil
+	}
+	var s string
+	if err := json.Unmarshal(raw, &s); err != nil {
+		return nil, err
+	}
+	return append([]byte{}, s...), nil
+}

@@ -1,0 +1,74 @@
+package sqlagent
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+// Class is the cause of a no vote, as the metrics label it.
+type Class string
+
+// The classes of no votes.
+const (
+	ClassPayload          Class = "payload"
+	ClassStatement        Class = "statement"
+	ClassExpectation      Class = "expectation"
+	ClassResult           Class = "result"
+	ClassLockTimeout      Class = "lock_timeout"
+	ClassStatementTimeout Class = "statement_timeout"
+)
+
+// StatementError identifies the statement that failed.
+type StatementError struct {
+	Operation, Statement int
+	Err                  error
+}
+
+func (e *StatementError) Error() string {
+	return fmt.Sprintf("operations[%d].statements[%d]: %v", e.Operation, e.Statement, e.Err)
+}
+
+func (e *StatementError) Unwrap() error { return e.Err }
+
+// rejectedError is the rejection of a statement by the agent itself rather than by the server.
+type rejectedError struct {
+	class Class
+	text  string
+}
+
+func (e *rejectedError) Error() string { return e.text }
+
+// Reject returns the error with which the agent rejects a statement. It becomes a vote through VoteFor, once the
+// statement's position has been added to it.
+func Reject(class Class, format string, args ...any) error {
+	return &rejectedError{class, fmt.Sprintf(format, args...)}
+}
+
+// VoteFor returns the no vote for an error that wraps one from Reject, and nil for any other error.
+func VoteFor(err error) error {
+	var rejected *rejectedError
+	if errors.As(err, &rejected) {
+		return No(rejected.class, "%v", err)
+	}
+	return nil
+}
+
+// voteError is a no vote with its class.
+type voteError struct {
+	class Class
+	error
+}
+
+func (e *voteError) Unwrap() error { return e.error }
+
+// No is participant.No with a class.
+func No(class Class, format string, args ...any) error {
+	return &voteError{class, participant.No(fmt.Sprintf(format, args...))}
+}
+
+// Conflict is participant.Conflict with a class.
+func Conflict(class Class, format string, args ...any) error {
+	return &voteError{class, participant.Conflict(fmt.Sprintf(format, args...))}
+}

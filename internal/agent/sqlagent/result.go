@@ -1,0 +1,99 @@
+package sqlagent
+
+import (
+	"encoding/json"
+	"slices"
+)
+
+// Result is what an operation returns to the client.
+type Result struct {
+	Encoded json.RawMessage
+	hasRows bool // a statement returned rows or generated a key
+}
+
+// StatementResult is the result of one statement.
+type StatementResult struct {
+	RowCount     int64             `json:"row_count"`                // rows changed or returned
+	LastInsertID uint64            `json:"last_insert_id,omitempty"` // the first key that MySQL generated
+	Rows         []json.RawMessage `json:"rows,omitempty"`
+
+	columns []string
+	bytes   int // size of the operation's rows so far
+}
+
+// Run calls execute for each statement of op, checks the expectations, and encodes the results. index is the
+// operation's position in its branch. A statement's failure is returned as a *StatementError.
+func (op *Operation) Run(index int, execute func(statement int, r *StatementResult) error) (Result, error) {
+	results := make([]StatementResult, len(op.Statements))
+	bytes, hasRows := 0, false
+	for i, s := range op.Statements {
+		r := &results[i]
+		r.bytes = bytes
+		err := execute(i, r)
+		if err == nil && s.Expect != nil && r.RowCount != *s.Expect.Rows {
+			err = Reject(ClassExpectation, "expected %d rows, got %d", *s.Expect.Rows, r.RowCount)
+		}
+		if err != nil {
+			return Result{}, &StatementError{Operation: index, Statement: i, Err: err}
+		}
+		bytes = r.bytes
+		hasRows = hasRows || r.Rows != nil || r.LastInsertID != 0
+	}
+	encoded, err := json.Marshal(struct {
+		Statements []StatementResult `json:"statements"`
+	}{results})
+	return Result{encoded, hasRows}, err
+}
+
+// SetColumns names the columns of the rows that follow. The names must be distinct, because they become the
+// keys of a JSON object.
+func (r *StatementResult) SetColumns(names []string) error {
+	for i, name := range names {
+		if slices.Contains(names[:i], name) {
+			return Reject(ClassResult, "it returns two columns named %q: give them distinct names with AS", name)
+		}
+	}
+	r.columns = names
+	return nil
+}
+
+// AddRow adds a row. value returns the JSON of a column. AddRow fails if the result exceeds its limits.
+func (r *StatementResult) AddRow(value func(column int) []byte) error {
+	row := []byte{'{'}
+	for i, name := range r.columns {
+		if i > 0 {
+			row = append(row, ',')
+		}
+		row = append(append(append(row, Quote(name)...), ':'), value(i)...)
+	}
+	row = append(row, '}')
+	r.RowCount++
+	r.bytes += len(row)
+	if r.RowCount > maxResultRows || r.bytes > maxResultBytes {
+		return Reject(ClassResult, "it returns more than %d rows or %d bytes", maxResultRows, maxResultBytes)
+	}
+	r.Rows = append(r.Rows, row)
+	return nil
+}
+
+// VoteResults returns the results to send with a vote. It returns nil if there are only row counts, which add
+// nothing that an expectation could not check.
+func VoteResults(results []Result) []json.RawMessage {
+	if !slices.ContainsFunc(results, func(r Result) bool { return r.hasRows }) {
+		return nil
+	}
+	list := make([]json.RawMessage, len(results))
+	for i, r := range results {
+		list[i] = r.Encoded
+	}
+	return list
+}
+
+// Quote encodes text as a JSON string.
+func Quote(text string) []byte {
+	quoted, err := json.Marshal(text)
+	if err != nil {
+		panic(err) // marshaling a string cannot fail
+	}
+	return quoted
+}

@@ -1,0 +1,66 @@
+package sqlagent
+
+import (
+	"database/sql"
+	"fmt"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// Sessions holds the flags that configure an SQL agent's connections and local transactions. The lock timeout
+// is not among them, because its default and its resolution depend on the server.
+type Sessions struct {
+	Isolation        string        `group:"database" enum:"serializable,repeatable read,read committed" default:"serializable" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. A branch that executes before prepare uses read committed."`
+	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections; never less than 2."`
+	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
+	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
+	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
+}
+
+// minOpenIdle is long enough for the gap between consecutive calls of one transaction.
+const minOpenIdle = 100 * time.Millisecond
+
+// Check rejects settings that can never work.
+func (s *Sessions) Check() error {
+	switch half := max(s.MaxConnections/2, 1); {
+	case s.MaxConnections < 1:
+		return fmt.Errorf("--max-connections is %d: use 1 or more", s.MaxConnections)
+	case s.MaxOpenBranches < 0 || s.MaxOpenBranches > half:
+		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; the other half prepares and ends branches", s.MaxOpenBranches, half)
+	case s.OpenIdle < minOpenIdle:
+		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
+	}
+	return nil
+}
+
+// WithDefaults returns a copy of the settings with defaults for zero values.
+func (s *Sessions) WithDefaults() Sessions {
+	c := *s
+	if c.StatementTimeout <= 0 {
+		c.StatementTimeout = 2 * time.Second
+	}
+	if c.MaxConnections <= 0 {
+		c.MaxConnections = 32
+	}
+	// An open branch holds a connection, and another must remain for the calls that finish branches.
+	c.MaxConnections = min(max(c.MaxConnections, 2), 10_000)
+	if half := c.MaxConnections / 2; c.MaxOpenBranches <= 0 || c.MaxOpenBranches > half {
+		c.MaxOpenBranches = half
+	}
+	return c
+}
+
+var isolations = map[string]sql.IsolationLevel{
+	"": sql.LevelSerializable, "serializable": sql.LevelSerializable,
+	"repeatable read": sql.LevelRepeatableRead, "read committed": sql.LevelReadCommitted,
+}
+
+// Config returns the SDK's configuration, except for the dialect, the work and the timeouts.
+func (s *Sessions) Config(env *agent.Environment, db *sql.DB) participant.Config {
+	return participant.Config{
+		Service: env.Service, DB: db, Isolation: isolations[s.Isolation], MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
+		Limits: participant.Limits{MaxInFlight: env.MaxInFlight}, Logger: env.Logger,
+	}
+}
