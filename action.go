@@ -50,6 +50,12 @@ func (tx *Tx) AfterCommit(ctx context.Context, service, action string, payload a
 	return err
 }
 
+// AfterCommitInOrder is like AfterCommit, with an order key. See Operation.Order.
+func (tx *Tx) AfterCommitInOrder(ctx context.Context, service, action, order string, payload any) error {
+	_, err := tx.Do(ctx, StepOperation{Operation{Service: service, Action: action, Payload: payload, When: AfterCommit, Order: order}, false})
+	return err
+}
+
 // check is the action that the coordinator calls for the outcome when the client is silent.
 type check struct {
 	Service string `json:"service"`

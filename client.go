@@ -313,6 +313,9 @@ type Branch struct {
 	ResultsOmitted bool `json:"results_omitted,omitempty"`
 
 	LastError string `json:"last_error,omitempty"` // why the call to the service must be retried
+
+	Order  string `json:"order,omitempty"`  // the order key of an action that runs after the commit
+	Queued bool   `json:"queued,omitempty"` // the action waits for an earlier one with the same order key
 }
 
 // Committed reports whether the decision is to commit. A decision never changes.

@@ -68,6 +68,9 @@ type Operation struct {
 	// Attempts limits the calls of an action that runs before the decision. If the last call fails,
 	// the transaction aborts. 0 means that the action is retried until the timeout.
 	Attempts int `json:"attempts,omitempty"`
+	// Order is the order key of an action that runs after the commit, such as "order/17". Actions
+	// with the same service and order key are delivered one at a time, in commit order.
+	Order string `json:"order,omitempty"`
 }
 
 // Submission is a one-shot transaction, which is sent in a single request.

@@ -26,9 +26,10 @@ const (
 	Do                        // run an action, which is not prepared and takes effect immediately
 	Undo                      // compensate for an action
 	List                      // list one page of the prepared branches
+	Validate                  // check an after-commit action's payload before the decision; changes nothing
 )
 
-var phaseNames = [...]string{Prepare: "prepare", Commit: "commit", Rollback: "rollback", Status: "status", Execute: "execute", Do: "do", Undo: "undo", List: "in_doubt"}
+var phaseNames = [...]string{Prepare: "prepare", Commit: "commit", Rollback: "rollback", Status: "status", Execute: "execute", Do: "do", Undo: "undo", List: "in_doubt", Validate: "validate"}
 
 func (p Phase) String() string { return phaseNames[p] }
 
@@ -37,7 +38,7 @@ func (p Phase) String() string { return phaseNames[p] }
 func (p Phase) Works() bool { return p == Prepare || p == Execute }
 
 // Acts reports whether the call is for an action. See Endpoint.Actions.
-func (p Phase) Acts() bool { return p == Do || p == Undo }
+func (p Phase) Acts() bool { return p == Do || p == Undo || p == Validate }
 
 // Call is one request to a participant. It must not be modified after it is passed to a Caller.
 type Call struct {
@@ -77,10 +78,10 @@ type Call struct {
 
 	TraceParent string // W3C trace context in the format of trace.Of; may be empty
 
-	Action string // do and undo only: key in Endpoint.Actions; the payload is Operations[0]
+	Action string // actions only: key in Endpoint.Actions; the payload is Operations[0]
 	Result []byte // undo only: the JSON value that do returned; nil if none or unknown
 
-	AfterCommit bool // do only: the call comes from the outbox, and no transaction waits for it
+	AfterCommit bool // do and validate only: the action runs after the commit
 
 	// MayWait, in a prepare, means that no other branch of the transaction has voted yes, so the
 	// participant can wait out a conflict without risking a deadlock.
@@ -104,7 +105,7 @@ const (
 	Contradicts             // commit, rollback: the participant durably reports otherwise; see Outcome
 	Known                   // status: see Outcome. list: see Listing
 	Executed                // execute: done in the open local transaction, not durably. do: done permanently; one result, possibly nil
-	Refused                 // execute and do: definitely not done; the transaction must be rolled back
+	Refused                 // execute, do and validate: definitely not done; the transaction must be rolled back
 )
 
 var kindNames = [...]string{
@@ -219,6 +220,7 @@ type Endpoint struct {
 // Action describes where and how to call one action of a service.
 type Action struct {
 	DoURL, UndoURL string
+	ValidateURL    string        // empty if the action is not validated
 	Refused        []int         // HTTP statuses that mean a refusal, in addition to the usual ones
 	Done           []int         // statuses that mean success; empty means 2xx except 202
 	Undone         []int         // statuses that complete an undo, in addition to 2xx
@@ -245,6 +247,8 @@ func (e *Endpoint) URL(c *Call) string {
 		return e.Actions[c.Action].DoURL
 	case Undo:
 		return e.Actions[c.Action].UndoURL
+	case Validate:
+		return e.Actions[c.Action].ValidateURL
 	case List:
 		return e.InDoubtURL
 	}

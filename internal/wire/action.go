@@ -30,6 +30,8 @@ type Action struct {
 	Undone  []uint32 `json:"Undone,omitempty"` // statuses that complete an undo, in addition to 2xx
 	Retry   []uint32 `json:"Retry,omitempty"`  // statuses that are never a refusal
 	AnyBody bool     `json:"AnyBody,omitzero"` // a successful status counts even if the body looks like an error
+
+	ValidateURL string `json:"ValidateURL,omitzero"` // called before the decision if the action runs after the commit
 }
 
 // Check is the action that is called to decide whether to commit when a transaction's client is silent.
@@ -66,6 +68,21 @@ func (s *ServiceSpec) Extended() bool {
 	return s.InDoubtURL != "" || slices.ContainsFunc(s.Actions, func(a Action) bool { return a.AnyBody || len(a.Done)+len(a.Undone)+len(a.Retry) > 0 })
 }
 
+// Validates reports whether an action has a validate URL, which versions below log level 9 would drop.
+func (s *ServiceSpec) Validates() bool {
+	return slices.ContainsFunc(s.Actions, func(a Action) bool { return a.ValidateURL != "" })
+}
+
+// Ordered reports whether an operation has an order key, which versions below log level 9 would drop.
+func (s *Submission) Ordered() bool {
+	return slices.ContainsFunc(s.Operations, func(op Operation) bool { return op.Order != "" })
+}
+
+// Ordered is like Submission.Ordered.
+func (s *Step) Ordered() bool {
+	return slices.ContainsFunc(s.Operations, func(op StepOperation) bool { return op.Order != "" })
+}
+
 // CheckActionName rejects an invalid action name.
 func CheckActionName(name, field string) error {
 	if isName(name) {
@@ -100,6 +117,11 @@ func (a *Action) check() error {
 		}
 	} else if a.Tombstone {
 		return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`, "only an undo leaves a tombstone"), at+".tombstone")
+	}
+	if a.ValidateURL != "" {
+		if err := checkURL(a.ValidateURL); err != nil {
+			return reason.InField(err, at+".validate")
+		}
 	}
 	if err := a.checkStatuses(at); err != nil {
 		return err

@@ -58,6 +58,9 @@ type ServiceHealth struct {
 	MessagesFailingSince time.Time `json:"MessagesFailingSince,omitzero"`
 	MessageError         string    `json:"MessageError,omitzero"`
 
+	// QueuedMessages counts the places in order queues that are behind another transaction's.
+	QueuedMessages int `json:"QueuedMessages,omitzero"`
+
 	InDoubt      int       `json:"InDoubt,omitzero"`      // branches whose decision it has not acknowledged
 	InDoubtSince time.Time `json:"InDoubtSince,omitzero"` // time of the oldest of those decisions
 
@@ -114,6 +117,7 @@ func (s *Service) Add(parts []Use) {
 		h.Waiting += p.Health.Waiting
 		h.Outbox += p.Health.Outbox
 		h.Stuck += p.Health.Stuck
+		h.QueuedMessages += p.Health.QueuedMessages
 		h.InDoubt += p.Health.InDoubt
 		h.FailingMessages += p.Health.FailingMessages
 		if since := p.Health.MessagesFailingSince; !since.IsZero() && (h.MessagesFailingSince.IsZero() || since.Before(h.MessagesFailingSince)) {

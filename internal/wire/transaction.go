@@ -29,6 +29,7 @@ type Operation struct {
 	AfterCommit bool          `json:"AfterCommit,omitzero"` // run after the commit even though the action has an undo
 	Delay       time.Duration `json:"Delay,omitzero"`       // measured from the commit
 	Attempts    uint32        `json:"Attempts,omitzero"`    // limit before the decision; 0 means retry until the timeout
+	Order       string        `json:"Order,omitzero"`       // after-commit actions with the same service and key are delivered in commit order
 }
 
 // Submission is a one-shot transaction.
@@ -150,6 +151,8 @@ type Branch struct {
 	Result []byte `json:"Result,omitzero"` // JSON
 
 	FailingSince time.Time `json:"FailingSince,omitzero"` // when an after-commit action first failed under this leader
+	Order        string    `json:"Order,omitzero"`        // the order key of an after-commit action
+	Queued       bool      `json:"Queued,omitzero"`       // it waits for an earlier action with the same order key
 
 	Omitted  bool `json:"Omitted,omitzero"` // results or payloads were left out to bound the size of the response
 	Withheld bool `json:"-"`                // the API removed data that the caller may not see

@@ -27,7 +27,7 @@ var dottedQuad = regexp.MustCompile(`^\d+(\.\d+){3}$`)
 func (s *ServiceSpec) RepairURLs() {
 	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL, &s.InDoubtURL}
 	for i := range s.Actions {
-		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL)
+		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL, &s.Actions[i].ValidateURL)
 	}
 	for _, u := range urls {
 		if base, query, _ := strings.Cut(*u, "?"); strings.Contains(query, " ") {

@@ -1149,7 +1149,10 @@ type StepOperation struct {
 	// How long after the commit the action is done: at most 30 days.
 	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
 	// How often an action is called before the decision. Absent: until the timeout.
-	Attempts      uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// Order key of an after-commit action, spelled like a lock key. Actions with the same service
+	// and order key are delivered one at a time, in commit order. Not allowed with delay.
+	Order         string `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1245,6 +1248,13 @@ func (x *StepOperation) GetAttempts() uint32 {
 		return x.Attempts
 	}
 	return 0
+}
+
+func (x *StepOperation) GetOrder() string {
+	if x != nil {
+		return x.Order
+	}
+	return ""
 }
 
 // A key of a service.
@@ -2118,7 +2128,10 @@ type Operation struct {
 	// How long after the commit the action is done: at most 30 days.
 	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
 	// How often an action is called before the decision. Absent: until the timeout.
-	Attempts      uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// Order key of an after-commit action, spelled like a lock key. Actions with the same service
+	// and order key are delivered one at a time, in commit order. Not allowed with delay.
+	Order         string `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2214,6 +2227,13 @@ func (x *Operation) GetAttempts() uint32 {
 		return x.Attempts
 	}
 	return 0
+}
+
+func (x *Operation) GetOrder() string {
+	if x != nil {
+		return x.Order
+	}
+	return ""
 }
 
 // A key that an operation uses.
@@ -3138,7 +3158,11 @@ type Branch struct {
 	Result []byte `protobuf:"bytes,17,opt,name=result,proto3" json:"result,omitempty"`
 	// Since when every attempt of this after-commit action has failed, as far as the current
 	// leader knows. Absent: it is not failing.
-	FailingSince  *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=failing_since,proto3" json:"failing_since,omitempty"`
+	FailingSince *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=failing_since,proto3" json:"failing_since,omitempty"`
+	// The order key of an after-commit action.
+	Order string `protobuf:"bytes,19,opt,name=order,proto3" json:"order,omitempty"`
+	// The action waits for an earlier one with the same order key.
+	Queued        bool `protobuf:"varint,20,opt,name=queued,proto3" json:"queued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3297,6 +3321,20 @@ func (x *Branch) GetFailingSince() *timestamppb.Timestamp {
 		return x.FailingSince
 	}
 	return nil
+}
+
+func (x *Branch) GetOrder() string {
+	if x != nil {
+		return x.Order
+	}
+	return ""
+}
+
+func (x *Branch) GetQueued() bool {
+	if x != nil {
+		return x.Queued
+	}
+	return false
 }
 
 // How an operator ended a branch.
@@ -3583,7 +3621,10 @@ type Action struct {
 	Retry []uint32 `protobuf:"varint,9,rep,packed,name=retry,proto3" json:"retry,omitempty"`
 	// Accept any body with a success status. Otherwise an HTML page, or JSON with a top-level
 	// "ok":false, "success":false or non-empty "error", is a failed attempt.
-	AnyBody       bool `protobuf:"varint,10,opt,name=any_body,proto3" json:"any_body,omitempty"`
+	AnyBody bool `protobuf:"varint,10,opt,name=any_body,proto3" json:"any_body,omitempty"`
+	// URL that checks the payload before the decision, if the action is to run after the commit.
+	// A refusal aborts the transaction. Any other response, or none within one second, passes.
+	Validate      string `protobuf:"bytes,11,opt,name=validate,proto3" json:"validate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3686,6 +3727,13 @@ func (x *Action) GetAnyBody() bool {
 		return x.AnyBody
 	}
 	return false
+}
+
+func (x *Action) GetValidate() string {
+	if x != nil {
+		return x.Validate
+	}
+	return ""
 }
 
 // HTTP callbacks of a service: absolute http or https URLs without user
@@ -4056,9 +4104,11 @@ type ServiceHealth struct {
 	// When the oldest of them began to fail.
 	MessagesFailingSince *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=messages_failing_since,proto3" json:"messages_failing_since,omitempty"`
 	// The error of one of them.
-	MessageError  string `protobuf:"bytes,13,opt,name=message_error,proto3" json:"message_error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MessageError string `protobuf:"bytes,13,opt,name=message_error,proto3" json:"message_error,omitempty"`
+	// How many transactions wait behind another for an order key, counted once for each key.
+	QueuedMessages uint32 `protobuf:"varint,14,opt,name=queued_messages,proto3" json:"queued_messages,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ServiceHealth) Reset() {
@@ -4180,6 +4230,13 @@ func (x *ServiceHealth) GetMessageError() string {
 		return x.MessageError
 	}
 	return ""
+}
+
+func (x *ServiceHealth) GetQueuedMessages() uint32 {
+	if x != nil {
+		return x.QueuedMessages
+	}
+	return 0
 }
 
 // Names one service.
@@ -5768,7 +5825,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x18\x03 \x03(\v2\x18.assent.v1.StepOperationR\n" +
 	"operations\x12,\n" +
 	"\x05locks\x18\x04 \x03(\v2\x16.assent.v1.ServiceLockR\x05locks\x12\x1a\n" +
-	"\bstep_key\x18\x05 \x01(\tR\bstep_key\"\xba\x02\n" +
+	"\bstep_key\x18\x05 \x01(\tR\bstep_key\"\xd0\x02\n" +
 	"\rStepOperation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12%\n" +
@@ -5778,7 +5835,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x04name\x18\x06 \x01(\tR\x04name\x120\n" +
 	"\x05after\x18\a \x01(\v2\x1a.google.protobuf.ListValueR\x05after\x12/\n" +
 	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1a\n" +
-	"\battempts\x18\t \x01(\rR\battempts\"b\n" +
+	"\battempts\x18\t \x01(\rR\battempts\x12\x14\n" +
+	"\x05order\x18\n" +
+	" \x01(\tR\x05order\"b\n" +
 	"\vServiceLock\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12'\n" +
@@ -5833,7 +5892,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\tR\x04mode\x12\x1c\n" +
-	"\twaits_for\x18\x05 \x01(\tR\twaits_for\"\xb6\x02\n" +
+	"\twaits_for\x18\x05 \x01(\tR\twaits_for\"\xcc\x02\n" +
 	"\tOperation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12%\n" +
@@ -5843,7 +5902,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x04name\x18\x06 \x01(\tR\x04name\x120\n" +
 	"\x05after\x18\a \x01(\v2\x1a.google.protobuf.ListValueR\x05after\x12/\n" +
 	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1a\n" +
-	"\battempts\x18\t \x01(\rR\battempts\"A\n" +
+	"\battempts\x18\t \x01(\rR\battempts\x12\x14\n" +
+	"\x05order\x18\n" +
+	" \x01(\tR\x05order\"A\n" +
 	"\x04Lock\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x13.assent.v1.LockModeR\x04mode\"'\n" +
@@ -5914,7 +5975,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x14\n" +
-	"\x05retry\x18\x04 \x01(\bR\x05retry\"\x93\x05\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\"\xc1\x05\n" +
 	"\x06Branch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12,\n" +
@@ -5942,7 +6003,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06action\x18\x0f \x01(\tR\x06action\x12#\n" +
 	"\x04when\x18\x10 \x01(\x0e2\x0f.assent.v1.WhenR\x04when\x12\x16\n" +
 	"\x06result\x18\x11 \x01(\fR\x06result\x12@\n" +
-	"\rfailing_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\"~\n" +
+	"\rfailing_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x14\n" +
+	"\x05order\x18\x13 \x01(\tR\x05order\x12\x16\n" +
+	"\x06queued\x18\x14 \x01(\bR\x06queued\"~\n" +
 	"\n" +
 	"Settlement\x12,\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x12.assent.v1.OutcomeR\aoutcome\x12\x16\n" +
@@ -5966,7 +6029,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	" \x03(\v2).assent.v1.PutServiceRequest.ActionsEntryR\aactions\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\x97\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xb3\x02\n" +
 	"\x06Action\x12\x0e\n" +
 	"\x02do\x18\x01 \x01(\tR\x02do\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x1c\n" +
@@ -5980,7 +6043,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06undone\x18\b \x03(\rR\x06undone\x12\x14\n" +
 	"\x05retry\x18\t \x03(\rR\x05retry\x12\x1a\n" +
 	"\bany_body\x18\n" +
-	" \x01(\bR\bany_body\"\xab\x01\n" +
+	" \x01(\bR\bany_body\x12\x1a\n" +
+	"\bvalidate\x18\v \x01(\tR\bvalidate\"\xab\x01\n" +
 	"\rHttpEndpoints\x12\x18\n" +
 	"\aprepare\x18\x01 \x01(\tR\aprepare\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12\x1a\n" +
@@ -6016,7 +6080,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\aactions\x18\x10 \x03(\v2\x1f.assent.v1.Service.ActionsEntryR\aactions\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xa5\x04\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xcf\x04\n" +
 	"\rServiceHealth\x12<\n" +
 	"\vanswered_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\vanswered_at\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12@\n" +
@@ -6033,7 +6097,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	" \x01(\tR\x05cause\x12*\n" +
 	"\x10failing_messages\x18\v \x01(\rR\x10failing_messages\x12R\n" +
 	"\x16messages_failing_since\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x16messages_failing_since\x12$\n" +
-	"\rmessage_error\x18\r \x01(\tR\rmessage_error\"'\n" +
+	"\rmessage_error\x18\r \x01(\tR\rmessage_error\x12(\n" +
+	"\x0fqueued_messages\x18\x0e \x01(\rR\x0fqueued_messages\"'\n" +
 	"\x11GetServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"5\n" +
 	"\x13ListServicesRequest\x12\x1e\n" +

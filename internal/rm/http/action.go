@@ -38,13 +38,13 @@ func (r *outgoing) describeAction(c *rm.Call, transaction string) {
 	}
 }
 
-// actionBody returns the request body of a do or an undo.
+// actionBody returns the request body of a call to an action.
 func actionBody(c *rm.Call) []byte {
 	payload := []byte("null")
 	if len(c.Operations) > 0 {
 		payload = c.Operations[0]
 	}
-	if c.Phase == rm.Do {
+	if c.Phase != rm.Undo {
 		return payload
 	}
 	result := c.Result
@@ -76,13 +76,15 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 	if p == rm.Do {
 		success = slices.Contains(a.Done, a.status) || len(a.Done) == 0 && successful(a.status) && a.status != http.StatusAccepted
 	}
-	if p == rm.Do && slices.Contains(a.Retry, a.status) {
+	if p != rm.Undo && slices.Contains(a.Retry, a.status) {
 		success = false
-	} else if p == rm.Do && a.refuses() {
+	} else if p != rm.Undo && a.refuses() {
 		return refusal(a.status, shown)
 	}
 	switch {
-	case success:
+	case p == rm.Validate && successful(a.status): // only a refusal matters, so the body is ignored
+		return rm.Result{Kind: rm.Executed, Results: [][]byte{nil}}
+	case success && p != rm.Validate:
 	case p == rm.Do && a.status == http.StatusAccepted:
 		return rm.Accepted(excerpt(shown))
 	case successful(a.status):

@@ -77,7 +77,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 			p.void = true
 			p.try.hurry("the transaction was decided")
 		}
-	case rm.Status, rm.Do, rm.Undo, rm.List:
+	case rm.Status, rm.Do, rm.Undo, rm.List, rm.Validate:
 	}
 	switch {
 	case s.waiting() == 0 && s.mayStart(classOf(c)):

@@ -28,18 +28,26 @@ type branch struct {
 func (j *job) branch() branch { return branch{j.call.Txn, j.call.Branch} }
 
 // lane identifies a set of queues and slots. A service has one for prepared branches, one for the actions
-// of open transactions, and one for its outbox. Each may be at a different address, and may hang or be
-// flooded independently of the others.
+// of open transactions, one for its outbox, and one for validations. Each may be at a different address,
+// and may hang or be flooded independently of the others.
 type lane struct {
 	service     string
 	acts        bool
 	afterCommit bool
+	validates   bool
 }
 
-func laneOf(c *rm.Call) lane { return lane{c.Service, c.Phase.Acts(), c.AfterCommit} }
+func laneOf(c *rm.Call) lane {
+	return lane{c.Service, c.Phase.Acts(), c.AfterCommit, c.Phase == rm.Validate}
+}
 
-func lanesOf(service string) [3]lane {
-	return [3]lane{{service, false, false}, {service, true, false}, {service, true, true}}
+func lanesOf(service string) [4]lane {
+	return [4]lane{
+		{service: service},
+		{service: service, acts: true},
+		{service: service, acts: true, afterCommit: true},
+		{service: service, acts: true, afterCommit: true, validates: true},
+	}
 }
 
 // class is a kind of call that has its own queue and its own share of a lane's slots.
