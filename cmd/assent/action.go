@@ -180,59 +180,59 @@ func actionsSummary(s *rest.Service) string {
 	return text
 }
 
-// posted reports whether the branch is a message (an after-commit action) that is in the outbox and is
+// inOutbox reports whether the branch is a message (an after-commit action) that is in the outbox and is
 // not held back by a hazard.
-func posted(t *rest.Transaction, b *rest.Branch) bool {
+func inOutbox(t *rest.Transaction, b *rest.Branch) bool {
 	return t.State == "committed" && b.When == afterCommit && (b.State == "waiting" || b.State == "acting")
 }
 
-// leftActions is a group of unfinished actions that the transaction's own state does not reveal.
-type leftActions struct {
+// unfinishedGroup is a group of unfinished actions that the transaction's own state does not reveal.
+type unfinishedGroup struct {
 	label, meaning string
 	names          []string
 }
 
-func actionsLeft(t *rest.Transaction) []leftActions {
-	var stuck, doubted, held, failing, outbox []string
+func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
+	var stuck, inDoubt, held, failing, outbox []string
 	for _, b := range t.Branches {
 		switch name := target(b.Service, b.Action); {
 		case b.State == "stuck":
 			stuck = append(stuck, name)
 		case b.State == "doubted":
-			doubted = append(doubted, name)
+			inDoubt = append(inDoubt, name)
 		case b.State == "held":
 			held = append(held, name)
-		case posted(t, &b) && !b.FailingSince.IsZero():
+		case inOutbox(t, &b) && !b.FailingSince.IsZero():
 			failing = append(failing, name)
-		case posted(t, &b):
+		case inOutbox(t, &b):
 			outbox = append(outbox, name)
 		}
 	}
-	return slices.DeleteFunc([]leftActions{
+	return slices.DeleteFunc([]unfinishedGroup{
 		{"STUCK", "not undone for over a minute; still being retried", stuck},
-		{"DOUBTED", "refused, but an earlier attempt may have taken effect; retried for a minute, then a hazard", doubted},
+		{"DOUBTED", "refused, but an earlier attempt may have taken effect; retried for a minute, then a hazard", inDoubt},
 		{"HELD", "on hold until the hazard is resolved", held},
 		{"FAILING", "retried until it succeeds or is dropped", failing},
 		{"OUTBOX", "still pending", outbox},
-	}, func(l leftActions) bool { return len(l.names) == 0 })
+	}, func(l unfinishedGroup) bool { return len(l.names) == 0 })
 }
 
 // pendingActionsText prints the commands that an operator can use to end failing or waiting actions.
 func pendingActionsText(out io.Writer, t *rest.Transaction) {
 	for _, b := range t.Branches {
-		name, branch := plain(target(b.Service, b.Action)), plain(t.ID)+" "+plain(b.ID)
+		name, branch := quoteIfNeeded(target(b.Service, b.Action)), quoteIfNeeded(t.ID)+" "+quoteIfNeeded(b.ID)
 		retry, settle := "assent txn retry "+branch, "assent txn settle "+branch
 		switch {
 		case b.State == "stuck", b.State == "undoing" && b.LastError != "":
-			fmt.Fprintf(out, "\n%s is not undone yet. Once the service is fixed: assent service wake %s\n", name, plain(b.Service))
+			fmt.Fprintf(out, "\n%s is not undone yet. Once the service is fixed: assent service wake %s\n", name, quoteIfNeeded(b.Service))
 			fmt.Fprintf(out, "If you have undone it manually: %s undone --reason ... (done, if it stays in effect)\n", settle)
 		case b.Action != "" && b.Hazard == "unknown" && b.Resolution == "":
-			fmt.Fprintf(out, "\n%s may have taken effect. Look up the Idempotency-Key %s/%s/do at the provider, and undo it there if it has.\n", name, plain(t.ID), plain(b.ID))
-		case posted(t, &b) && b.LastError != "":
+			fmt.Fprintf(out, "\n%s may have taken effect. Look up the Idempotency-Key %s/%s/do at the provider, and undo it there if it has.\n", name, quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
+		case inOutbox(t, &b) && b.LastError != "":
 			fmt.Fprintf(out, "\n%s is not done yet. To retry it now: %s\n", name, retry)
 			fmt.Fprintf(out, "To drop it: %s undone --reason ...\n", settle)
 			fmt.Fprintf(out, "If you have done it manually: %s done --reason ...\n", settle)
-		case posted(t, &b) && !b.RetryAt.IsZero():
+		case inOutbox(t, &b) && !b.RetryAt.IsZero():
 			fmt.Fprintf(out, "\n%s is not due yet. To cancel it: %s undone --reason ...\n", name, settle)
 		}
 	}

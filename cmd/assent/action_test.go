@@ -29,7 +29,7 @@ func TestRequestsWithActions(t *testing.T) {
 		"txn step x 1 --now --op h/b=1 --after-commit h/m=2":       `"action":"b","when":"now"},{"service":"h","payload":2,"action":"m","when":"after_commit"}]`,
 		"txn begin --check h/c=7":                                  `"check":{"service":"h","action":"c","payload":7}`,
 	} {
-		f, url := startFake(t, answer{200, committedTx})
+		f, url := startFake(t, response{200, committedTx})
 		code, _, errText := assent(t, "", append(strings.Fields(args), "--url", url, "-o", "json")...)
 		if code != exitOK || len(f.requests) != 1 || !strings.Contains(f.requests[0], want) {
 			t.Errorf("%s: exit code %d, asked %s, want %s\n%s", args, code, f.requests, want, errText)
@@ -38,7 +38,7 @@ func TestRequestsWithActions(t *testing.T) {
 }
 
 func TestWrongActionFlagsSendNothing(t *testing.T) {
-	f, url := startFake(t, answer{200, committedTx})
+	f, url := startFake(t, response{200, committedTx})
 	const put = "service put h --action b=http://h/b "
 	for args, want := range map[string]string{
 		put + "--action m":                         "expected ACTION=URL",
@@ -79,21 +79,21 @@ func TestStuckUndosAreShown(t *testing.T) {
 		stuck   = `{"id":"x","state":"aborting","branches":[{"id":"2","service":"h","action":"b","when":"before_commit","state":"stuck"}]}`
 		service = `{"name":"h","actions":{"b":{"do":"http://h/b"}},"health":{"stuck":3}}`
 	)
-	for _, c := range []struct{ args, answer, want string }{
+	for _, c := range []struct{ args, response, want string }{
 		{"txn get x", stuck, "STUCK h/b:"},
 		{"txn get x", stuck, "assent txn settle x 2 undone"},
 		{"txn list", `{"transactions":[` + stuck + `]}`, "STUCK h/b assent txn get ID"},
 		{"service get h", service, "STUCK 3 to undo: assent txn list --service h --state stuck"},
 		{"service list", `{"services":[` + service + `]}`, "b; 3 STUCK"},
 	} {
-		_, url := startFake(t, answer{200, c.answer})
+		_, url := startFake(t, response{200, c.response})
 		operator{t, url}.says(c.args, exitOK, c.want)
 	}
 }
 
 func TestStatusesAreReadAsTyped(t *testing.T) {
 	for _, text := range []string{"b=200,202", "b = 200, 202,", "b=200 202", "b=[200 202]", `"b"="200;202"`, "b=“200,\u00a0202”\r"} {
-		f, url := startFake(t, answer{200, aService})
+		f, url := startFake(t, response{200, aService})
 		code, _, errText := assent(t, "", "service", "put", "h", "--action", "b=http://h/b", "--done", text, "--url", url)
 		if code != exitOK || !strings.Contains(f.requests[0], `"done":[200,202]`) {
 			t.Errorf("%q: exit code %d, sent %q\n%s", text, code, f.requests, errText)
@@ -117,11 +117,11 @@ func TestStatesOfActionsAreExplained(t *testing.T) {
 	failing := func(cause string) string {
 		return `{"name":"h","health":{"failures":3,"failing_since":"2026-01-02T03:04:05Z","last_error":"e","cause":"` + cause + `"}}`
 	}
-	doubted := tx(`"state":"aborting"`, `"state":"doubted"`)
+	inDoubt := tx(`"state":"aborting"`, `"state":"doubted"`)
 	restored := tx(`"state":"committed","hazard":true,"restored":true`, `"state":"held"`)
-	for _, c := range []struct{ args, answer, want, not string }{
-		{"txn get x", doubted, "DOUBTED h/b: refused, but an earlier attempt", "HAZARD"},
-		{"txn list", `{"transactions":[` + doubted + `]}`, "DOUBTED h/b", "HAZARD"},
+	for _, c := range []struct{ args, response, want, not string }{
+		{"txn get x", inDoubt, "DOUBTED h/b: refused, but an earlier attempt", "HAZARD"},
+		{"txn list", `{"transactions":[` + inDoubt + `]}`, "DOUBTED h/b", "HAZARD"},
 		{"txn get x", tx(`"state":"aborted","hazard":true`, `"state":"hazard","hazard":"unknown"`), "Idempotency-Key x/2/do", "RESTORED"},
 		{"txn get x", restored, "providers, then: assent txn resolve x --note ... --after-commit run", "HAZARD"},
 		{"txn list", `{"transactions":[` + restored + `]}`, "RESTORED; HELD h/b", "HAZARD"},
@@ -136,7 +136,7 @@ func TestStatesOfActionsAreExplained(t *testing.T) {
 		{"service get h", failing("ERROR_IN_BODY"), "--any-body", "not responding"},
 		{"service list", `{"services":[` + failing("SLOW") + `]}`, "slow since", "not since"},
 	} {
-		_, url := startFake(t, answer{200, c.answer})
+		_, url := startFake(t, response{200, c.response})
 		if text := (operator{t, url}).says(c.args, exitOK, c.want); strings.Contains(text, c.not) {
 			t.Errorf("%s: %q in: %s", c.args, c.not, text)
 		}

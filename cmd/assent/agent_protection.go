@@ -17,7 +17,7 @@ import (
 // agents in this process, unless an agent has its own.
 func (c *serveCmd) protectAgents(node *node.Config) error {
 	for _, s := range c.Agents {
-		if err := errors.Join(c.protectListener(s, node.Calls.SigningKeys), logInAtOwnNode(s, &node.API)); err != nil {
+		if err := errors.Join(c.protectListener(s, node.Calls.SigningKeys), authenticateToLocalNode(s, &node.API)); err != nil {
 			return fmt.Errorf("agent of %s: %w", s.Service, err)
 		}
 	}
@@ -45,10 +45,10 @@ func (c *serveCmd) protectListener(s *agent.Settings, cluster func() []signature
 	return s.Validate()
 }
 
-// logInAtOwnNode configures an agent that has no coordinator setting to send all requests to this node,
+// authenticateToLocalNode configures an agent that has no coordinator setting to send all requests to this node,
 // which forwards them. No other node knows the API token that is issued here. The endpoint is filled in
 // once the node is listening.
-func logInAtOwnNode(s *agent.Settings, api *server.Config) error {
+func authenticateToLocalNode(s *agent.Settings, api *server.Config) error {
 	if s.Coordinator != "" || api.TLS == nil && api.Logins.Identities == nil {
 		return nil
 	}

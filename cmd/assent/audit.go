@@ -30,8 +30,8 @@ func (r auditReason) Validate() error {
 	return nil
 }
 
-// because attaches a reason for the audit trail to the client's requests.
-func (c *client) because(r auditReason) *client {
+// withReason attaches a reason for the audit trail to the client's requests.
+func (c *client) withReason(r auditReason) *client {
 	c.reason = string(r)
 	return c
 }
@@ -68,11 +68,11 @@ func (c *auditCmd) Run(ctx context.Context, std *streams) error {
 	if c.PageToken != "" {
 		q.Set("page_token", c.PageToken)
 	}
-	answer, err := c.client().do(ctx, http.MethodGet, "/v1/audit?"+q.Encode(), nil)
+	response, err := c.client().do(ctx, http.MethodGet, "/v1/audit?"+q.Encode(), nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, auditText)
+	return show(&c.clientFlags, std.out, response, auditText)
 }
 
 func auditText(out io.Writer, list *rest.AuditList) {
@@ -82,7 +82,7 @@ func auditText(out io.Writer, list *rest.AuditList) {
 	}
 	w := table(out, "AT", "BY", "ACTION", "SUBJECT", "DETAIL", "REASON")
 	for _, e := range list.Entries {
-		row(w, e.At.Format(time.RFC3339), plain(e.By), plain(e.Action), plain(e.Subject), plain(e.Detail), plain(e.Reason))
+		row(w, e.At.Format(time.RFC3339), quoteIfNeeded(e.By), quoteIfNeeded(e.Action), quoteIfNeeded(e.Subject), quoteIfNeeded(e.Detail), quoteIfNeeded(e.Reason))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if list.NextPageToken != "" {

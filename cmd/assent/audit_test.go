@@ -38,7 +38,7 @@ func TestReasonIsSent(t *testing.T) {
 }
 
 func TestAudit(t *testing.T) {
-	_, url := startFake(t, answer{200, `{"entries":[{"at":"2026-03-02T09:14:07Z","action":"delete","subject":"hotel","by":"ops","reason":"closed\nfor good"}],"next_page_token":"1-0-1"}`})
+	_, url := startFake(t, response{200, `{"entries":[{"at":"2026-03-02T09:14:07Z","action":"delete","subject":"hotel","by":"ops","reason":"closed\nfor good"}],"next_page_token":"1-0-1"}`})
 	code, out, text := assent(t, "", "audit", "--url", url)
 	if words := strings.Join(strings.Fields(out), " "); code != 0 || !strings.Contains(words, "ops delete hotel") || !strings.HasSuffix(words, "--page-token 1-0-1") || strings.Contains(out, "\nfor good") {
 		t.Errorf("%d: %s%s", code, out, text)
@@ -48,7 +48,7 @@ func TestAudit(t *testing.T) {
 func TestAuditEscapesControlCharacters(t *testing.T) {
 	const text = "a\u202eb\u009bc\u2066d\\u001b[2J"
 	for _, output := range []string{"text", "json"} {
-		_, url := startFake(t, answer{200, fmt.Sprintf(`{"entries":[{"action":"resolve","subject":"%s","by":"%[1]s","detail":"%[1]s","reason":"%[1]s"}]}`, text)})
+		_, url := startFake(t, response{200, fmt.Sprintf(`{"entries":[{"action":"resolve","subject":"%s","by":"%[1]s","detail":"%[1]s","reason":"%[1]s"}]}`, text)})
 		if _, out, _ := assent(t, "", "audit", "--url", url, "-o", output); strings.ContainsAny(out, "\u202e\u009b\u2066\x1b") || strings.Count(out, `a\u202eb`) != 4 {
 			t.Errorf("as %s: %q", output, out)
 		}

@@ -76,7 +76,7 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	file := cmp.Or(c.Out, filepath.Join(dir, backupName(head)))
-	if err := nameIsFree(file); err != nil {
+	if err := checkNotExists(file); err != nil {
 		return err
 	}
 	if err := os.Rename(f.Name(), file); err != nil {
@@ -98,7 +98,7 @@ func (c *backupCmd) check() error {
 	case c.Keep < 0, c.Keep > 0 && c.Dir == "":
 		return &exitError{exitUsage, errors.New("--keep needs --dir and a number of backups, such as 48")}
 	case c.Out != "":
-		return nameIsFree(c.Out)
+		return checkNotExists(c.Out)
 	}
 	if info, err := os.Stat(c.Dir); err != nil || !info.IsDir() {
 		return &exitError{exitUsage, fmt.Errorf("%s is not a usable directory: create it, or specify another", c.Dir)}
@@ -106,7 +106,7 @@ func (c *backupCmd) check() error {
 	return nil
 }
 
-func nameIsFree(file string) error {
+func checkNotExists(file string) error {
 	if _, err := os.Lstat(file); err == nil {
 		return &exitError{exitUsage, fmt.Errorf("%s already exists and is not overwritten; specify another file", file)}
 	} else if !errors.Is(err, os.ErrNotExist) {
@@ -184,7 +184,7 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 	row(w, "CLUSTER", h.Cluster)
 	row(w, "INCARNATION", fmt.Sprint(h.Incarnation))
 	row(w, "TAKEN AT", h.TakenAt.Format(time.RFC3339))
-	row(w, "BY VERSION", plain(h.Version))
+	row(w, "BY VERSION", quoteIfNeeded(h.Version))
 	_ = w.Flush() // the final Flush below reports write errors
 	fmt.Fprintln(out)
 	w = table(out, "SHARD", "BYTES", "SERVICES", "OPEN", "IN DOUBT", "HAZARDS", "HAZARDS IF RESTORED")
@@ -229,8 +229,8 @@ restore". The restored cluster's fencing tokens are greater than all those of th
 // Each incarnation has its own range of Raft terms. Participants reject calls from a term older than the
 // latest they have seen, and a backup does not know how many terms followed it.
 const (
-	termsOfIncarnation = 1 << 32
-	maxIncarnation     = 1 << 20 // keeps terms exactly representable as JSON numbers
+	termsPerIncarnation = 1 << 32
+	maxIncarnation      = 1 << 20 // keeps terms exactly representable as JSON numbers
 )
 
 // Run restores a backup into a new data directory, or only verifies it if --check is set.
@@ -270,7 +270,7 @@ func (c *restoreCmd) Run(std *streams) error {
 		return err
 	}
 	id, err := replog.Restore(c.Data, c.Node, replog.Restoration{
-		Cluster: head.Cluster, Incarnation: incarnation, Shards: head.Shards, Term: (incarnation - 1) * termsOfIncarnation,
+		Cluster: head.Cluster, Incarnation: incarnation, Shards: head.Shards, Term: (incarnation - 1) * termsPerIncarnation,
 		Snapshot: func(shard uint32) (uint64, []byte, error) {
 			part, err := r.Next()
 			if err != nil {

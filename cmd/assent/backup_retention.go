@@ -10,11 +10,11 @@ import (
 	"github.com/assent-tx/assent/internal/backup"
 )
 
-// backupTime is the layout of the timestamp that prefixes file names in --dir, so that they sort by age.
-const backupTime = "20060102T150405.000Z"
+// backupTimeLayout is the layout of the timestamp that prefixes file names in --dir, so that they sort by age.
+const backupTimeLayout = "20060102T150405.000Z"
 
 func backupName(h backup.Header) string {
-	return h.TakenAt.UTC().Format(backupTime) + backupSuffix(h)
+	return h.TakenAt.UTC().Format(backupTimeLayout) + backupSuffix(h)
 }
 
 func backupSuffix(h backup.Header) string { return fmt.Sprintf("-%.8s.backup", h.Cluster) }
@@ -35,7 +35,7 @@ func pruneBackups(dir string, written backup.Header, keep int) error {
 	var others []string
 	for _, e := range entries {
 		stamp, ours := strings.CutSuffix(e.Name(), backupSuffix(written))
-		if _, err := time.Parse(backupTime, stamp); err == nil && ours && e.Name() != backupName(written) {
+		if _, err := time.Parse(backupTimeLayout, stamp); err == nil && ours && e.Name() != backupName(written) {
 			others = append(others, e.Name())
 		}
 	}

@@ -96,7 +96,7 @@ func (c *benchCmd) Run() error {
 		return err
 	}
 	if c.Contention {
-		if err := c.onItsOwn("--contention"); err != nil {
+		if err := c.checkStandalone("--contention"); err != nil {
 			return err
 		}
 		cfg := bench.Config{Binary: self, Dir: c.Dir, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Duration: c.Duration}
@@ -123,13 +123,13 @@ func (c *benchCmd) Run() error {
 		return c.print(bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr))
 	}
 	if c.Viewers > 0 {
-		if err := c.onItsOwn("--viewers"); err != nil {
+		if err := c.checkStandalone("--viewers"); err != nil {
 			return err
 		}
 		return c.print(bench.RunViewers(ctx, cfg, c.Viewers, os.Stderr))
 	}
 	if c.ByHand != "" {
-		if err := c.onItsOwn("--by-hand"); err != nil {
+		if err := c.checkStandalone("--by-hand"); err != nil {
 			return err
 		}
 		if err := readDSN("--by-hand", &c.ByHand); err != nil {
@@ -169,7 +169,7 @@ func (c *benchCmd) checkProtection() error {
 	case c.Nodes > 1 && !c.TLS:
 		return &exitError{exitUsage, errors.New("authentication in a cluster requires TLS between its nodes: add --tls")}
 	}
-	return c.onItsOwn("--tls or --token")
+	return c.checkStandalone("--tls or --token")
 }
 
 func readDSN(flag string, text *string) error {
@@ -198,8 +198,8 @@ func (c *benchParticipantsCmd) Run() error {
 	return bench.ServeParticipants(os.Stdout, os.Stdin, c.ParticipantFiles)
 }
 
-// onItsOwn rejects the flags that do not apply to a benchmark that starts its own processes.
-func (c *benchCmd) onItsOwn(flag string) error {
+// checkStandalone rejects the flags that do not apply to a benchmark that starts its own processes.
+func (c *benchCmd) checkStandalone(flag string) error {
 	if c.URL != "" || len(c.DSN) > 0 || c.Participants != "http" {
 		return &exitError{exitUsage, errors.New(flag + " starts its own coordinator and participants: omit --url, --dsn and --participants")}
 	}

@@ -23,16 +23,16 @@ import (
 // checked for changes at each handshake, so a renewal needs no restart.
 type certificates struct {
 	*config.Serve
-	*followed
+	*watchedFiles
 
-	// outsiders holds the CAs of clients and services, by flag. A certificate that they sign must never
+	// nonPeerCAs holds the CAs of clients and services, by flag. A certificate that they sign must never
 	// be accepted as a node's.
-	outsiders map[string]func() *pki.Bundle
-	expiries  map[string]func() time.Time // by use
+	nonPeerCAs map[string]func() *pki.Bundle
+	expiries   map[string]func() time.Time // by use
 }
 
 // addTLS configures TLS for the node's API, its calls to services and its peer port.
-func addTLS(node *node.Config, settings *config.Serve, files *followed) error {
+func addTLS(node *node.Config, settings *config.Serve, files *watchedFiles) error {
 	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}}
 	node.Cluster.Certificates = c.expiries
 	if err := c.api(&node.API); err != nil {
@@ -60,7 +60,7 @@ func (c *certificates) api(api *server.Config) error {
 	if err != nil {
 		return err
 	}
-	c.outsiders["--client-ca"] = clients
+	c.nonPeerCAs["--client-ca"] = clients
 	api.TLS.ClientAuthorities = func() *x509.CertPool { return clients().Pool }
 	return nil
 }
@@ -73,7 +73,7 @@ func (c *certificates) participants(node *node.Config) error {
 		}
 		node.Calls.Authorities = func() *x509.CertPool { return services().WithSystem() }
 		if c.Identities != "" { // without authentication the API is open to services anyway, so a shared CA is safe
-			c.outsiders["--participant-ca"] = services
+			c.nonPeerCAs["--participant-ca"] = services
 		}
 	}
 	if c.ParticipantCert == "" {
@@ -101,7 +101,7 @@ func (c *certificates) peers(port *peer.Config) error {
 		return err
 	}
 	own, err := c.pair("peer", "--peer-cert, --peer-key", c.PeerCert, c.PeerKey, c.Identities != "", func(cert *tls.Certificate) error {
-		return signedForNodes(cert, nodes().Pool)
+		return verifyPeerCert(cert, nodes().Pool)
 	})
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func (c *certificates) peers(port *peer.Config) error {
 		}
 		return float64(cert.Leaf.NotAfter.Unix())
 	}))
-	if err := c.nodesAlone(nodes().Certificates); err != nil {
+	if err := c.checkPeerOnly(nodes().Certificates); err != nil {
 		return fmt.Errorf("--peer-ca: %s: %w", c.PeerCA, err)
 	}
 	port.AcceptPlain = c.AcceptPlain
@@ -127,7 +127,7 @@ func (c *certificates) peers(port *peer.Config) error {
 		// Check on every connection: the files may have changed since startup, and the client CA may be an
 		// intermediate under the peer CA.
 		VerifyConnection: func(s tls.ConnectionState) error {
-			if err := c.nodesAlone(slices.Concat(s.VerifiedChains...)); err != nil {
+			if err := c.checkPeerOnly(slices.Concat(s.VerifiedChains...)); err != nil {
 				return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
 			}
 			return nil
@@ -136,14 +136,14 @@ func (c *certificates) peers(port *peer.Config) error {
 	return nil
 }
 
-// signedForNodes returns an error if cert was not issued by a peer CA. This detects a renewal from the
+// verifyPeerCert returns an error if cert was not issued by a peer CA. This detects a renewal from the
 // wrong CA early. Other nodes would notice only when they next connect, possibly after every node has
 // been renewed.
-func signedForNodes(cert *tls.Certificate, authorities *x509.CertPool) error {
-	options := x509.VerifyOptions{Roots: authorities, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+func verifyPeerCert(cert *tls.Certificate, cas *x509.CertPool) error {
+	options := x509.VerifyOptions{Roots: cas, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	for _, der := range cert.Certificate[1:] {
-		if between, err := x509.ParseCertificate(der); err == nil {
-			options.Intermediates.AddCert(between)
+		if intermediate, err := x509.ParseCertificate(der); err == nil {
+			options.Intermediates.AddCert(intermediate)
 		}
 	}
 	if _, err := cert.Leaf.Verify(options); errors.As(err, new(x509.UnknownAuthorityError)) { // expiry has its own finding
@@ -152,12 +152,12 @@ func signedForNodes(cert *tls.Certificate, authorities *x509.CertPool) error {
 	return nil
 }
 
-// nodesAlone returns an error if any of the CAs is also trusted for clients or services.
-func (c *certificates) nodesAlone(authorities []*x509.Certificate) error {
-	for flag, theirs := range c.outsiders {
-		if i := slices.IndexFunc(authorities, theirs().Has); i >= 0 {
+// checkPeerOnly returns an error if any of the CAs is also trusted for clients or services.
+func (c *certificates) checkPeerOnly(cas []*x509.Certificate) error {
+	for flag, otherCAs := range c.nonPeerCAs {
+		if i := slices.IndexFunc(cas, otherCAs().Has); i >= 0 {
 			return fmt.Errorf("the CA %q is also in %s, so a client or service could impersonate a node: use a separate CA for the nodes, as 'assent secure init' does",
-				authorities[i].Subject.CommonName, flag)
+				cas[i].Subject.CommonName, flag)
 		}
 	}
 	return nil
@@ -166,18 +166,18 @@ func (c *certificates) nodesAlone(authorities []*x509.Certificate) error {
 // pair loads a certificate and its key, and reloads them when they change. While a renewal has replaced
 // only one of the two files, the previous pair stays in use.
 //
-// Unless strict is set, a flaw that earlier versions tolerated only causes a warning. If unfit is not nil
+// Unless strict is set, a flaw that earlier versions tolerated only causes a warning. If validate is not nil
 // and returns an error, the error is reported but the certificate is still used, because the CA file may
 // be about to be updated too.
-func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, unfit func(*tls.Certificate) error) (func() *tls.Certificate, error) {
-	latest, err := follow(c.followed, flags, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
-		cert, flaw := typed.KeyPair(certFile, keyFile)
-		if flaw == nil || strict {
-			return cert, flaw
+func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, validate func(*tls.Certificate) error) (func() *tls.Certificate, error) {
+	latest, err := watchFiles(c.watchedFiles, flags, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
+		cert, pairErr := typed.KeyPair(certFile, keyFile)
+		if pairErr == nil || strict {
+			return cert, pairErr
 		}
 		cert, err := typed.AnyKeyPair(certFile, keyFile)
 		if err == nil {
-			c.log.Warn("using a certificate despite a problem", "flag", flags, "error", flaw)
+			c.log.Warn("using a certificate despite a problem", "flag", flags, "error", pairErr)
 		}
 		return cert, err
 	})
@@ -187,9 +187,9 @@ func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, u
 	if !strict {
 		c.watchMode(flags, keyFile)
 	}
-	if unfit != nil {
-		c.troubles[flags] = func() error { return cmp.Or(latest.Trouble(), unfit(latest.Get())) }
-		if err := c.troubles[flags](); err != nil { // log it: such a node cannot join, so its findings are not visible
+	if validate != nil {
+		c.loadErrors[flags] = func() error { return cmp.Or(latest.Trouble(), validate(latest.Get())) }
+		if err := c.loadErrors[flags](); err != nil { // log it: such a node cannot join, so its findings are not visible
 			c.log.Warn("using a certificate despite a problem", "flag", flags, "error", err)
 		}
 	}
@@ -199,7 +199,7 @@ func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, u
 
 // bundle loads a file of CA certificates, and reloads it when it changes.
 func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
-	latest, err := follow(c.followed, "--"+flag, []string{file}, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
+	latest, err := watchFiles(c.watchedFiles, "--"+flag, []string{file}, func() (*pki.Bundle, error) { return pki.ReadBundle(file) })
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}

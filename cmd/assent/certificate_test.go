@@ -22,7 +22,7 @@ import (
 
 func tlsOf(c *config.Serve) (*node.Config, error) {
 	node := &node.Config{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}
-	return node, addTLS(node, c, newFollowed(node.Registry, node.Logger))
+	return node, addTLS(node, c, newWatchedFiles(node.Registry, node.Logger))
 }
 
 // Certificates may have gone through any editor.

@@ -46,20 +46,20 @@ func (f *clientFlags) Validate() error {
 type client struct {
 	flags  *clientFlags
 	reason string // for the audit trail
-	// redated returns the request body with a new transaction ID, whose timestamp is the time that the
+	// retimestamp returns the request body with a new transaction ID, whose timestamp is the time that the
 	// coordinator reported. It is nil unless this command generated the ID.
-	redated func(unixMs uint64) any
+	retimestamp func(unixMs uint64) any
 }
 
 func (f *clientFlags) client() *client { return &client{flags: f} }
 
-// maxAnswerBytes limits the size of a response. It allows for a page of 1000 transactions with results.
-const maxAnswerBytes = 256 << 20
+// maxResponseBytes limits the size of a response. It allows for a page of 1000 transactions with results.
+const maxResponseBytes = 256 << 20
 
-// refusal is an error response from the coordinator. Its hint is printed on a separate line.
-type refusal struct{ *discovery.RefusedError }
+// rejection is an error response from the coordinator. Its hint is printed on a separate line.
+type rejection struct{ *discovery.RefusedError }
 
-func (r *refusal) Error() string {
+func (r *rejection) Error() string {
 	text := fmt.Sprintf("%s: %s", r.Reason, r.Message)
 	if r.Hint != "" {
 		text += "\n  " + r.Hint
@@ -70,20 +70,20 @@ func (r *refusal) Error() string {
 	return text
 }
 
-// ofCaller reports whether the rejection concerns the caller (authentication, authorization or rate
+// concernsCaller reports whether the rejection concerns the caller (authentication, authorization or rate
 // limit). Such a rejection says nothing about the outcome of earlier attempts.
-func (r *refusal) ofCaller() bool {
+func (r *rejection) concernsCaller() bool {
 	return r.Status == http.StatusUnauthorized || r.Status == http.StatusForbidden || r.Reason == discovery.ReasonRateLimited
 }
 
 // retryable reports whether the rejection is temporary, so that a retry may succeed.
-func (r *refusal) retryable() bool {
+func (r *rejection) retryable() bool {
 	return r.Status == http.StatusServiceUnavailable || r.Status == http.StatusTooManyRequests
 }
 
 // timeMs returns the coordinator's time in Unix milliseconds if it rejected an ID because of the ID's
 // timestamp, and 0 otherwise.
-func (r *refusal) timeMs() uint64 {
+func (r *rejection) timeMs() uint64 {
 	if r.Reason != string(reason.IDFromFuture) && r.Reason != string(reason.IDExpired) {
 		return 0
 	}
@@ -91,11 +91,11 @@ func (r *refusal) timeMs() uint64 {
 	return ms
 }
 
-// unreachable means that the coordinator did not respond. It may still have accepted the request.
-type unreachable struct{ err error }
+// unreachableError means that the coordinator did not respond. It may still have accepted the request.
+type unreachableError struct{ err error }
 
-func (u *unreachable) Error() string { return u.err.Error() }
-func (u *unreachable) Unwrap() error { return u.err }
+func (u *unreachableError) Error() string { return u.err.Error() }
+func (u *unreachableError) Unwrap() error { return u.err }
 
 // do sends a request and returns the body of the successful response.
 func (c *client) do(ctx context.Context, method, path string, body any) ([]byte, error) {
@@ -106,55 +106,55 @@ func (c *client) do(ctx context.Context, method, path string, body any) ([]byte,
 			return nil, &exitError{exitUsage, fmt.Errorf("the request cannot be encoded as JSON: %w", err)}
 		}
 	}
-	answer, _, err := c.send(ctx, &discovery.Request{Method: method, Path: path, Body: payload, Reason: c.reason, Wait: c.flags.Wait, MaxBytes: maxAnswerBytes})
+	response, _, err := c.send(ctx, &discovery.Request{Method: method, Path: path, Body: payload, Reason: c.reason, Wait: c.flags.Wait, MaxBytes: maxResponseBytes})
 	if err != nil {
 		return nil, err
 	}
 	if path == clusterPath { // unauthenticated callers get only the cluster ID here, instead of a rejection
-		if v, err := read[rest.Cluster](answer.Body); err == nil && v.Node == "" && len(v.Nodes) == 0 {
+		if v, err := read[rest.Cluster](response.Body); err == nil && v.Node == "" && len(v.Nodes) == 0 {
 			return nil, &exitError{exitRefused, errors.New("this coordinator shows its nodes only to an identity with a role\n  authenticate with --token-file or ASSENT_TOKEN_FILE, or with --cert and --cert-key")}
 		}
 	}
-	return answer.Body, nil
+	return response.Body, nil
 }
 
 // send retries a request until it succeeds, is rejected permanently or --retry-for elapses. Every request
 // of the API is safe to retry; a submission is idempotent because it carries its ID. send also returns the
 // ID of the cluster that the endpoints belong to, if it is known.
-func (c *client) send(ctx context.Context, r *discovery.Request) (answer *discovery.Answer, cluster string, err error) {
+func (c *client) send(ctx context.Context, r *discovery.Request) (response *discovery.Answer, cluster string, err error) {
 	nodes, err := discovery.New(discovery.Config{Endpoints: []string{c.flags.URL}, Credentials: c.flags.Credentials, Static: true})
 	if err != nil {
 		return nil, "", &exitError{exitUsage, err}
 	}
 	defer nodes.Close()
 	until, first := time.Now().Add(c.flags.RetryFor), true
-	taken := false // whether any attempt may have been accepted
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
-		answer, err := once(ctx, nodes, r)
-		var refused *refusal
+	maybeAccepted := false // whether any attempt may have been accepted
+	for backoff := 50 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+		response, err := sendOnce(ctx, nodes, r)
+		var refused *rejection
 		errors.As(err, &refused)
-		if refused != nil && refused.timeMs() > 0 && c.redated != nil && first && !r.MaybeTaken() {
-			if r.Body, err = rest.Encode(c.redated(refused.timeMs())); err != nil {
+		if refused != nil && refused.timeMs() > 0 && c.retimestamp != nil && first && !r.MaybeTaken() {
+			if r.Body, err = rest.Encode(c.retimestamp(refused.timeMs())); err != nil {
 				return nil, "", &exitError{exitUsage, err}
 			}
-			c.redated = nil
+			c.retimestamp = nil
 			continue
 		}
 		first = false // keep the ID from now on: an attempt without a response may have taken effect
 		if err == nil {
-			return answer, nodes.Cluster(), nil
+			return response, nodes.Cluster(), nil
 		}
-		taken = taken || r.MaybeTaken() || errors.Is(err, errNoReason) || refused != nil && !refused.Untaken()
-		wait := pause/2 + rand.N(pause/2)
+		maybeAccepted = maybeAccepted || r.MaybeTaken() || errors.Is(err, errNoReason) || refused != nil && !refused.Untaken()
+		wait := backoff/2 + rand.N(backoff/2)
 		if refused != nil && refused.Status == http.StatusTooManyRequests {
 			wait = max(wait, refused.RetryAfter)
 		}
 		if refused != nil && !refused.retryable() || errors.Is(err, discovery.ErrMixed) || errors.Is(err, discovery.ErrCutOff) || time.Now().Add(wait).After(until) {
-			return nil, "", explain(nodes, err, taken)
+			return nil, "", explain(nodes, err, maybeAccepted)
 		}
 		select {
 		case <-ctx.Done():
-			return nil, "", explain(nodes, err, taken)
+			return nil, "", explain(nodes, err, maybeAccepted)
 		case <-time.After(wait):
 		}
 	}
@@ -162,29 +162,29 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (answer *discov
 
 var errNoReason = errors.New("without a reason: is the server an Assent coordinator?")
 
-func once(ctx context.Context, nodes *discovery.Nodes, r *discovery.Request) (*discovery.Answer, error) {
-	answer, err := nodes.Do(ctx, r)
+func sendOnce(ctx context.Context, nodes *discovery.Nodes, r *discovery.Request) (*discovery.Answer, error) {
+	response, err := nodes.Do(ctx, r)
 	switch {
 	case err != nil:
-		return nil, &unreachable{err}
-	case answer.Status == http.StatusOK:
-		return answer, nil
+		return nil, &unreachableError{err}
+	case response.Status == http.StatusOK:
+		return response, nil
 	}
-	refused := answer.Refusal()
+	refused := response.Refusal()
 	if refused.Reason == "" && refused.Status == http.StatusBadRequest && strings.Contains(strings.ToLower(refused.Message), "https") {
-		return nil, &exitError{exitUnknown, fmt.Errorf("%s accepts only TLS: use https://, and specify its CA with --ca", answer.Node)}
+		return nil, &exitError{exitUnknown, fmt.Errorf("%s accepts only TLS: use https://, and specify its CA with --ca", response.Node)}
 	}
 	if refused.Reason == "" {
-		return nil, &unreachable{fmt.Errorf("HTTP status %d %w", refused.Status, errNoReason)}
+		return nil, &unreachableError{fmt.Errorf("HTTP status %d %w", refused.Status, errNoReason)}
 	}
-	return nil, &refusal{refused}
+	return nil, &rejection{refused}
 }
 
-// explain adds an exit code and advice to an error. taken is true if any attempt may have been accepted.
-func explain(nodes *discovery.Nodes, err error, taken bool) error {
+// explain adds an exit code and advice to an error. maybeAccepted is true if any attempt may have been accepted.
+func explain(nodes *discovery.Nodes, err error, maybeAccepted bool) error {
 	var (
-		refused *refusal
-		nobody  *unreachable
+		refused *rejection
+		nobody  *unreachableError
 	)
 	switch {
 	case errors.Is(err, discovery.ErrMixed):
@@ -193,8 +193,8 @@ func explain(nodes *discovery.Nodes, err error, taken bool) error {
 		return &exitError{exitUnknown, err}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return &exitError{exitUnknown, fmt.Errorf("the certificate of %s is not trusted: %w", nodes, err)}
-	case errors.As(err, &refused) && refused.ofCaller():
-		if taken {
+	case errors.As(err, &refused) && refused.concernsCaller():
+		if maybeAccepted {
 			return &exitError{exitUnknown, fmt.Errorf("%w\n  an earlier attempt of the request got no response", err)}
 		}
 		return &exitError{exitRefused, err}
@@ -210,12 +210,12 @@ func explain(nodes *discovery.Nodes, err error, taken bool) error {
 }
 
 // show prints a response: unchanged for --output json, and otherwise formatted by text.
-func show[T any](f *clientFlags, out io.Writer, answer []byte, text func(io.Writer, *T)) error {
+func show[T any](f *clientFlags, out io.Writer, response []byte, text func(io.Writer, *T)) error {
 	if f.Output == "json" {
-		_, err := out.Write(append(bytes.TrimRight(answer, "\n"), '\n'))
+		_, err := out.Write(append(bytes.TrimRight(response, "\n"), '\n'))
 		return err
 	}
-	v, err := read[T](answer)
+	v, err := read[T](response)
 	if err != nil {
 		return err
 	}
@@ -226,9 +226,9 @@ func show[T any](f *clientFlags, out io.Writer, answer []byte, text func(io.Writ
 }
 
 // read decodes a response. It ignores unknown fields, because the server may be newer.
-func read[T any](answer []byte) (*T, error) {
+func read[T any](response []byte) (*T, error) {
 	v := new(T)
-	if err := rest.DecodeAnswer(answer, v); err != nil {
+	if err := rest.DecodeAnswer(response, v); err != nil {
 		return nil, &exitError{exitUnknown, fmt.Errorf("cannot read the response: %w", err)}
 	}
 	return v, nil

@@ -43,7 +43,7 @@ func TestResultsWithANameTwice(t *testing.T) {
 	const odd = `{"a":1,"a":2}`
 	tx := strings.Replace(committedTx, `{"n":9007199254740993}`, odd, 1)
 	for command, body := range map[string]string{"txn get " + someID: tx, "txn list": `{"transactions":[` + tx + `]}`} {
-		_, url := startFake(t, answer{http.StatusOK, body})
+		_, url := startFake(t, response{http.StatusOK, body})
 		code, out, text := assent(t, "", append(strings.Fields(command), "--url", url)...)
 		if code != 0 || !strings.Contains(out, "committed") || strings.HasPrefix(command, "txn get") && !strings.Contains(out, odd) {
 			t.Errorf("%s: exit code %d\n%s%s", command, code, out, text)
@@ -52,16 +52,16 @@ func TestResultsWithANameTwice(t *testing.T) {
 }
 
 func TestRefusalsOfTheCaller(t *testing.T) {
-	refused := func(status int, reason string) answer {
-		return answer{status, fmt.Sprintf(`{"details":[{"reason":%q},{"retryDelay":"3600s"}]}`, reason)}
+	refused := func(status int, reason string) response {
+		return response{status, fmt.Sprintf(`{"details":[{"reason":%q},{"retryDelay":"3600s"}]}`, reason)}
 	}
 	for want, c := range map[string]struct {
-		answers []answer
+		answers []response
 		code    int
 	}{
-		"UNAUTHENTICATED":  {[]answer{refused(401, "UNAUTHENTICATED")}, exitRefused},
-		"safely with --id": {[]answer{{http.StatusGatewayTimeout, ""}, refused(403, "PERMISSION_DENIED")}, exitUnknown},
-		"retry in 1h0m0s":  {[]answer{refused(429, "RATE_LIMITED"), {http.StatusOK, committedTx}}, exitRefused},
+		"UNAUTHENTICATED":  {[]response{refused(401, "UNAUTHENTICATED")}, exitRefused},
+		"safely with --id": {[]response{{http.StatusGatewayTimeout, ""}, refused(403, "PERMISSION_DENIED")}, exitUnknown},
+		"retry in 1h0m0s":  {[]response{refused(429, "RATE_LIMITED"), {http.StatusOK, committedTx}}, exitRefused},
 	} {
 		_, url := startFake(t, c.answers...)
 		if code, _, text := assent(t, "", "txn", "submit", "--op", "a=1", "--retry-for", "1m", "--url", url); code != c.code || !strings.Contains(text, want) {
@@ -71,7 +71,7 @@ func TestRefusalsOfTheCaller(t *testing.T) {
 }
 
 func TestHintsAtAProtectedCoordinator(t *testing.T) {
-	for want, a := range map[string]answer{
+	for want, a := range map[string]response{
 		"--token-file": {http.StatusOK, `{"cluster":"a","incarnation":1}`},
 		"use https://": {http.StatusBadRequest, "Client sent an HTTP request to an HTTPS server."},
 	} {

@@ -42,15 +42,15 @@ LEADS and REPLICAS list each node's shards; non-voting replicas are in brackets.
 
 // Run shows the cluster.
 func (c *clusterStatusCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, clusterPath, nil)
+	response, err := c.client().do(ctx, http.MethodGet, clusterPath, nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, clusterText)
+	return show(&c.clientFlags, std.out, response, clusterText)
 }
 
 func clusterText(out io.Writer, c *rest.Cluster) {
-	fmt.Fprintf(out, "cluster %s, incarnation %d, as seen by %s", plain(c.Cluster), c.Incarnation, plain(c.Node))
+	fmt.Fprintf(out, "cluster %s, incarnation %d, as seen by %s", quoteIfNeeded(c.Cluster), c.Incarnation, quoteIfNeeded(c.Node))
 	if c.Replicas > 0 { // earlier versions do not report it
 		fmt.Fprintf(out, "; %s per shard", votersText(c.Replicas))
 	}
@@ -67,23 +67,23 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		if n.Draining {
 			state += ", draining"
 		}
-		row(w, plain(n.Name), state, leads, replicas, plain(n.HTTP), plain(n.GRPC), plain(n.Peer), plain(n.ID), plain(n.Protection))
+		row(w, quoteIfNeeded(n.Name), state, leads, replicas, quoteIfNeeded(n.HTTP), quoteIfNeeded(n.GRPC), quoteIfNeeded(n.Peer), quoteIfNeeded(n.ID), quoteIfNeeded(n.Protection))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	fmt.Fprintln(out)
-	vain := ""
+	problems := ""
 	for i := range c.Nodes {
 		if n := &c.Nodes[i]; len(n.UnreachableAt) > 0 {
-			vain += fmt.Sprintf("%s is unreachable from %s at %s\n", plain(n.Name), plain(c.Node), plain(strings.Join(n.UnreachableAt, ", ")))
+			problems += fmt.Sprintf("%s is unreachable from %s at %s\n", quoteIfNeeded(n.Name), quoteIfNeeded(c.Node), quoteIfNeeded(strings.Join(n.UnreachableAt, ", ")))
 		}
 	}
-	if vain != "" {
-		fmt.Fprintln(out, vain)
+	if problems != "" {
+		fmt.Fprintln(out, problems)
 	}
 	w = table(out, "SHARD", "LEADER", "TERM", "VOTERS", "LEARNERS")
 	for i := range c.Placement {
 		p := &c.Placement[i]
-		leader := nameOfMember(c, p.Leader)
+		leader := memberName(c, p.Leader)
 		if leader == "" {
 			leader = "(none known)"
 		}
@@ -125,18 +125,18 @@ func nodeOf(c *rest.Cluster, name string) *rest.ClusterNode {
 	return &c.Nodes[i]
 }
 
-// nameOfMember returns the name of a node, or its ID if the node is not known.
-func nameOfMember(c *rest.Cluster, id string) string {
+// memberName returns the name of a node, or its ID if the node is not known.
+func memberName(c *rest.Cluster, id string) string {
 	if n := nodeOf(c, id); n != nil {
-		return plain(n.Name)
+		return quoteIfNeeded(n.Name)
 	}
-	return plain(id)
+	return quoteIfNeeded(id)
 }
 
 func namesOf(c *rest.Cluster, ids []string) string {
 	names := make([]string, len(ids))
 	for i, id := range ids {
-		names[i] = nameOfMember(c, id)
+		names[i] = memberName(c, id)
 	}
 	return strings.Join(names, ",")
 }
@@ -155,11 +155,11 @@ new node's machine.`
 
 // Run prints the command line that starts a new node.
 func (c *clusterAddCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, clusterPath, nil)
+	response, err := c.client().do(ctx, http.MethodGet, clusterPath, nil)
 	if err != nil {
 		return err
 	}
-	v, err := read[rest.Cluster](answer)
+	v, err := read[rest.Cluster](response)
 	if err != nil {
 		return err
 	}
@@ -182,10 +182,10 @@ func (c *clusterAddCmd) Run(ctx context.Context, std *streams) error {
 		}
 	}
 	if len(join) == 0 {
-		return &exitError{exitRefused, fmt.Errorf("no node of this cluster listens for peers: start %s with --peer HOST:PORT first", plain(v.Node))}
+		return &exitError{exitRefused, fmt.Errorf("no node of this cluster listens for peers: start %s with --peer HOST:PORT first", quoteIfNeeded(v.Node))}
 	}
 	if c.Output == "json" {
-		return show(&c.clientFlags, std.out, answer, clusterText)
+		return show(&c.clientFlags, std.out, response, clusterText)
 	}
 	_, err = fmt.Fprintf(std.out, `assent serve --node %s --data DIR --http HOST:PORT --grpc HOST:PORT --peer HOST:PORT --join %s
 
@@ -193,7 +193,7 @@ DIR must be new and empty. HOST is where other nodes and clients reach the new n
 nodes of this cluster have --peer-cert, --peer-key and --peer-ca, so must the new one. Then:
 
   assent cluster status
-`, plain(name), plain(join[0]))
+`, quoteIfNeeded(name), quoteIfNeeded(join[0]))
 	return err
 }
 
@@ -203,13 +203,13 @@ type waitFlags struct {
 	Within time.Duration `default:"10m" help:"How long to wait with --wait."`
 }
 
-// pollEvery is the interval at which --wait polls the cluster.
-const pollEvery = 200 * time.Millisecond
+// pollInterval is the interval at which --wait polls the cluster.
+const pollInterval = 200 * time.Millisecond
 
 // await prints the cluster's status, with --wait only after the change has completed. done describes the
 // remaining work, or returns "" if there is none.
-func (w *waitFlags) await(ctx context.Context, f *clientFlags, std *streams, answer []byte, what string, done func(*rest.Cluster) (left string)) error {
-	v, err := read[rest.Cluster](answer)
+func (w *waitFlags) await(ctx context.Context, f *clientFlags, std *streams, response []byte, what string, done func(*rest.Cluster) (left string)) error {
+	v, err := read[rest.Cluster](response)
 	if err != nil {
 		return err
 	}
@@ -221,19 +221,19 @@ func (w *waitFlags) await(ctx context.Context, f *clientFlags, std *streams, ans
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(pollEvery):
+		case <-time.After(pollInterval):
 		}
-		if answer, err = f.client().do(ctx, http.MethodGet, clusterPath, nil); err != nil {
+		if response, err = f.client().do(ctx, http.MethodGet, clusterPath, nil); err != nil {
 			return err
 		}
-		if v, err = read[rest.Cluster](answer); err != nil {
+		if v, err = read[rest.Cluster](response); err != nil {
 			return err
 		}
 	}
 	if f.Output == "text" && left != "" {
 		fmt.Fprintf(std.out, "%s (continues in the background): %s\n\n", what, left)
 	}
-	return show(f, std.out, answer, clusterText)
+	return show(f, std.out, response, clusterText)
 }
 
 type clusterDrainCmd struct {
@@ -252,11 +252,11 @@ this, run assent cluster undrain NAME.`
 
 // Run drains the node.
 func (c *clusterDrainCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, nodePath(c.Name)+":drain", nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, nodePath(c.Name)+":drain", nil)
 	if err != nil {
 		return err
 	}
-	return c.await(ctx, &c.clientFlags, std, answer, c.Name+" is draining", func(v *rest.Cluster) string {
+	return c.await(ctx, &c.clientFlags, std, response, c.Name+" is draining", func(v *rest.Cluster) string {
 		n := nodeOf(v, c.Name)
 		if n == nil {
 			return ""
@@ -279,11 +279,11 @@ type clusterUndrainCmd struct {
 
 // Run cancels a drain or an unfinished removal.
 func (c *clusterUndrainCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, nodePath(c.Name)+":undrain", nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, nodePath(c.Name)+":undrain", nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, clusterText)
+	return show(&c.clientFlags, std.out, response, clusterText)
 }
 
 type clusterRemoveCmd struct {
@@ -303,12 +303,12 @@ a node on its data directory again. A node of the same name may join later with 
 
 // Run removes the node.
 func (c *clusterRemoveCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodDelete, nodePath(c.Name), nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodDelete, nodePath(c.Name), nil)
 	if err != nil {
 		return err
 	}
 	member := c.Name
-	return c.await(ctx, &c.clientFlags, std, answer, c.Name+" is being removed", func(v *rest.Cluster) string {
+	return c.await(ctx, &c.clientFlags, std, response, c.Name+" is being removed", func(v *rest.Cluster) string {
 		n := nodeOf(v, member)
 		if n == nil {
 			return ""
@@ -335,18 +335,18 @@ nodes join.`
 
 // Run sets the number of voters per shard.
 func (c *clusterReplicasCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPut, clusterPath+"/replicas", rest.ReplicasBody{Replicas: c.Number})
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPut, clusterPath+"/replicas", rest.ReplicasBody{Replicas: c.Number})
 	if err != nil {
 		return err
 	}
-	return c.await(ctx, &c.clientFlags, std, answer, "each shard gets "+votersText(c.Number), func(v *rest.Cluster) string {
-		staying := 0
+	return c.await(ctx, &c.clientFlags, std, response, "each shard gets "+votersText(c.Number), func(v *rest.Cluster) string {
+		remaining := 0
 		for i := range v.Nodes {
 			if v.Nodes[i].State != "leaving" {
-				staying++
+				remaining++
 			}
 		}
-		want := min(int(c.Number), staying-(staying+1)%2)
+		want := min(int(c.Number), remaining-(remaining+1)%2)
 		for i := range v.Placement {
 			if n := len(v.Placement[i].Voters); n < want || n > int(c.Number) {
 				return fmt.Sprintf("shard %d has %d", v.Placement[i].Shard, n)
@@ -365,11 +365,11 @@ type clusterTransferCmd struct {
 
 // Run transfers the leadership of the shard.
 func (c *clusterTransferCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, clusterPath+"/shards/"+strconv.FormatUint(uint64(c.Shard), 10)+":transfer", rest.TransferBody{To: c.To})
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, clusterPath+"/shards/"+strconv.FormatUint(uint64(c.Shard), 10)+":transfer", rest.TransferBody{To: c.To})
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, clusterText)
+	return show(&c.clientFlags, std.out, response, clusterText)
 }
 
 type clusterReleaseCmd struct {
@@ -386,11 +386,11 @@ of the old cluster is running: a release cannot be undone. It is safe to repeat.
 
 // Run releases the hold.
 func (c *clusterReleaseCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, clusterPath+":release", nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, clusterPath+":release", nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, func(out io.Writer, v *rest.Cluster) {
-		fmt.Fprintf(out, "cluster %s is released\nTransactions to check and resolve: assent txn list --state restored\n", plain(v.Cluster))
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, v *rest.Cluster) {
+		fmt.Fprintf(out, "cluster %s is released\nTransactions to check and resolve: assent txn list --state restored\n", quoteIfNeeded(v.Cluster))
 	})
 }

@@ -16,7 +16,7 @@ const maxCredentialBytes = 32 << 10
 
 // actionCredentials loads the credentials given by --credential. Each file is checked for changes on every
 // call that uses it.
-func actionCredentials(c *config.Serve, files *followed) (map[string]rmhttp.Credential, error) {
+func actionCredentials(c *config.Serve, files *watchedFiles) (map[string]rmhttp.Credential, error) {
 	given, err := c.Credentials()
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func TestCredentialFiles(t *testing.T) {
 
 	write("Authorization: Bearer one\n")
 	logged := &logBuffer{}
-	credentials, err := actionCredentials(&config.Serve{Credential: []string{"stripe@h=" + file}}, newFollowed(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil))))
+	credentials, err := actionCredentials(&config.Serve{Credential: []string{"stripe@h=" + file}}, newWatchedFiles(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestCredentialWithoutKeyDoesNotStopTheNode(t *testing.T) {
 	for _, unfilled := range []string{"Authorization: Bearer ${KEY}", "Authorization: Bearer ", `X-Key: ""`, "X-Key: # to do"} {
 		write(unfilled)
 		logged := &logBuffer{}
-		files := newFollowed(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil)))
+		files := newWatchedFiles(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil)))
 		credentials, err := actionCredentials(&config.Serve{Credential: []string{"pay@h=" + file}}, files)
 		if err != nil {
 			t.Errorf("%s: %v", unfilled, err)
@@ -102,7 +102,7 @@ func TestCredentialWithoutKeyDoesNotStopTheNode(t *testing.T) {
 		}
 		for _, step := range []struct{ text, want string }{{unfilled, ""}, {"Authorization: Bearer one", "Bearer one"}, {unfilled, "Bearer one"}} {
 			write(step.text)
-			header, trouble := credentials["pay"].Header(), files.troubles["--credential pay"]()
+			header, trouble := credentials["pay"].Header(), files.loadErrors["--credential pay"]()
 			if header.Get("Authorization") != step.want || step.want == "" && header != nil || (trouble != nil) != (step.text == unfilled) {
 				t.Errorf("%s: %q, %v; want %q", step.text, header, trouble, step.want)
 			}

@@ -34,9 +34,9 @@ type demoCmd struct {
 
 const (
 	demoBalance = 200
-	// demoPatience is how long the demo may run without progress. There is no overall deadline, because the
+	// demoStallTimeout is how long the demo may run without progress. There is no overall deadline, because the
 	// total time depends on the hardware and on --transfers.
-	demoPatience = time.Minute
+	demoStallTimeout = time.Minute
 )
 
 // Help is shown by --help.
@@ -82,7 +82,7 @@ func (d *demoCmd) Run() error {
 
 func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error) {
 	load := &ledger.Load{Accounts: d.Accounts, Clients: d.Clients, Transfers: d.Transfers}
-	ctx, stop := whileItMoves(ctx, demoPatience, func() int64 { return load.Committed.Load() + load.Aborted.Load() })
+	ctx, stop := cancelOnStall(ctx, demoStallTimeout, func() int64 { return load.Committed.Load() + load.Aborted.Load() })
 	defer stop()
 	defer func() {
 		if cause := context.Cause(ctx); err != nil && errors.Is(cause, errStuck) {
@@ -90,23 +90,23 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		}
 	}()
 	start := time.Now()
-	say := func(format string, args ...any) {
+	logf := func(format string, args ...any) {
 		fmt.Fprintf(out, "%5.1fs  %s\n", time.Since(start).Seconds(), fmt.Sprintf(format, args...))
 	}
 
 	names := []string{"bank-a", "bank-b"}
-	var books []*ledger.Ledger
+	var ledgers []*ledger.Ledger
 	for _, name := range names {
-		book, err := ledger.Open(dir, name, d.Accounts, demoBalance, nil)
+		bank, err := ledger.Open(dir, name, d.Accounts, demoBalance, nil)
 		if err != nil {
 			return err
 		}
-		defer book.Close()
-		if err := book.Serve("127.0.0.1:0"); err != nil {
+		defer bank.Close()
+		if err := bank.Serve("127.0.0.1:0"); err != nil {
 			return err
 		}
-		say("ledger %s: %d accounts with %d each, at %s", name, d.Accounts, demoBalance, book.URL())
-		books = append(books, book)
+		logf("ledger %s: %d accounts with %d each, at %s", name, d.Accounts, demoBalance, bank.URL())
+		ledgers = append(ledgers, bank)
 	}
 	hotel, err := ledger.OpenHotel(dir, "hotel")
 	if err != nil {
@@ -117,7 +117,7 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		return err
 	}
 	hotel.Join(load)
-	say("hotel: books a room with every fourth transfer, and emails the guest after the commit, at %s", hotel.URL())
+	logf("hotel: books a room with every fourth transfer, and emails the guest after the commit, at %s", hotel.URL())
 
 	nodes, err := d.nodes(dir)
 	if err != nil {
@@ -133,10 +133,10 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		if err := n.Ready(ctx); err != nil {
 			return err
 		}
-		say("node n%d: process %d at %s", i+1, n.Pid(), n.URL)
+		logf("node n%d: process %d at %s", i+1, n.Pid(), n.URL)
 	}
-	for i, book := range books {
-		if err := book.Register(ctx, nodes[0].URL); err != nil {
+	for i, bank := range ledgers {
+		if err := bank.Register(ctx, nodes[0].URL); err != nil {
 			return fmt.Errorf("register %s: %w", names[i], err)
 		}
 	}
@@ -152,13 +152,13 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 	load.More = killing.Load
 	done := make(chan error, 1)
 	go func() { done <- load.Run(ctx, 20*time.Second) }()
-	kills, err := d.breakThings(ctx, nodes, load, &killing, done, say)
+	kills, err := d.injectFaults(ctx, nodes, load, &killing, done, logf)
 	if err != nil {
 		return err
 	}
-	say("done: %d committed, %d refused, %d requests retried, %d kills; waiting until nothing is open", load.Committed.Load(), load.Aborted.Load(), load.Retried.Load(), kills)
+	logf("done: %d committed, %d refused, %d requests retried, %d kills; waiting until nothing is open", load.Committed.Load(), load.Aborted.Load(), load.Retried.Load(), kills)
 	if n := load.Unknown.Load(); n > 0 {
-		say("%d outcomes expired before their clients received them: for these, the audit only checks that both ledgers agree", n)
+		logf("%d outcomes expired before their clients received them: for these, the audit only checks that both ledgers agree", n)
 	}
 	for _, n := range nodes {
 		if err := n.Settled(ctx); err != nil {
@@ -166,16 +166,16 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		}
 	}
 
-	found, err := ledger.Audit(ctx, books, d.Accounts, demoBalance, load.Told())
+	found, err := ledger.Audit(ctx, ledgers, d.Accounts, demoBalance, load.Told())
 	if err != nil {
 		return err
 	}
-	trips, ofTrips, err := hotel.Audit(ctx, books[0])
+	trips, tripProblems, err := hotel.Audit(ctx, ledgers[0])
 	if err != nil {
 		return err
 	}
-	say("%d trips: %d paid, %d found the hotel full, %d bookings undone, %d emails", trips.All, trips.Paid, trips.Full, trips.Undone, trips.Mails)
-	found = append(found, ofTrips...)
+	logf("%d trips: %d paid, %d found the hotel full, %d bookings undone, %d emails", trips.All, trips.Paid, trips.Full, trips.Undone, trips.Mails)
+	found = append(found, tripProblems...)
 	for _, f := range found {
 		fmt.Fprintln(out, "WRONG:", f)
 	}
@@ -185,21 +185,21 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 	if load.Committed.Load() == 0 || load.Aborted.Load() == 0 || kills < d.Kills {
 		return fmt.Errorf("the demo was inconclusive: %d committed, %d refused, %d of %d kills; increase --transfers", load.Committed.Load(), load.Aborted.Load(), kills, d.Kills)
 	}
-	say("audit passed: every transfer is on both ledgers or on neither, as reported to its client;")
-	say("every paid trip has its room and its email, and no email was duplicated or sent in error;")
-	say("money conserved, nothing in doubt, no lock left")
+	logf("audit passed: every transfer is on both ledgers or on neither, as reported to its client;")
+	logf("every paid trip has its room and its email, and no email was duplicated or sent in error;")
+	logf("money conserved, nothing in doubt, no lock left")
 	return nil
 }
 
 // errStuck is the cancellation cause when the demo makes no progress.
 var errStuck = errors.New("no progress for a minute")
 
-// whileItMoves returns a context that is canceled with errStuck when count stops changing. It detects a
-// stall after at least patience, and at most twice that.
-func whileItMoves(ctx context.Context, patience time.Duration, count func() int64) (context.Context, context.CancelFunc) {
+// cancelOnStall returns a context that is canceled with errStuck when count stops changing. It detects a
+// stall after at least stallTimeout, and at most twice that.
+func cancelOnStall(ctx context.Context, stallTimeout time.Duration, count func() int64) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		tick := time.NewTicker(patience)
+		tick := time.NewTicker(stallTimeout)
 		defer tick.Stop()
 		for last := int64(-1); ; {
 			select {
@@ -228,19 +228,19 @@ func (d *demoCmd) nodes(dir string) ([]*serveproc.Process, error) {
 		alone, err := serveproc.New(self, filepath.Join(dir, "n1"))
 		return []*serveproc.Process{alone}, err
 	}
-	var peers, founders []string
+	var peers, initialMembers []string
 	for i := range d.Nodes {
 		peer, err := serveproc.FreeAddress()
 		if err != nil {
 			return nil, err
 		}
 		peers = append(peers, peer)
-		founders = append(founders, fmt.Sprintf("n%d=%s", i+1, peer))
+		initialMembers = append(initialMembers, fmt.Sprintf("n%d=%s", i+1, peer))
 	}
 	var nodes []*serveproc.Process
 	for i, peer := range peers {
 		name := fmt.Sprintf("n%d", i+1)
-		n, err := serveproc.New(self, filepath.Join(dir, name), "--node", name, "--peer", peer, "--cluster", strings.Join(founders, ","))
+		n, err := serveproc.New(self, filepath.Join(dir, name), "--node", name, "--peer", peer, "--cluster", strings.Join(initialMembers, ","))
 		if err != nil {
 			return nil, err
 		}
@@ -249,10 +249,10 @@ func (d *demoCmd) nodes(dir string) ([]*serveproc.Process, error) {
 	return nodes, nil
 }
 
-// breakThings periodically kills and restarts the leader, and returns when the load has finished. It sets
+// injectFaults periodically kills and restarts the leader, and returns when the load has finished. It sets
 // killing from the first kill to the last, which keeps the load running: otherwise the load might finish
 // during a restart.
-func (d *demoCmd) breakThings(ctx context.Context, nodes []*serveproc.Process, load *ledger.Load, killing *atomic.Bool, done <-chan error, say func(string, ...any)) (kills int, err error) {
+func (d *demoCmd) injectFaults(ctx context.Context, nodes []*serveproc.Process, load *ledger.Load, killing *atomic.Bool, done <-chan error, logf func(string, ...any)) (kills int, err error) {
 	kill := time.NewTicker(d.Every)
 	defer kill.Stop()
 	progress := time.NewTicker(500 * time.Millisecond)
@@ -266,13 +266,13 @@ func (d *demoCmd) breakThings(ctx context.Context, nodes []*serveproc.Process, l
 		case <-progress.C:
 			n := load.Committed.Load() + load.Aborted.Load()
 			width := int(n * 30 / int64(max(d.Transfers, 1)))
-			say("[%-30s] %d of %d: %d committed, %d refused", strings.Repeat("#", min(width, 30)), n, d.Transfers, load.Committed.Load(), load.Aborted.Load())
+			logf("[%-30s] %d of %d: %d committed, %d refused", strings.Repeat("#", min(width, 30)), n, d.Transfers, load.Committed.Load(), load.Aborted.Load())
 		case <-kill.C:
 			if kills == d.Kills {
 				continue
 			}
 			killing.Store(true)
-			if err := d.killLeader(ctx, nodes, say); err != nil {
+			if err := d.killLeader(ctx, nodes, logf); err != nil {
 				return kills, err
 			}
 			kills++
@@ -282,7 +282,7 @@ func (d *demoCmd) breakThings(ctx context.Context, nodes []*serveproc.Process, l
 }
 
 // killLeader kills the leader, and restarts it once another node, if there is one, has taken over.
-func (d *demoCmd) killLeader(ctx context.Context, nodes []*serveproc.Process, say func(string, ...any)) error {
+func (d *demoCmd) killLeader(ctx context.Context, nodes []*serveproc.Process, logf func(string, ...any)) error {
 	at, err := leaderOf(ctx, nodes)
 	if err != nil {
 		return err
@@ -290,13 +290,13 @@ func (d *demoCmd) killLeader(ctx context.Context, nodes []*serveproc.Process, sa
 	dead := nodes[at]
 	pid, down := dead.Pid(), time.Now()
 	dead.Kill()
-	say("KILLED n%d, process %d, the leader (SIGKILL)", at+1, pid)
+	logf("KILLED n%d, process %d, the leader (SIGKILL)", at+1, pid)
 	if len(nodes) > 1 {
 		next, err := leaderOf(ctx, nodes)
 		if err != nil {
 			return err
 		}
-		say("n%d is the leader after %d ms", next+1, time.Since(down).Milliseconds())
+		logf("n%d is the leader after %d ms", next+1, time.Since(down).Milliseconds())
 	}
 	if err := dead.Launch(); err != nil {
 		return err
@@ -304,7 +304,7 @@ func (d *demoCmd) killLeader(ctx context.Context, nodes []*serveproc.Process, sa
 	if err := dead.Ready(ctx); err != nil {
 		return fmt.Errorf("restart: %w", err)
 	}
-	say("n%d is back as process %d, ready %d ms after the kill", at+1, dead.Pid(), time.Since(down).Milliseconds())
+	logf("n%d is back as process %d, ready %d ms after the kill", at+1, dead.Pid(), time.Since(down).Milliseconds())
 	return nil
 }
 
@@ -372,18 +372,18 @@ func (l *ledgerCmd) Run() error {
 	if err != nil {
 		return err
 	}
-	book, err := open()
+	bank, err := open()
 	if err != nil {
 		return err
 	}
-	defer book.Close()
-	if err := book.ServeProtected(l.Listen, l.Trust(), secure, slog.Default()); err != nil {
+	defer bank.Close()
+	if err := bank.ServeProtected(l.Listen, l.Trust(), secure, slog.Default()); err != nil {
 		return err
 	}
-	if err := book.RegisterAs(ctx, l.Coordinator, l.Credentials); err != nil {
+	if err := bank.RegisterAs(ctx, l.Coordinator, l.Credentials); err != nil {
 		return err
 	}
-	fmt.Fprintf(os.Stdout, "ledger %s serves at %s and is registered\n", l.Name, book.URL())
+	fmt.Fprintf(os.Stdout, "ledger %s serves at %s and is registered\n", l.Name, bank.URL())
 	<-ctx.Done()
 	return nil
 }

@@ -13,17 +13,17 @@ import (
 func TestDemoMayTakeLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var count atomic.Int64
-		ctx, stop := whileItMoves(t.Context(), demoPatience, count.Load)
+		ctx, stop := cancelOnStall(t.Context(), demoStallTimeout, count.Load)
 		defer stop()
-		time.Sleep(demoPatience / 2) // between two looks
+		time.Sleep(demoStallTimeout / 2) // between two looks
 		for range 60 {
-			time.Sleep(demoPatience)
+			time.Sleep(demoStallTimeout)
 			count.Add(1)
 			if ctx.Err() != nil {
 				t.Fatalf("ended after %d steps: %v", count.Load(), context.Cause(ctx))
 			}
 		}
-		time.Sleep(3 * demoPatience)
+		time.Sleep(3 * demoStallTimeout)
 		if !errors.Is(context.Cause(ctx), errStuck) {
 			t.Errorf("nothing moves, and it goes on: %v", ctx.Err())
 		}

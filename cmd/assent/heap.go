@@ -13,13 +13,13 @@ import (
 // retains 100,000 transactions reaches this size anyway.
 const heapFloor = 192 << 20
 
-// leastLive is the smallest live heap that gcPercent assumes. It caps GOGC for a nearly empty heap.
-const leastLive = 8 << 20
+// minLiveHeap is the smallest live heap that gcPercent assumes. It caps GOGC for a nearly empty heap.
+const minLiveHeap = 8 << 20
 
 // gcPercent returns the GOGC value for the given live heap in bytes. At or above half of heapFloor, it is
 // Go's default of 100.
 func gcPercent(live uint64) int {
-	return int(max(200, heapFloor*100/max(live, leastLive))) - 100
+	return int(max(200, heapFloor*100/max(live, minLiveHeap))) - 100
 }
 
 // keepHeapFloor adjusts GOGC to maintain heapFloor until ctx is done, unless the environment sets GOGC.

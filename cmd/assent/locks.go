@@ -44,11 +44,11 @@ func (c *locksCmd) Run(ctx context.Context, std *streams) error {
 	if c.Waited {
 		q.Set("waited", "true")
 	}
-	answer, err := c.client().do(ctx, http.MethodGet, "/v1/locks?"+q.Encode(), nil)
+	response, err := c.client().do(ctx, http.MethodGet, "/v1/locks?"+q.Encode(), nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, locksText)
+	return show(&c.clientFlags, std.out, response, locksText)
 }
 
 func locksText(out io.Writer, list *rest.LockList) {
@@ -65,7 +65,7 @@ func locksText(out io.Writer, list *rest.LockList) {
 	}
 	for i := range list.Locks {
 		l := &list.Locks[i]
-		key := plain(l.Key)
+		key := quoteIfNeeded(l.Key)
 		if key == "" {
 			key = "(whole service)"
 		}
@@ -96,11 +96,11 @@ one-shot one releases its locks and queues again, without its client noticing.`
 
 // Run lists the latest deadlocks.
 func (c *deadlocksCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, "/v1/deadlocks", nil)
+	response, err := c.client().do(ctx, http.MethodGet, "/v1/deadlocks", nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, deadlocksText)
+	return show(&c.clientFlags, std.out, response, deadlocksText)
 }
 
 func deadlocksText(out io.Writer, list *rest.DeadlockList) {
@@ -117,7 +117,7 @@ func deadlocksText(out io.Writer, list *rest.DeadlockList) {
 		fmt.Fprintf(out, "%s  %s %s\n", d.At.Format(time.RFC3339), d.Victim, how)
 		for _, e := range d.Cycle {
 			key := strings.TrimSuffix(e.Service+"/"+e.Key, "/")
-			fmt.Fprintf(out, "  %s waits for %s (%s) behind %s\n", e.Transaction, plain(key), e.Mode, e.WaitsFor)
+			fmt.Fprintf(out, "  %s waits for %s (%s) behind %s\n", e.Transaction, quoteIfNeeded(key), e.Mode, e.WaitsFor)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/assent-tx/assent/internal/server"
 )
 
-// logins configures the API's authentication and its audit log. Audit lines go to --audit-log if it is
+// configureAuth configures the API's authentication and its audit log. Audit lines go to --audit-log if it is
 // set, and otherwise, if authentication is on, to the node's log.
-func (c *serveCmd) logins(api *server.Config, files *followed, logOutput io.Writer, log *slog.Logger) error {
+func (c *serveCmd) configureAuth(api *server.Config, files *watchedFiles, logOutput io.Writer, log *slog.Logger) error {
 	if c.Identities != "" {
 		ids, err := login.Open(c.Identities, log)
 		if errors.Is(err, os.ErrNotExist) {
@@ -26,7 +26,7 @@ func (c *serveCmd) logins(api *server.Config, files *followed, logOutput io.Writ
 		api.Trail = logOutput
 	}
 	if c.AuditLog != "" {
-		file := &auditFile{name: c.AuditLog, instead: logOutput, log: log}
+		file := &auditFile{name: c.AuditLog, fallback: logOutput, log: log}
 		if err := file.add(nil); err != nil {
 			return fmt.Errorf("--audit-log: %w: specify a file that this user can write", err)
 		}
@@ -37,10 +37,10 @@ func (c *serveCmd) logins(api *server.Config, files *followed, logOutput io.Writ
 
 // auditFile writes the audit log. It reopens the file for each line, so renaming the file rotates it.
 type auditFile struct {
-	name    string
-	instead io.Writer // fallback, so that an unwritable file does not stop the coordinator
-	log     *slog.Logger
-	failing bool
+	name     string
+	fallback io.Writer // fallback, so that an unwritable file does not stop the coordinator
+	log      *slog.Logger
+	failing  bool
 }
 
 // Write appends one line. It must not be called concurrently.
@@ -50,7 +50,7 @@ func (a *auditFile) Write(line []byte) (int, error) {
 		a.log.Error("cannot write to --audit-log; writing its entries to this log for now", "error", err)
 	}
 	if a.failing = err != nil; a.failing {
-		return a.instead.Write(line)
+		return a.fallback.Write(line)
 	}
 	return len(line), nil
 }

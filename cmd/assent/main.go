@@ -91,7 +91,7 @@ func run(ctx context.Context, args []string, std *streams) int {
 
 func runWith(ctx context.Context, args []string, std *streams, databases config.Databases) int {
 	exited := -1
-	std = &streams{std.in, visible{std.out}, visible{std.err}}
+	std = &streams{std.in, escapingWriter{std.out}, escapingWriter{std.err}}
 	parser, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}},
 		kong.Name("assent"), kong.Description(description),
 		config.Flags(databases...), config.Groups,
@@ -111,10 +111,10 @@ func runWith(ctx context.Context, args []string, std *streams, databases config.
 	case exited >= 0: // kong has handled --help
 		return exited
 	case err != nil:
-		fmt.Fprintf(std.err, "assent: %s\nRun '%s --help' for usage.\n", misused(err, args), usageOf(err))
+		fmt.Fprintf(std.err, "assent: %s\nRun '%s --help' for usage.\n", usageError(err, args), usageOf(err))
 		return exitUsage
 	}
-	if err := runsOn(runtime.GOOS, command.Selected().Path()); err != nil {
+	if err := checkPlatform(runtime.GOOS, command.Selected().Path()); err != nil {
 		fmt.Fprintln(std.err, "assent:", err)
 		return exitUsage
 	}
@@ -135,9 +135,9 @@ func runWith(ctx context.Context, args []string, std *streams, databases config.
 	return exitFailed
 }
 
-// misused formats a parser error with passwords masked. An unexpected argument is not shown if --dsn was
+// usageError formats a parser error with passwords masked. An unexpected argument is not shown if --dsn was
 // given, because the shell splits an unquoted DSN with spaces into several arguments.
-func misused(err error, args []string) string {
+func usageError(err error, args []string) string {
 	if strings.HasPrefix(err.Error(), "unexpected argument ") && slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--dsn") }) {
 		return "unexpected argument, not shown because it may be part of the DSN: put the DSN in quotes"
 	}

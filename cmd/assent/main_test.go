@@ -37,11 +37,11 @@ func assent(t *testing.T, stdin string, args ...string) (code int, out, errText 
 // that a client makes beside its own when an answer takes long.
 type fakeAPI struct {
 	mu       sync.Mutex
-	requests []string // METHOD path?query body
-	answers  []answer // one after the other; the last one stays
+	requests []string   // METHOD path?query body
+	answers  []response // one after the other; the last one stays
 }
 
-type answer struct {
+type response struct {
 	status int
 	body   string
 }
@@ -62,7 +62,7 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, a.body)
 }
 
-func startFake(t *testing.T, answers ...answer) (*fakeAPI, string) {
+func startFake(t *testing.T, answers ...response) (*fakeAPI, string) {
 	t.Helper()
 	f := &fakeAPI{answers: answers}
 	s := httptest.NewServer(f)
@@ -92,17 +92,17 @@ const aCluster = `{"cluster":"00112233445566778899aabbccddeeff","incarnation":2,
 // With --wait a command asks until it is done, or its time is over.
 func TestClusterWait(t *testing.T) {
 	gone := strings.Replace(aCluster, `,{"id":"n3@3","name":"n3","peer":"p3:1","state":"leaving","draining":false,"level":2}`, "", 1)
-	f, url := startFake(t, answer{200, aCluster}, answer{200, aCluster}, answer{503, refusedBy("NOT_READY", "")}, answer{200, gone})
+	f, url := startFake(t, response{200, aCluster}, response{200, aCluster}, response{503, refusedBy("NOT_READY", "")}, response{200, gone})
 	code, out, errText := assent(t, "", "cluster", "remove", "n3", "--wait", "--url", url)
 	if code != 0 || len(f.requests) != 4 || f.requests[1] != "GET /v1/cluster" || strings.Contains(out, "continues in the background") {
 		t.Errorf("exit code %d, asked %q\n%s%s", code, f.requests, out, errText)
 	}
 	replaced := strings.NewReplacer("n3@3", "n3@4", "leaving", "up").Replace(aCluster)
-	_, url = startFake(t, answer{200, aCluster}, answer{200, replaced})
+	_, url = startFake(t, response{200, aCluster}, response{200, replaced})
 	if code, _, errText := assent(t, "", "cluster", "remove", "n3", "--wait", "--within", "5s", "--url", url); code != 0 {
 		t.Errorf("a new node took the name: exit code %d\n%s", code, errText)
 	}
-	_, url = startFake(t, answer{200, aCluster})
+	_, url = startFake(t, response{200, aCluster})
 	if code, _, errText := assent(t, "", "cluster", "drain", "n1", "--wait", "--within", "1ms", "--url", url); code != 3 || !strings.Contains(errText, "it leads shards 0") {
 		t.Errorf("exit code %d\n%s", code, errText)
 	}
@@ -115,76 +115,76 @@ func TestCommands(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, args, stdin string
-		answer            answer
+		response          response
 		request           string // in the request
 		code              int
 		out               []string // in standard output or error
 	}{
 		{
 			name: "submit by flags", args: `txn submit --id ` + someID + ` --op a={"x":[1,2]} --op b=null --op a=3 --lock a=k/1 --shared b=k/2 --timeout 5s --wait completed`,
-			answer:  answer{200, committedTx},
-			request: `POST /v1/transactions {"id":"` + someID + `","operations":[{"service":"a","payload":{"x":[1,2]},"locks":[{"key":"k/1","mode":"exclusive"}]},{"service":"b","payload":null,"locks":[{"key":"k/2","mode":"shared"}]},{"service":"a","payload":3}],"timeout":"5s","wait":"completed"}`,
-			out:     []string{"committed", someID, `{"n":9007199254740993}`},
+			response: response{200, committedTx},
+			request:  `POST /v1/transactions {"id":"` + someID + `","operations":[{"service":"a","payload":{"x":[1,2]},"locks":[{"key":"k/1","mode":"exclusive"}]},{"service":"b","payload":null,"locks":[{"key":"k/2","mode":"shared"}]},{"service":"a","payload":3}],"timeout":"5s","wait":"completed"}`,
+			out:      []string{"committed", someID, `{"n":9007199254740993}`},
 		},
 		{
-			name: "submit a file", args: `txn submit ` + file, answer: answer{200, activeTx},
+			name: "submit a file", args: `txn submit ` + file, response: response{200, activeTx},
 			request: `{"id":"` + someID + `","operations":[{"service":"a","payload":9007199254740993}],"wait":"none"}`, out: []string{"a/k"},
 		},
-		{name: "submit standard input", args: `txn submit -`, stdin: `{"operations":[{"service":"a","payload":{}}]}`, answer: answer{200, committedTx}, request: `{"id":"01`},
-		{name: "submit, aborted", args: `txn submit --op a=1`, answer: answer{200, abortedTx}, code: 1, out: []string{"the transaction aborted: VOTED_NO by a", `"no \x1b[31mfunds"`}},
-		{name: "submit, not decided", args: `txn submit --op a=1`, answer: answer{200, activeTx}, code: 3, out: []string{"not decided yet: check with assent txn get " + someID}},
-		{name: "submit, unknown", args: `txn submit --op a=1 --id ` + someID, answer: answer{504, refusedBy("OUTCOME_UNKNOWN", "ask")}, code: 3, out: []string{"retry it safely with --id " + someID}},
-		{name: "submit, refused", args: `txn submit --op a=1`, answer: answer{400, refusedBy("UNKNOWN_SERVICE", "register it")}, code: 4, out: []string{"UNKNOWN_SERVICE: something is wrong", "register it"}},
-		{name: "submit, other server", args: `txn submit --op a=1 --retry-for 0s`, answer: answer{502, "<html>"}, code: 3, out: []string{"is the server an Assent coordinator"}},
-		{name: "submit as JSON", args: `txn submit --op a=1 -o json`, answer: answer{200, committedTx}, out: []string{committedTx}},
-		{name: "get", args: `txn get ` + someID, answer: answer{200, abortedTx}, request: `GET /v1/transactions/` + someID, out: []string{"refused", "VOTED_NO"}},
-		{name: "get, not found", args: `txn get ` + someID, answer: answer{404, refusedBy("NOT_FOUND", "")}, code: 4, out: []string{"NOT_FOUND"}},
-		{name: "locks", args: "locks --page-size 7", answer: answer{200, `{"locks":[{"service":"a","key":"k"}],"next_page_token":"a/it's $x 2"}`}, request: "GET /v1/locks?page_size=7", out: []string{`--page-token 'a/it'\''s $x 2'`}},
-		{name: "list", args: `txn list --state in_doubt --service a --page-size 7 --page-token x`, answer: answer{200, `{"transactions":[` + abortedTx + `],"next_page_token":"y"}`}, request: `GET /v1/transactions?newest_first=true&page_size=7&page_token=x&service=a&state=in_doubt`, out: []string{someID, "more: --page-token y"}},
-		{name: "list the oldest", args: `txn list --oldest-first`, answer: answer{200, `{"transactions":[` + abortedTx + `],"next_page_token":"y"}`}, request: `GET /v1/transactions?page_size=100`, out: []string{someID, "more: --oldest-first --page-token y"}},
-		{name: "list nothing", args: `txn list`, answer: answer{200, `{"transactions":[]}`}, out: []string{"no matching transactions"}},
-		{name: "rollback", args: `txn rollback ` + someID, answer: answer{200, abortedTx}, request: `POST /v1/transactions/` + someID + `/rollback`, out: []string{"aborting"}},
-		{name: "rollback, too late", args: `txn rollback ` + someID, answer: answer{409, refusedBy("ALREADY_COMMITTED", "")}, code: 4, out: []string{"ALREADY_COMMITTED"}},
-		{name: "resolve", args: `txn resolve ` + someID + ` --note done`, answer: answer{200, committedTx}, request: `/resolve {"note":"done"}`},
-		{name: "resolve, nothing open", args: `txn resolve ` + someID + ` --note done`, answer: answer{409, refusedBy("NOT_A_HAZARD", "")}, code: 4, out: []string{"assent txn get " + someID}},
-		{name: "put by base", args: `service put a --base http://h/ --max-in-flight 3 --capability tombstone,one_phase --require-keys --prepare-timeout 1s`, answer: answer{200, aService}, request: `PUT /v1/services/a {"http":{"prepare":"http://h/prepare","commit":"http://h/commit","rollback":"http://h/rollback","status":"http://h/status"},"capabilities":["tombstone","one_phase"],"require_keys":true,"limits":{"max_in_flight":3,"prepare_timeout":"1s"}}`, out: []string{"http://h/p", "128 calls"}},
-		{name: "put by URLs", args: `service put a --prepare http://h/p --commit http://h/c --rollback http://h/r`, answer: answer{200, aService}, request: `PUT /v1/services/a {"http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r"}}`, out: []string{"EXECUTE", "--execute URL"}},
-		{name: "put of one that executes", args: `service put a --base http://h --execute http://h/x`, answer: answer{200, aService}, request: `"status":"http://h/status","execute":"http://h/x"}`},
-		{name: "service get", args: `service get a`, answer: answer{200, aService}, request: `GET /v1/services/a`, out: []string{"GENERATION", "2 open transactions"}},
-		{name: "service get, silent", args: `service get a`, answer: answer{200, silentService}, out: []string{"not responding since 2026-01-02T03:04:05Z, 7 calls failed, last error: refused", "assent service wake a", "1 in flight, 4 waiting, next attempt at 2026-01-02T03:05:05Z"}},
-		{name: "service list, silent", args: `service list`, answer: answer{200, `{"services":[` + silentService + `]}`}, out: []string{"not since 2026-01-02T03:04:05Z"}},
-		{name: "service wake", args: `service wake a`, answer: answer{200, `{"service":` + aService + `,"asked":2,"answered":2}`}, request: `POST /v1/services/a:wake`, out: []string{"a is responding"}},
-		{name: "service wake, silent", args: `service wake a`, answer: answer{200, `{"service":` + silentService + `,"asked":3,"answered":1,"error":"refused"}`}, out: []string{"a responded to 1 of 3 calls; last error: refused", "5 more branches are waiting"}},
-		{name: "service wake, nothing to ask", args: `service wake a`, answer: answer{200, `{"service":` + aService + `,"asked":0,"answered":0}`}, out: []string{"a has no pending calls, and no status URL"}},
-		{name: "service list", args: `service list`, answer: answer{200, `{"services":[` + aService + `]}`}, request: `GET /v1/services`, out: []string{"NAME", "http://h/p"}},
-		{name: "no services", args: `service list`, answer: answer{200, `{"services":[]}`}, out: []string{"assent service put"}},
-		{name: "service delete", args: `service delete a`, answer: answer{200, strings.Replace(aService, `"state":"active"`, `"state":"removed"`, 1)}, request: `DELETE /v1/services/a`, out: []string{"a is removed"}},
-		{name: "service delete, draining", args: `service delete a`, answer: answer{200, strings.Replace(aService, `"state":"active"`, `"state":"draining"`, 1)}, code: 3, out: []string{"is waiting for 2 open transactions"}},
+		{name: "submit standard input", args: `txn submit -`, stdin: `{"operations":[{"service":"a","payload":{}}]}`, response: response{200, committedTx}, request: `{"id":"01`},
+		{name: "submit, aborted", args: `txn submit --op a=1`, response: response{200, abortedTx}, code: 1, out: []string{"the transaction aborted: VOTED_NO by a", `"no \x1b[31mfunds"`}},
+		{name: "submit, not decided", args: `txn submit --op a=1`, response: response{200, activeTx}, code: 3, out: []string{"not decided yet: check with assent txn get " + someID}},
+		{name: "submit, unknown", args: `txn submit --op a=1 --id ` + someID, response: response{504, refusedBy("OUTCOME_UNKNOWN", "ask")}, code: 3, out: []string{"retry it safely with --id " + someID}},
+		{name: "submit, refused", args: `txn submit --op a=1`, response: response{400, refusedBy("UNKNOWN_SERVICE", "register it")}, code: 4, out: []string{"UNKNOWN_SERVICE: something is wrong", "register it"}},
+		{name: "submit, other server", args: `txn submit --op a=1 --retry-for 0s`, response: response{502, "<html>"}, code: 3, out: []string{"is the server an Assent coordinator"}},
+		{name: "submit as JSON", args: `txn submit --op a=1 -o json`, response: response{200, committedTx}, out: []string{committedTx}},
+		{name: "get", args: `txn get ` + someID, response: response{200, abortedTx}, request: `GET /v1/transactions/` + someID, out: []string{"refused", "VOTED_NO"}},
+		{name: "get, not found", args: `txn get ` + someID, response: response{404, refusedBy("NOT_FOUND", "")}, code: 4, out: []string{"NOT_FOUND"}},
+		{name: "locks", args: "locks --page-size 7", response: response{200, `{"locks":[{"service":"a","key":"k"}],"next_page_token":"a/it's $x 2"}`}, request: "GET /v1/locks?page_size=7", out: []string{`--page-token 'a/it'\''s $x 2'`}},
+		{name: "list", args: `txn list --state in_doubt --service a --page-size 7 --page-token x`, response: response{200, `{"transactions":[` + abortedTx + `],"next_page_token":"y"}`}, request: `GET /v1/transactions?newest_first=true&page_size=7&page_token=x&service=a&state=in_doubt`, out: []string{someID, "more: --page-token y"}},
+		{name: "list the oldest", args: `txn list --oldest-first`, response: response{200, `{"transactions":[` + abortedTx + `],"next_page_token":"y"}`}, request: `GET /v1/transactions?page_size=100`, out: []string{someID, "more: --oldest-first --page-token y"}},
+		{name: "list nothing", args: `txn list`, response: response{200, `{"transactions":[]}`}, out: []string{"no matching transactions"}},
+		{name: "rollback", args: `txn rollback ` + someID, response: response{200, abortedTx}, request: `POST /v1/transactions/` + someID + `/rollback`, out: []string{"aborting"}},
+		{name: "rollback, too late", args: `txn rollback ` + someID, response: response{409, refusedBy("ALREADY_COMMITTED", "")}, code: 4, out: []string{"ALREADY_COMMITTED"}},
+		{name: "resolve", args: `txn resolve ` + someID + ` --note done`, response: response{200, committedTx}, request: `/resolve {"note":"done"}`},
+		{name: "resolve, nothing open", args: `txn resolve ` + someID + ` --note done`, response: response{409, refusedBy("NOT_A_HAZARD", "")}, code: 4, out: []string{"assent txn get " + someID}},
+		{name: "put by base", args: `service put a --base http://h/ --max-in-flight 3 --capability tombstone,one_phase --require-keys --prepare-timeout 1s`, response: response{200, aService}, request: `PUT /v1/services/a {"http":{"prepare":"http://h/prepare","commit":"http://h/commit","rollback":"http://h/rollback","status":"http://h/status"},"capabilities":["tombstone","one_phase"],"require_keys":true,"limits":{"max_in_flight":3,"prepare_timeout":"1s"}}`, out: []string{"http://h/p", "128 calls"}},
+		{name: "put by URLs", args: `service put a --prepare http://h/p --commit http://h/c --rollback http://h/r`, response: response{200, aService}, request: `PUT /v1/services/a {"http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r"}}`, out: []string{"EXECUTE", "--execute URL"}},
+		{name: "put of one that executes", args: `service put a --base http://h --execute http://h/x`, response: response{200, aService}, request: `"status":"http://h/status","execute":"http://h/x"}`},
+		{name: "service get", args: `service get a`, response: response{200, aService}, request: `GET /v1/services/a`, out: []string{"GENERATION", "2 open transactions"}},
+		{name: "service get, silent", args: `service get a`, response: response{200, silentService}, out: []string{"not responding since 2026-01-02T03:04:05Z, 7 calls failed, last error: refused", "assent service wake a", "1 in flight, 4 waiting, next attempt at 2026-01-02T03:05:05Z"}},
+		{name: "service list, silent", args: `service list`, response: response{200, `{"services":[` + silentService + `]}`}, out: []string{"not since 2026-01-02T03:04:05Z"}},
+		{name: "service wake", args: `service wake a`, response: response{200, `{"service":` + aService + `,"asked":2,"answered":2}`}, request: `POST /v1/services/a:wake`, out: []string{"a is responding"}},
+		{name: "service wake, silent", args: `service wake a`, response: response{200, `{"service":` + silentService + `,"asked":3,"answered":1,"error":"refused"}`}, out: []string{"a responded to 1 of 3 calls; last error: refused", "5 more branches are waiting"}},
+		{name: "service wake, nothing to ask", args: `service wake a`, response: response{200, `{"service":` + aService + `,"asked":0,"answered":0}`}, out: []string{"a has no pending calls, and no status URL"}},
+		{name: "service list", args: `service list`, response: response{200, `{"services":[` + aService + `]}`}, request: `GET /v1/services`, out: []string{"NAME", "http://h/p"}},
+		{name: "no services", args: `service list`, response: response{200, `{"services":[]}`}, out: []string{"assent service put"}},
+		{name: "service delete", args: `service delete a`, response: response{200, strings.Replace(aService, `"state":"active"`, `"state":"removed"`, 1)}, request: `DELETE /v1/services/a`, out: []string{"a is removed"}},
+		{name: "service delete, draining", args: `service delete a`, response: response{200, strings.Replace(aService, `"state":"active"`, `"state":"draining"`, 1)}, code: 3, out: []string{"is waiting for 2 open transactions"}},
 		{
-			name: "cluster status", args: `cluster status`, answer: answer{200, aCluster}, request: `GET /v1/cluster`,
+			name: "cluster status", args: `cluster status`, response: response{200, aCluster}, request: `GET /v1/cluster`,
 			out: []string{"incarnation 2, as seen by n1", "n1    up              0      0,1       http://h1", "n2    down, draining  -      0         http://h2", "\n\nn2 is unreachable from n1 at p2:1, p2:2\n\n", "0      n1            7     n1,n2   n3", "1      (none known)  0     n1      -"},
 		},
-		{name: "cluster status as JSON", args: `cluster status -o json`, answer: answer{200, aCluster}, out: []string{aCluster}},
-		{name: "cluster status of an old version", args: `cluster status`, answer: answer{404, refusedBy("NOT_FOUND", "")}, code: 4, out: []string{"NOT_FOUND"}},
-		{name: "cluster drain", args: `cluster drain n1`, answer: answer{200, aCluster}, request: `POST /v1/cluster/nodes/n1:drain`, out: []string{"n1 is draining (continues in the background): it leads shards 0"}},
-		{name: "cluster drain, no such node", args: `cluster drain n9`, answer: answer{404, refusedBy("UNKNOWN_MEMBER", "see assent cluster status")}, code: 4, out: []string{"UNKNOWN_MEMBER"}},
-		{name: "cluster drain, done", args: `cluster drain n2 --wait`, answer: answer{200, aCluster}, request: `POST /v1/cluster/nodes/n2:drain`, out: []string{"NODE"}},
-		{name: "cluster drain as JSON", args: `cluster drain n1 -o json`, answer: answer{200, aCluster}, out: []string{aCluster}},
-		{name: "cluster undrain", args: `cluster undrain n2@2`, answer: answer{200, aCluster}, request: `POST /v1/cluster/nodes/n2@2:undrain`, out: []string{"NODE"}},
-		{name: "cluster remove", args: `cluster remove n3`, answer: answer{200, aCluster}, request: `DELETE /v1/cluster/nodes/n3`, out: []string{"n3 is being removed (continues in the background): it has replicas of shards (0)"}},
-		{name: "cluster remove, the last", args: `cluster remove n1`, answer: answer{409, refusedBy("MEMBER_IN_USE", "let another join")}, code: 4, out: []string{"let another join"}},
-		{name: "cluster replicas", args: `cluster replicas 1`, answer: answer{200, aCluster}, request: `PUT /v1/cluster/replicas {"replicas":1}`, out: []string{"each shard gets 1 voter (continues in the background): shard 0 has 2"}},
-		{name: "cluster replicas, even", args: `cluster replicas 2`, answer: answer{400, refusedBy("INVALID_FIELD", "3 survive one failure, 5 two")}, code: 4, out: []string{"3 survive"}},
-		{name: "cluster transfer", args: `cluster transfer 1 --to n2`, answer: answer{200, aCluster}, request: `POST /v1/cluster/shards/1:transfer {"to":"n2"}`, out: []string{"SHARD"}},
-		{name: "cluster transfer to any", args: `cluster transfer 0`, answer: answer{200, aCluster}, request: `POST /v1/cluster/shards/0:transfer {}`},
-		{name: "cluster add", args: `cluster add`, answer: answer{200, aCluster}, request: `GET /v1/cluster`, out: []string{"assent serve --node n4 --data DIR", "--join p1:1"}},
-		{name: "cluster add by name", args: `cluster add east`, answer: answer{200, aCluster}, out: []string{"--node east "}},
-		{name: "cluster add of a known name", args: `cluster add n3`, answer: answer{200, aCluster}, code: 4, out: []string{"assent cluster remove n3"}},
-		{name: "cluster add to a node alone", args: `cluster add`, answer: answer{200, strings.ReplaceAll(aCluster, `"peer":"p1:1",`, "")}, code: 4, out: []string{"start n1 with --peer"}},
-		{name: "rubbish", args: `service list`, answer: answer{200, `[`}, code: 3, out: []string{"cannot read the response"}},
+		{name: "cluster status as JSON", args: `cluster status -o json`, response: response{200, aCluster}, out: []string{aCluster}},
+		{name: "cluster status of an old version", args: `cluster status`, response: response{404, refusedBy("NOT_FOUND", "")}, code: 4, out: []string{"NOT_FOUND"}},
+		{name: "cluster drain", args: `cluster drain n1`, response: response{200, aCluster}, request: `POST /v1/cluster/nodes/n1:drain`, out: []string{"n1 is draining (continues in the background): it leads shards 0"}},
+		{name: "cluster drain, no such node", args: `cluster drain n9`, response: response{404, refusedBy("UNKNOWN_MEMBER", "see assent cluster status")}, code: 4, out: []string{"UNKNOWN_MEMBER"}},
+		{name: "cluster drain, done", args: `cluster drain n2 --wait`, response: response{200, aCluster}, request: `POST /v1/cluster/nodes/n2:drain`, out: []string{"NODE"}},
+		{name: "cluster drain as JSON", args: `cluster drain n1 -o json`, response: response{200, aCluster}, out: []string{aCluster}},
+		{name: "cluster undrain", args: `cluster undrain n2@2`, response: response{200, aCluster}, request: `POST /v1/cluster/nodes/n2@2:undrain`, out: []string{"NODE"}},
+		{name: "cluster remove", args: `cluster remove n3`, response: response{200, aCluster}, request: `DELETE /v1/cluster/nodes/n3`, out: []string{"n3 is being removed (continues in the background): it has replicas of shards (0)"}},
+		{name: "cluster remove, the last", args: `cluster remove n1`, response: response{409, refusedBy("MEMBER_IN_USE", "let another join")}, code: 4, out: []string{"let another join"}},
+		{name: "cluster replicas", args: `cluster replicas 1`, response: response{200, aCluster}, request: `PUT /v1/cluster/replicas {"replicas":1}`, out: []string{"each shard gets 1 voter (continues in the background): shard 0 has 2"}},
+		{name: "cluster replicas, even", args: `cluster replicas 2`, response: response{400, refusedBy("INVALID_FIELD", "3 survive one failure, 5 two")}, code: 4, out: []string{"3 survive"}},
+		{name: "cluster transfer", args: `cluster transfer 1 --to n2`, response: response{200, aCluster}, request: `POST /v1/cluster/shards/1:transfer {"to":"n2"}`, out: []string{"SHARD"}},
+		{name: "cluster transfer to any", args: `cluster transfer 0`, response: response{200, aCluster}, request: `POST /v1/cluster/shards/0:transfer {}`},
+		{name: "cluster add", args: `cluster add`, response: response{200, aCluster}, request: `GET /v1/cluster`, out: []string{"assent serve --node n4 --data DIR", "--join p1:1"}},
+		{name: "cluster add by name", args: `cluster add east`, response: response{200, aCluster}, out: []string{"--node east "}},
+		{name: "cluster add of a known name", args: `cluster add n3`, response: response{200, aCluster}, code: 4, out: []string{"assent cluster remove n3"}},
+		{name: "cluster add to a node alone", args: `cluster add`, response: response{200, strings.ReplaceAll(aCluster, `"peer":"p1:1",`, "")}, code: 4, out: []string{"start n1 with --peer"}},
+		{name: "rubbish", args: `service list`, response: response{200, `[`}, code: 3, out: []string{"cannot read the response"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f, url := startFake(t, c.answer)
+			f, url := startFake(t, c.response)
 			t.Setenv("ASSENT_URL", url)
 			code, out, errText := assent(t, c.stdin, strings.Fields(c.args)...)
 			if code != c.code {
@@ -239,7 +239,7 @@ func TestUsage(t *testing.T) {
 }
 
 func TestRetriesWithTheSameID(t *testing.T) {
-	f, url := startFake(t, answer{503, refusedBy("NOT_READY", "")}, answer{429, refusedBy("OVERLOADED", "")}, answer{200, committedTx})
+	f, url := startFake(t, response{503, refusedBy("NOT_READY", "")}, response{429, refusedBy("OVERLOADED", "")}, response{200, committedTx})
 	code, out, errText := assent(t, "", "txn", "submit", "--url", url, "--op", "a=1", "--retry-for", "20s")
 	if code != 0 || len(f.requests) != 3 || f.requests[0] != f.requests[1] || f.requests[1] != f.requests[2] {
 		t.Errorf("exit code %d after %q\n%s%s", code, f.requests, out, errText)
@@ -248,7 +248,7 @@ func TestRetriesWithTheSameID(t *testing.T) {
 
 // TestSeveralNodes: whichever answers will do, by flag and by environment.
 func TestSeveralNodes(t *testing.T) {
-	f, url := startFake(t, answer{200, committedTx}, answer{200, committedTx})
+	f, url := startFake(t, response{200, committedTx}, response{200, committedTx})
 	code, out, errText := assent(t, "", "txn", "get", "--url", "http://127.0.0.1:1, "+url, "--retry-for", "0s", someID)
 	if code != 0 {
 		t.Errorf("exit code %d\n%s%s", code, out, errText)

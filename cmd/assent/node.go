@@ -14,9 +14,9 @@ import (
 	"github.com/assent-tx/assent/internal/shard"
 )
 
-// member builds the node's configuration from the flags.
-func (c *serveCmd) member(hosts *server.Hosts, files *followed, registry *prometheus.Registry, log *slog.Logger) (node.Config, error) {
-	founders, err := c.Founders()
+// nodeConfig builds the node's configuration from the flags.
+func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry *prometheus.Registry, log *slog.Logger) (node.Config, error) {
+	initialMembers, err := c.Founders()
 	if err != nil {
 		return node.Config{}, err
 	}
@@ -33,12 +33,12 @@ func (c *serveCmd) member(hosts *server.Hosts, files *followed, registry *promet
 		return node.Config{}, err
 	}
 	return node.Config{
-		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: founders, Join: c.Join,
+		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: initialMembers, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Protection: c.protection(), Registry: registry, Logger: log,
 		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), NoConsole: c.NoConsole},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
-		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.troubles, Exposed: files.exposed},
+		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,
 		},

@@ -19,12 +19,12 @@ import (
 
 // This file formats human-readable output. Untrusted text is quoted if it would not display faithfully.
 
-// visible escapes terminal control characters, because results, errors and names come from untrusted
+// escapingWriter escapes terminal control characters, because results, errors and names come from untrusted
 // sources. It uses JSON escapes, so a JSON response still decodes to the same value.
-type visible struct{ io.Writer }
+type escapingWriter struct{ io.Writer }
 
 // Write implements io.Writer.
-func (v visible) Write(p []byte) (int, error) { return escape.Writer(v.Writer).Write(p) }
+func (v escapingWriter) Write(p []byte) (int, error) { return escape.Writer(v.Writer).Write(p) }
 
 func table(out io.Writer, head ...string) *tabwriter.Writer {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
@@ -34,7 +34,7 @@ func table(out io.Writer, head ...string) *tabwriter.Writer {
 
 func row(w io.Writer, cells ...string) {
 	for i, c := range cells {
-		if cells[i] = plain(c); c == "" {
+		if cells[i] = quoteIfNeeded(c); c == "" {
 			cells[i] = "-"
 		}
 	}
@@ -47,9 +47,9 @@ func optional(w io.Writer, name, value string) {
 	}
 }
 
-// plain quotes untrusted text if it contains unprintable characters, such as a newline, or has leading
+// quoteIfNeeded quotes untrusted text if it contains unprintable characters, such as a newline, or has leading
 // or trailing white space.
-func plain(s string) string {
+func quoteIfNeeded(s string) string {
 	unprintable := func(c rune) bool { return !unicode.IsPrint(c) } // includes bidirectional controls
 	if strings.ContainsFunc(s, unprintable) || strings.TrimSpace(s) != s {
 		return fmt.Sprintf("%q", s)
@@ -63,7 +63,7 @@ func shellWord(s string) string {
 		switch {
 		case c < 0x80 && (unicode.IsLetter(c) || unicode.IsDigit(c)), strings.ContainsRune("-_./:@%+=,", c):
 		default:
-			return "'" + strings.ReplaceAll(plain(s), "'", `'\''`) + "'"
+			return "'" + strings.ReplaceAll(quoteIfNeeded(s), "'", `'\''`) + "'"
 		}
 	}
 	return s
@@ -116,12 +116,12 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		}
 	}
 	hazardRows(w, t)
-	for _, left := range actionsLeft(t) {
+	for _, left := range unfinishedActions(t) {
 		row(w, left.label, strings.Join(left.names, ", ")+": "+left.meaning)
 	}
 	if t.WaitsFor != nil {
 		holders := cmp.Or(strings.Join(t.WaitsFor.For, ", "), "other transactions") // the IDs require the role read
-		row(w, "WAITS FOR", fmt.Sprintf("%s (%s), held or requested by %s", plain(t.WaitsFor.Key), t.WaitsFor.Mode, holders))
+		row(w, "WAITS FOR", fmt.Sprintf("%s (%s), held or requested by %s", quoteIfNeeded(t.WaitsFor.Key), t.WaitsFor.Mode, holders))
 	}
 	if t.Replayed {
 		row(w, "REPLAYED", "the ID was already known: this is the outcome of the earlier submission")
@@ -144,7 +144,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		row(w, b.ID, target(b.Service, b.Action), b.State, b.Vote, fmt.Sprint(b.Attempts), branchNote(&b))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
-	silentText(out, t)
+	unacknowledgedText(out, t)
 	pendingActionsText(out, t)
 	for _, b := range t.Branches {
 		payloadText(out, &b)
@@ -175,7 +175,7 @@ func branchNote(b *rest.Branch) string {
 		notes = append(notes, settlementNote(b.Settlement))
 	}
 	if b.Resolution != "" {
-		notes = append(notes, "resolved: "+plain(b.Resolution))
+		notes = append(notes, "resolved: "+quoteIfNeeded(b.Resolution))
 	}
 	if b.ResultsOmitted {
 		notes = append(notes, "data omitted")
@@ -184,7 +184,7 @@ func branchNote(b *rest.Branch) string {
 		notes = append(notes, "failing since "+b.FailingSince.Format(time.RFC3339))
 	}
 	if b.LastError != "" {
-		notes = append(notes, "last error: "+plain(b.LastError))
+		notes = append(notes, "last error: "+quoteIfNeeded(b.LastError))
 	}
 	if !b.RetryAt.IsZero() {
 		at := "next attempt at "
@@ -202,7 +202,7 @@ func abortText(a *rest.Abort) string {
 		text += " by " + a.Service
 	}
 	if a.Message != "" {
-		text += ": " + plain(a.Message)
+		text += ": " + quoteIfNeeded(a.Message)
 	}
 	return text
 }

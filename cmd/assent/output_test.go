@@ -17,7 +17,7 @@ func TestOthersTextsAreNotObeyed(t *testing.T) {
 	tx := strings.NewReplacer(`"service":"a"`, `"service":"`+raw+`"`, `"state":"refused"`, `"state":"`+raw+`"`, `no \u001b[31mfunds`, raw, `"operations":1`, `"operations":1,"results":["`+raw+`"],"last_error":"`+raw+`"`).Replace(abortedTx)
 	service := strings.NewReplacer(`"name":"a"`, `"name":"`+raw+`"`, "http://h/p", "http://h/"+raw, `"tombstone"`, `"`+raw+`"`).Replace(aService)
 	refusal := strings.Replace(refusedBy("X", "h"), "something", raw, 1)
-	for command, a := range map[string]answer{
+	for command, a := range map[string]response{
 		"txn get " + someID: {200, tx}, "txn list": {200, `{"transactions":[` + tx + `]}`}, "txn submit --op a=1": {200, tx}, "service get a": {200, service},
 		"service list": {200, `{"services":[` + service + `]}`}, "txn get x": {http.StatusBadRequest, refusal},
 		"locks": {200, `{"locks":[{"service":"` + raw + `","key":"` + raw + `","holders":[{"transaction":"` + raw + `","mode":"X"}]}]}`},
@@ -45,7 +45,7 @@ func equal(a, b any) bool {
 }
 
 func TestBlanksAtTheEndsOfKeysAreShown(t *testing.T) {
-	_, url := startFake(t, answer{200, `{"locks":[{"service":"a","key":"k ","holders":[{"transaction":"t","mode":"X"}]},{"service":"a","key":"k","holders":[{"transaction":"t","mode":"X"}]}]}`})
+	_, url := startFake(t, response{200, `{"locks":[{"service":"a","key":"k ","holders":[{"transaction":"t","mode":"X"}]},{"service":"a","key":"k","holders":[{"transaction":"t","mode":"X"}]}]}`})
 	if _, out, _ := assent(t, "", "locks", "--url", url); !strings.Contains(out, `"k "`) || strings.Contains(out, `"k"`) {
 		t.Error(out)
 	}
@@ -75,7 +75,7 @@ func TestMisplacedDSN(t *testing.T) {
 
 // A command tells of a variable that nearly is its own, and of no other.
 func TestMisspeltVariable(t *testing.T) {
-	_, url := startFake(t, answer{200, `{"services":[]}`})
+	_, url := startFake(t, response{200, `{"services":[]}`})
 	t.Setenv("ASSENT_ENDPOINT", url)
 	t.Setenv("ASSENT_RETENTON", "24h")
 	t.Setenv("ASSENT_IMAGE", "assent:1")
@@ -94,7 +94,7 @@ func TestRequestFileForms(t *testing.T) {
 	}
 	want := ""
 	for _, raw := range []string{body, "\ufeff" + body, string(utf16)} {
-		f, url := startFake(t, answer{200, committedTx})
+		f, url := startFake(t, response{200, committedTx})
 		code, _, errText := assent(t, raw, "txn", "submit", "-", "--url", url)
 		if want == "" {
 			want = f.requests[0]

@@ -12,10 +12,10 @@ func TestWindowsRunsNoNode(t *testing.T) {
 		if code, _, errText := assent(t, "", strings.Fields(command+" --help")...); code != exitOK {
 			t.Errorf("%s is no command: %s", command, errText)
 		}
-		if err := runsOn("windows", command); (err != nil) != refused {
+		if err := checkPlatform("windows", command); (err != nil) != refused {
 			t.Errorf("%s on Windows: %v", command, err)
 		}
-		if err := runsOn("darwin", command); err != nil {
+		if err := checkPlatform("darwin", command); err != nil {
 			t.Errorf("%s on macOS: %v", command, err)
 		}
 	}

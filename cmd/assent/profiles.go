@@ -19,7 +19,7 @@ type profiles struct {
 	server   *http.Server
 }
 
-const mostProfiles = 16 // maximum number of connections to --pprof
+const maxProfileConns = 16 // maximum number of connections to --pprof
 
 func (c *serveCmd) profiles(ctx context.Context, hosts *server.Hosts, log *slog.Logger) (*profiles, error) {
 	if c.Pprof == "" {
@@ -29,7 +29,7 @@ func (c *serveCmd) profiles(ctx context.Context, hosts *server.Hosts, log *slog.
 	if err != nil {
 		return nil, err
 	}
-	limit := listen.New(listen.Config{Name: "--pprof", Max: mostProfiles, Unused: time.Second, Logger: log, Hint: node.FilesHint})
+	limit := listen.New(listen.Config{Name: "--pprof", Max: maxProfileConns, Unused: time.Second, Logger: log, Hint: node.FilesHint})
 	return &profiles{limit.Listener(l), &http.Server{Handler: hosts.Guard(profileMux()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}}, nil
 }
 

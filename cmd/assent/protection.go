@@ -31,7 +31,7 @@ func (c *serveCmd) exposed() (list []string) {
 	return list
 }
 
-func (c *serveCmd) warnIfOpen(log *slog.Logger) {
+func (c *serveCmd) warnIfUnprotected(log *slog.Logger) {
 	if c.AcceptPlain {
 		log.Warn("this node is not protected yet: --accept-plain allows connections without TLS and requests without a credential",
 			"hint", "once every node has its certificates and every client its credential, restart each node without it")

@@ -88,7 +88,7 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 		fmt.Fprintln(std.out)
 		w := table(std.out, "IN DOUBT", "BRANCH", "PREPARED", "TO DO")
 		for _, d := range b.InDoubt {
-			phase := c.end(d)
+			phase := c.outcome(d)
 			if phase == "" {
 				undecided++
 			}
@@ -102,15 +102,15 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 	case undecided > 0:
 		return &exitError{exitRefused, fmt.Errorf("%d branches are in doubt: decide each transaction with --commit ID or --rollback ID, or \"all\" for the rest", undecided)}
 	}
-	if err := a.Rebind(ctx, b, c.end); err != nil {
+	if err := a.Rebind(ctx, b, c.outcome); err != nil {
 		return err
 	}
 	fmt.Fprintln(std.out, "the database now belongs to this coordinator: start its agent")
 	return nil
 }
 
-// end returns the outcome that the flags select for an in-doubt branch, or "" if they select none.
-func (c *agentRebindCmd) end(d participant.InDoubt) participant.Phase {
+// outcome returns the outcome that the flags select for an in-doubt branch, or "" if they select none.
+func (c *agentRebindCmd) outcome(d participant.InDoubt) participant.Phase {
 	switch {
 	case slices.Contains(c.Commit, d.Transaction):
 		return participant.PhaseCommit

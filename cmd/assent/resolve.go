@@ -47,7 +47,7 @@ func (c *txnResolveCmd) Run(ctx context.Context, std *streams) error {
 	case c.ID == "":
 		return &exitError{exitUsage, errors.New("specify a transaction, or --restored for all hazards that a restore caused")}
 	}
-	answer, err := c.resolve(ctx, c.ID)
+	response, err := c.resolve(ctx, c.ID)
 	switch {
 	case rejectedAs(err, reason.AfterCommitUndecided):
 		return fmt.Errorf("%w\n  add --after-commit run, or --after-commit drop", err)
@@ -56,7 +56,7 @@ func (c *txnResolveCmd) Run(ctx context.Context, std *streams) error {
 	case err != nil:
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, transactionText)
+	return show(&c.clientFlags, std.out, response, transactionText)
 }
 
 func (c *txnResolveCmd) resolve(ctx context.Context, id string) ([]byte, error) {
@@ -68,7 +68,7 @@ func (c *txnResolveCmd) resolve(ctx context.Context, id string) ([]byte, error) 
 }
 
 func rejectedAs(err error, code reason.Code) bool {
-	var refused *refusal
+	var refused *rejection
 	return errors.As(err, &refused) && refused.Reason == string(code)
 }
 
@@ -106,11 +106,11 @@ func (c *txnResolveCmd) resolveRestored(ctx context.Context, std *streams) error
 func (c *txnResolveCmd) resolvePages(ctx context.Context, sum *resolveSummary) error {
 	query := url.Values{"state": {"restored"}, "page_size": {"1000"}}
 	for {
-		answer, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+query.Encode(), nil)
+		response, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+query.Encode(), nil)
 		if err != nil {
 			return err
 		}
-		page, err := read[rest.TransactionList](answer)
+		page, err := read[rest.TransactionList](response)
 		if err != nil {
 			return err
 		}

@@ -6,20 +6,20 @@ import (
 	"testing"
 )
 
-func restoredPage(next string, transactions ...string) answer {
+func restoredPage(next string, transactions ...string) response {
 	for i, t := range transactions {
 		id, rest, _ := strings.Cut(t, " ")
 		state, branch, _ := strings.Cut(rest, " ")
 		transactions[i] = `{"id":"` + id + `","state":"` + state + `","hazard":true,"restored":true,"branches":[{"id":"1","state":"` + branch + `"}]}`
 	}
-	return answer{200, `{"transactions":[` + strings.Join(transactions, ",") + `],"next_page_token":"` + next + `"}`}
+	return response{200, `{"transactions":[` + strings.Join(transactions, ",") + `],"next_page_token":"` + next + `"}`}
 }
 
 func TestResolveRestoredVisitsEveryPage(t *testing.T) {
 	f, url := startFake(t,
-		restoredPage("p2", "a committed done", "b preparing acting", "c aborted hazard"), answer{200, committedTx},
+		restoredPage("p2", "a committed done", "b preparing acting", "c aborted hazard"), response{200, committedTx},
 		restoredPage("p3"),
-		restoredPage("", "d aborted undone", "e committed held"), answer{409, refusedBy("NOT_A_HAZARD", "")}, answer{409, refusedBy("AFTER_COMMIT_UNDECIDED", "")},
+		restoredPage("", "d aborted undone", "e committed held"), response{409, refusedBy("NOT_A_HAZARD", "")}, response{409, refusedBy("AFTER_COMMIT_UNDECIDED", "")},
 	)
 	operator{t, url}.says("txn resolve --restored --note n -o json", exitFailed, `{"resolved":2,"not_ended":1,"held_messages":1,"branch_hazard":1}`)
 	want := []string{
@@ -37,15 +37,15 @@ func TestResolveRestoredVisitsEveryPage(t *testing.T) {
 
 func TestResolveRestoredExitCodes(t *testing.T) {
 	for name, c := range map[string]struct {
-		answers []answer
+		answers []response
 		code    int
 		want    []string
 	}{
-		"none":      {[]answer{restoredPage("")}, exitOK, []string{"resolved: 0"}},
-		"not ended": {[]answer{restoredPage("", "a aborting undoing")}, exitUnknown, []string{"not ended: 1"}},
-		"a hazard":  {[]answer{restoredPage("", "a aborted hazard")}, exitFailed, []string{"a branch that is a hazard: 1"}},
+		"none":      {[]response{restoredPage("")}, exitOK, []string{"resolved: 0"}},
+		"not ended": {[]response{restoredPage("", "a aborting undoing")}, exitUnknown, []string{"not ended: 1"}},
+		"a hazard":  {[]response{restoredPage("", "a aborted hazard")}, exitFailed, []string{"a branch that is a hazard: 1"}},
 		"stopped": {
-			[]answer{restoredPage("", "a committed done", "b committed done", "c committed done"), {200, committedTx}, {403, refusedBy("PERMISSION_DENIED", "")}},
+			[]response{restoredPage("", "a committed done", "b committed done", "c committed done"), {200, committedTx}, {403, refusedBy("PERMISSION_DENIED", "")}},
 			exitRefused,
 			[]string{"resolved: 1", "transaction b: PERMISSION_DENIED", "safe to repeat"},
 		},

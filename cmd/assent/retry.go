@@ -31,11 +31,11 @@ response yet; 4 the request was rejected.`
 
 // Run retries the branch.
 func (c *txnRetryCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, branchPath(c.ID, c.Branch)+":retry", nil)
+	response, err := c.client().do(ctx, http.MethodPost, branchPath(c.ID, c.Branch)+":retry", nil)
 	if err != nil {
 		return err
 	}
-	r, err := read[rest.Retried](answer)
+	r, err := read[rest.Retried](response)
 	if err != nil {
 		return err
 	}
@@ -45,14 +45,14 @@ func (c *txnRetryCmd) Run(ctx context.Context, std *streams) error {
 	case r.Asked == 0:
 		outcome = "has no failed call to retry"
 	case r.Error != "":
-		outcome, failure = "was retried, and failed again", &exitError{exitFailed, errors.New("the retry failed: " + plain(r.Error))}
+		outcome, failure = "was retried, and failed again", &exitError{exitFailed, errors.New("the retry failed: " + quoteIfNeeded(r.Error))}
 	case r.Answered == 0:
 		outcome, failure = "is being retried", &exitError{exitUnknown, fmt.Errorf("the service has not responded yet: assent txn get %s", c.ID)}
 	default:
 		outcome = "was retried, and the service responded"
 	}
-	if err := show(&c.clientFlags, std.out, answer, func(out io.Writer, r *rest.Retried) {
-		fmt.Fprintf(out, "branch %s %s\n\n", plain(c.Branch), outcome)
+	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, r *rest.Retried) {
+		fmt.Fprintf(out, "branch %s %s\n\n", quoteIfNeeded(c.Branch), outcome)
 		if r.Transaction != nil {
 			transactionText(out, r.Transaction)
 		}

@@ -49,6 +49,6 @@ func TestFailingMessagesAreListedRetriedAndDropped(t *testing.T) {
 }
 
 func TestRetryWithoutAResponseYet(t *testing.T) {
-	_, url := startFake(t, answer{200, `{"transaction":` + committedTx + `,"asked":1,"answered":0}`})
+	_, url := startFake(t, response{200, `{"transaction":` + committedTx + `,"asked":1,"answered":0}`})
 	operator{t, url}.says("txn retry "+someID+" 1", exitUnknown, "has not responded yet")
 }

@@ -67,7 +67,7 @@ peer-ca.pem signs only node certificates. The CA keys stay in DIR: no node needs
 
 // Run generates the cluster's files in memory, and writes them only if all were generated.
 func (c *secureInitCmd) Run(std *streams) error {
-	nodes, err := parseSites(c.Nodes)
+	nodes, err := parseNodeSpecs(c.Nodes)
 	if err = errors.Join(err, c.check()); err != nil {
 		return &exitError{exitUsage, err}
 	}
@@ -81,7 +81,7 @@ func (c *secureInitCmd) Run(std *streams) error {
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
-	files := folder{}
+	files := fileSet{}
 	files.addPair(generalCA, general.Pair)
 	files.addPair(peerCA, peers.Pair)
 	token, hash := login.NewToken()
@@ -101,10 +101,10 @@ func (c *secureInitCmd) Run(std *streams) error {
 	if err := files.create(c.Dir); err != nil {
 		return err
 	}
-	return c.tell(std.out, nodes, token, files.expiry())
+	return c.printNextSteps(std.out, nodes, token, files.expiry())
 }
 
-func (c *secureInitCmd) settings(n site, all []site) string {
+func (c *secureInitCmd) settings(n nodeSpec, all []nodeSpec) string {
 	text := n.securitySettings()
 	if c.Data != "" || !c.Existing {
 		text += dataSetting(c.Data)
@@ -114,17 +114,17 @@ func (c *secureInitCmd) settings(n site, all []site) string {
 	}
 	text += n.addressSettings(len(all) > 1)
 	if len(all) > 1 {
-		var founders []string
+		var initialMembers []string
 		for _, o := range all {
-			founders = append(founders, o.name+"="+o.address(peerOffset))
+			initialMembers = append(initialMembers, o.name+"="+o.address(peerOffset))
 		}
-		text += fmt.Sprintf("cluster: %q\n", strings.Join(founders, ","))
+		text += fmt.Sprintf("cluster: %q\n", strings.Join(initialMembers, ","))
 	}
 	return text
 }
 
-// tell prints the admin token and the next steps.
-func (c *secureInitCmd) tell(out io.Writer, nodes []site, token string, expiry time.Time) error {
+// printNextSteps prints the admin token and the next steps.
+func (c *secureInitCmd) printNextSteps(out io.Writer, nodes []nodeSpec, token string, expiry time.Time) error {
 	var endpoints []string
 	for _, n := range nodes {
 		endpoints = append(endpoints, "https://"+n.address(0))

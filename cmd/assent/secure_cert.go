@@ -51,11 +51,11 @@ func (c *secureCertCmd) Run(std *streams) error {
 	if host, port, _ := net.SplitHostPort(c.Join); c.Join != "" && (host == "" || port == "") {
 		return &exitError{exitUsage, fmt.Errorf("--join is %q: expected HOST:PORT, such as 10.0.0.1:7072", c.Join)}
 	}
-	general, err := c.authority(generalCA)
+	general, err := c.loadCA(generalCA)
 	if err != nil {
 		return err
 	}
-	files, issue := folder{}, c.outsider
+	files, issue := fileSet{}, c.issueNonNode
 	if c.Node != "" {
 		issue = c.node
 	}
@@ -73,7 +73,7 @@ func (c *secureCertCmd) Run(std *streams) error {
 	return nil
 }
 
-func (c *secureCertCmd) authority(name string) (*pki.Authority, error) {
+func (c *secureCertCmd) loadCA(name string) (*pki.Authority, error) {
 	a, err := pki.ReadAuthority(filepath.Join(c.Dir, name+certExt), filepath.Join(c.Dir, name+keyExt))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: specify the directory created by 'assent secure init'", err)
@@ -81,28 +81,28 @@ func (c *secureCertCmd) authority(name string) (*pki.Authority, error) {
 	return a, err
 }
 
-// formerNames returns the names in the certificate that is being renewed.
-func (c *secureCertCmd) formerNames(holder, pair string) ([]string, error) {
+// previousNames returns the names in the certificate that is being renewed.
+func (c *secureCertCmd) previousNames(subject, pair string) ([]string, error) {
 	former, err := pki.ReadBundle(filepath.Join(c.Dir, pair+certExt))
 	if err != nil {
-		return nil, fmt.Errorf("there is no certificate to renew (%w): for a new one, specify %s=HOST", err, holder)
+		return nil, fmt.Errorf("there is no certificate to renew (%w): for a new one, specify %s=HOST", err, subject)
 	}
 	return pki.Names(former.Certificates[0]), nil
 }
 
-// outsider issues a certificate for a client or a service, and returns instructions for the user.
-func (c *secureCertCmd) outsider(files folder, general *pki.Authority) (string, error) {
-	holder, names, err := parseHolder(c.Client + c.Service)
+// issueNonNode issues a certificate for a client or a service, and returns instructions for the user.
+func (c *secureCertCmd) issueNonNode(files fileSet, general *pki.Authority) (string, error) {
+	subject, names, err := parseSubject(c.Client + c.Service)
 	if err != nil {
 		return "", &exitError{exitUsage, err}
 	}
-	use, path := pki.Server, filepath.Join(servicesDir, holder)
+	use, path := pki.Server, filepath.Join(servicesDir, subject)
 	if c.Client != "" {
-		use, path = pki.Client, filepath.Join(clientsDir, holder)
+		use, path = pki.Client, filepath.Join(clientsDir, subject)
 	}
 	if len(names) == 0 {
-		if names, err = c.formerNames(holder, path); use == pki.Client && errors.Is(err, fs.ErrNotExist) {
-			names = []string{holder}
+		if names, err = c.previousNames(subject, path); use == pki.Client && errors.Is(err, fs.ErrNotExist) {
+			names = []string{subject}
 		} else if err != nil {
 			return "", err
 		}
@@ -117,21 +117,21 @@ func (c *secureCertCmd) outsider(files folder, general *pki.Authority) (string, 
 			strings.Join(names, ", "), filepath.Join(c.Dir, peerCA+certExt)), nil
 	}
 	return fmt.Sprintf("Give them to the client as ASSENT_CERT and ASSENT_KEY. Its roles go in each node's %s:\n\n  - name: %q\n    roles: [read]\n    certificates: [%q]",
-		identitiesFile, holder, names[0]), nil
+		identitiesFile, subject, names[0]), nil
 }
 
 // node issues a node's certificates, and returns instructions for the user.
-func (c *secureCertCmd) node(files folder, general *pki.Authority) (string, error) {
-	n, err := parseSite(c.Node)
+func (c *secureCertCmd) node(files fileSet, general *pki.Authority) (string, error) {
+	n, err := parseNodeSpec(c.Node)
 	if err != nil {
 		return "", &exitError{exitUsage, err}
 	}
-	peers, err := c.authority(peerCA)
+	peers, err := c.loadCA(peerCA)
 	if err != nil {
 		return "", err
 	}
 	if len(n.hosts) == 0 {
-		if n.hosts, err = c.formerNames(n.name, filepath.Join(n.name, peerPair)); err != nil {
+		if n.hosts, err = c.previousNames(n.name, filepath.Join(n.name, peerPair)); err != nil {
 			return "", err
 		}
 	}

@@ -11,7 +11,7 @@ const expiryLayout = "2006-01-02 15:04 MST"
 
 // expiry returns when the first of the certificates expires. That can be sooner than --valid-for
 // says, because no certificate outlives its CA.
-func (f folder) expiry() (first time.Time) {
+func (f fileSet) expiry() (first time.Time) {
 	for _, content := range f {
 		block, _ := pem.Decode(content)
 		if block == nil {

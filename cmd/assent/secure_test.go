@@ -383,7 +383,7 @@ func TestProtectionIsThatOfTheWorstListener(t *testing.T) {
 	} {
 		var logged strings.Builder
 		cmd := &serveCmd{Serve: c.Serve}
-		cmd.warnIfOpen(newLogger(&logged, "text", "warn"))
+		cmd.warnIfUnprotected(newLogger(&logged, "text", "warn"))
 		if got := cmd.protection(); got != c.want || strings.Contains(logged.String(), "assent secure init") != (got == "none") {
 			t.Errorf("%v: %s\n%s", c.Unprotected(), got, &logged)
 		}

@@ -51,12 +51,12 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	defer profiles.close()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	files := newFollowed(registry, log)
-	cfg, err := c.member(hosts, files, registry, log)
+	files := newWatchedFiles(registry, log)
+	cfg, err := c.nodeConfig(hosts, files, registry, log)
 	if err != nil {
 		return err
 	}
-	if err := c.logins(&cfg.API, files, std.err, log); err != nil {
+	if err := c.configureAuth(&cfg.API, files, std.err, log); err != nil {
 		return err
 	}
 	if err := addTLS(&cfg, &c.Serve, files); err != nil {
@@ -73,7 +73,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	c.warnIfOpen(log)
+	c.warnIfUnprotected(log)
 	go profiles.serve()
 	if err := node.Open(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -100,9 +100,9 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		node.API.Close()
 		return &exitError{exitUnknown, fmt.Errorf("the log failed: %w", err)}
 	}
-	patience, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
 	defer cancel()
-	if err := node.Shutdown(patience); err != nil {
+	if err := node.Shutdown(shutdownCtx); err != nil {
 		return err
 	}
 	log.Info("ended")

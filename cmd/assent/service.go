@@ -95,11 +95,11 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 	if prepares && (body.HTTP.Prepare == "" || body.HTTP.Commit == "" || body.HTTP.Rollback == "") {
 		return &exitError{exitUsage, fmt.Errorf("specify --prepare, --commit and --rollback, or --base for all of them; or only --action, for a service that prepares nothing")}
 	}
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPut, servicePath(c.Name), body)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPut, servicePath(c.Name), body)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, serviceText)
+	return show(&c.clientFlags, std.out, response, serviceText)
 }
 
 type serviceGetCmd struct {
@@ -109,11 +109,11 @@ type serviceGetCmd struct {
 
 // Run shows the service.
 func (c *serviceGetCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, servicePath(c.Name), nil)
+	response, err := c.client().do(ctx, http.MethodGet, servicePath(c.Name), nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, serviceText)
+	return show(&c.clientFlags, std.out, response, serviceText)
 }
 
 type serviceListCmd struct {
@@ -122,25 +122,25 @@ type serviceListCmd struct {
 
 // Run lists the services.
 func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, "/v1/services", nil)
+	response, err := c.client().do(ctx, http.MethodGet, "/v1/services", nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, func(out io.Writer, list *rest.ServiceList) {
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, list *rest.ServiceList) {
 		if len(list.Services) == 0 {
 			fmt.Fprintln(out, "no services; register one with: assent service put NAME --base URL")
 			return
 		}
 		w := table(out, "NAME", "STATE", "OPEN", "ANSWERS", "CAPABILITIES", "PREPARE", "ACTIONS")
 		for _, s := range list.Services {
-			answers := ""
+			responding := ""
 			switch {
 			case s.Health.Failures > 0:
-				answers = cmp.Or(failureLabels[s.Health.Cause], "not") + " since " + s.Health.FailingSince.Format(time.RFC3339)
+				responding = cmp.Or(failureLabels[s.Health.Cause], "not") + " since " + s.Health.FailingSince.Format(time.RFC3339)
 			case !s.Health.AnsweredAt.IsZero():
-				answers = "yes"
+				responding = "yes"
 			}
-			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), answers, strings.Join(s.Capabilities, ","), s.HTTP.Prepare, actionsSummary(&s))
+			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), responding, strings.Join(s.Capabilities, ","), s.HTTP.Prepare, actionsSummary(&s))
 		}
 		_ = w.Flush() // writes to a buffer, so it cannot fail
 	})
@@ -161,15 +161,15 @@ it shows the draining service and exits with code 3; the removal still continues
 
 // Run drains the service and removes it.
 func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodDelete, servicePath(c.Name), nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodDelete, servicePath(c.Name), nil)
 	if err != nil {
 		return err
 	}
-	s, err := read[rest.Service](answer)
+	s, err := read[rest.Service](response)
 	if err != nil {
 		return err
 	}
-	if err := show(&c.clientFlags, std.out, answer, func(out io.Writer, s *rest.Service) {
+	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, s *rest.Service) {
 		fmt.Fprintf(out, "%s is %s\n", s.Name, s.State)
 	}); err != nil {
 		return err
@@ -231,14 +231,14 @@ func healthText(s *rest.Service) string {
 	since := h.FailingSince.Format(time.RFC3339)
 	switch {
 	case h.Failures > 0 && h.Cause == rm.Slow:
-		return fmt.Sprintf("slow since %s, last error: %s; to allow more time: assent service put with --action-timeout, --prepare-timeout or --finish-timeout", since, plain(h.LastError))
+		return fmt.Sprintf("slow since %s, last error: %s; to allow more time: assent service put with --action-timeout, --prepare-timeout or --finish-timeout", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0 && h.Cause == rm.InProgress:
 		return fmt.Sprintf("responds with 202 (in progress) since %s; if that means success: assent service put with --done ACTION=200,202", since)
 	case h.Failures > 0 && h.Cause == rm.ErrorInBody:
-		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; if they mean success: assent service put with --any-body ACTION", since, plain(h.LastError))
+		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; if they mean success: assent service put with --any-body ACTION", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0:
 		return fmt.Sprintf("not responding since %s, %d calls failed, last error: %s; once it is fixed: assent service wake %s",
-			since, h.Failures, plain(h.LastError), s.Name)
+			since, h.Failures, quoteIfNeeded(h.LastError), s.Name)
 	case h.AnsweredAt.IsZero():
 		return "not called yet"
 	}

@@ -54,11 +54,11 @@ For the full procedure, see docs/reference/runbook.md, "What to do when".`
 // Run ends the branch.
 func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 	body := rest.SettleBody{Outcome: c.Outcome, Reason: c.Reason, DryRun: c.DryRun, Force: c.Force}
-	answer, err := c.client().do(ctx, http.MethodPost, branchPath(c.ID, c.Branch)+":settle", body)
+	response, err := c.client().do(ctx, http.MethodPost, branchPath(c.ID, c.Branch)+":settle", body)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, func(out io.Writer, t *rest.Transaction) {
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) {
 		t.Replayed = false // only means that this settlement was already recorded
 		transactionText(out, t)
 		heading := "KEYS THAT ARE FREE"
@@ -72,20 +72,20 @@ func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 			if i == 0 {
 				fmt.Fprintf(out, "\n%s\n", heading)
 			}
-			fmt.Fprintln(out, plain(key))
+			fmt.Fprintln(out, quoteIfNeeded(key))
 		}
 	})
 }
 
-// silentText prints advice for each branch whose participant fails to acknowledge the decision.
-func silentText(out io.Writer, t *rest.Transaction) {
+// unacknowledgedText prints advice for each branch whose participant fails to acknowledge the decision.
+func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 	for _, b := range t.Branches {
 		if b.LastError == "" || b.State != "committing" && b.State != "rolling_back" {
 			continue
 		}
-		service := plain(b.Service)
-		fmt.Fprintf(out, "\n%s has not ended branch %s. Once it is fixed: assent service wake %s\n", service, plain(b.ID), service)
-		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n", plain(t.ID), plain(b.ID))
+		service := quoteIfNeeded(b.Service)
+		fmt.Fprintf(out, "\n%s has not ended branch %s. Once it is fixed: assent service wake %s\n", service, quoteIfNeeded(b.ID), service)
+		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n", quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
 	}
 }
 
@@ -96,7 +96,7 @@ func settled(t *rest.Transaction) bool {
 }
 
 func settlementNote(s *rest.Settlement) string {
-	return "settled as " + s.Outcome + ": " + plain(s.Reason)
+	return "settled as " + s.Outcome + ": " + quoteIfNeeded(s.Reason)
 }
 
 // payloadText prints a branch's operations, which an operator may need in order to repair it.

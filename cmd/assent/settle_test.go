@@ -16,22 +16,22 @@ func TestWhatToDoAboutALostParticipant(t *testing.T) {
 	const settledSo = `,"settlement":{"outcome":"rolled_back","reason":"seen","at":"2026-12-01T00:00:00Z"}`
 	for _, c := range []struct {
 		name, args string
-		answer     answer
+		response   response
 		want, not  []string
 	}{
-		{"committing", "txn get " + someID, answer{200, branch("committing", `,"last_error":"refused"`)}, []string{"assent service wake stock", "assent txn settle " + someID + " 2 "}, nil},
-		{"rolling back", "txn get " + someID, answer{200, branch("rolling_back", `,"last_error":"refused"`)}, []string{"assent txn settle " + someID + " 2 "}, nil},
-		{"under way", "txn get " + someID, answer{200, branch("committing", "")}, nil, []string{"settle"}},
-		{"not decided", "txn get " + someID, answer{200, branch("preparing", `,"last_error":"refused"`)}, nil, []string{"settle"}},
-		{"nobody said it", "txn get " + someID, answer{200, branch("hazard", `,"hazard":"rolled_back"`+settledSo)}, []string{"settled as rolled_back: seen"}, []string{"reports"}},
-		{"somebody did", "txn get " + someID, answer{200, branch("hazard", `,"hazard":"unknown"`+settledSo)}, []string{"reports unknown"}, nil},
-		{"list", "txn list --state hazard", answer{200, `{"transactions":[` + branch("committed", settledSo) + `]}`}, []string{"SETTLED"}, []string{"HAZARD"}},
-		{"help", "txn settle --help", answer{}, []string{"--dry-run\n", "--state preparing", "--state in_doubt", "assent txn rollback", "assent txn resolve", "contradicts"}, nil},
-		{"delete", "service delete stock", answer{http.StatusOK, `{"name":"stock","state":"draining","open_transactions":2}`}, []string{"assent txn list --service stock", "assent txn settle --help"}, nil},
-		{"put while it drains", "service put stock --base http://h", answer{http.StatusOK, `{"name":"stock","state":"draining","open_transactions":2}`}, []string{"registered again"}, nil},
+		{"committing", "txn get " + someID, response{200, branch("committing", `,"last_error":"refused"`)}, []string{"assent service wake stock", "assent txn settle " + someID + " 2 "}, nil},
+		{"rolling back", "txn get " + someID, response{200, branch("rolling_back", `,"last_error":"refused"`)}, []string{"assent txn settle " + someID + " 2 "}, nil},
+		{"under way", "txn get " + someID, response{200, branch("committing", "")}, nil, []string{"settle"}},
+		{"not decided", "txn get " + someID, response{200, branch("preparing", `,"last_error":"refused"`)}, nil, []string{"settle"}},
+		{"nobody said it", "txn get " + someID, response{200, branch("hazard", `,"hazard":"rolled_back"`+settledSo)}, []string{"settled as rolled_back: seen"}, []string{"reports"}},
+		{"somebody did", "txn get " + someID, response{200, branch("hazard", `,"hazard":"unknown"`+settledSo)}, []string{"reports unknown"}, nil},
+		{"list", "txn list --state hazard", response{200, `{"transactions":[` + branch("committed", settledSo) + `]}`}, []string{"SETTLED"}, []string{"HAZARD"}},
+		{"help", "txn settle --help", response{}, []string{"--dry-run\n", "--state preparing", "--state in_doubt", "assent txn rollback", "assent txn resolve", "contradicts"}, nil},
+		{"delete", "service delete stock", response{http.StatusOK, `{"name":"stock","state":"draining","open_transactions":2}`}, []string{"assent txn list --service stock", "assent txn settle --help"}, nil},
+		{"put while it drains", "service put stock --base http://h", response{http.StatusOK, `{"name":"stock","state":"draining","open_transactions":2}`}, []string{"registered again"}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, url := startFake(t, c.answer)
+			_, url := startFake(t, c.response)
 			_, out, errText := assent(t, "", append(strings.Fields(c.args), "--url", url)...)
 			out += errText
 			for _, want := range c.want {

@@ -13,11 +13,11 @@ import (
 
 // signingKeys returns a function that provides the current signing keys for each call to a service. It
 // returns nil if --signing-keys is not set, in which case calls are not signed.
-func signingKeys(file string, files *followed) (func() []signature.ClusterKey, error) {
+func signingKeys(file string, files *watchedFiles) (func() []signature.ClusterKey, error) {
 	if file == "" {
 		return nil, nil //nolint:nilnil // not signed
 	}
-	keys, err := follow(files, "--signing-keys", []string{file}, func() ([]signature.ClusterKey, error) { return signature.ReadClusterKeys(file) })
+	keys, err := watchFiles(files, "--signing-keys", []string{file}, func() ([]signature.ClusterKey, error) { return signature.ReadClusterKeys(file) })
 	if err != nil {
 		return nil, fmt.Errorf("--signing-keys: %w", err)
 	}

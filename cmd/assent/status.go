@@ -33,11 +33,11 @@ Exit codes: 0 all is well, or there are only notices; 1 a warning; 2 something i
 
 // Run shows the findings.
 func (c *statusCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, "/v1/findings", nil)
+	response, err := c.client().do(ctx, http.MethodGet, "/v1/findings", nil)
 	if err != nil {
 		return err
 	}
-	list, err := read[rest.FindingList](answer)
+	list, err := read[rest.FindingList](response)
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (c *statusCmd) Run(ctx context.Context, std *streams) error {
 	if !known {
 		return &exitError{exitUnknown, errors.New("the response has no known status: is the server an Assent coordinator?")}
 	}
-	if err := show(&c.clientFlags, std.out, answer, findingsText); err != nil || code == exitOK {
+	if err := show(&c.clientFlags, std.out, response, findingsText); err != nil || code == exitOK {
 		return err
 	}
 	return &exitError{code, errors.New("the status is " + list.Status)}
@@ -59,7 +59,7 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 	case len(list.Findings) == 1:
 		summary = "1 finding"
 	}
-	fmt.Fprintf(out, "%s: %s (%s)\n", strings.ToUpper(list.Status), summary, strings.TrimSpace(plain(list.Node)+" at "+list.At.Format(time.RFC3339)))
+	fmt.Fprintf(out, "%s: %s (%s)\n", strings.ToUpper(list.Status), summary, strings.TrimSpace(quoteIfNeeded(list.Node)+" at "+list.At.Format(time.RFC3339)))
 	line := func(label, text string) {
 		if text != "" {
 			fmt.Fprintf(out, "  %-13s %s\n", label, text)
@@ -71,27 +71,27 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 		}
 	}
 	for _, f := range list.Findings {
-		fmt.Fprintf(out, "\n%s: %s\n", plain(f.Severity), plain(f.Cause))
-		line("Last error", plain(f.Said))
+		fmt.Fprintf(out, "\n%s: %s\n", quoteIfNeeded(f.Severity), quoteIfNeeded(f.Cause))
+		line("Last error", quoteIfNeeded(f.Said))
 		label := "Affected"
 		for _, a := range f.Affected {
-			line(label, plain(a.Text))
+			line(label, quoteIfNeeded(a.Text))
 			command(listCommand(a.List))
 			label = ""
 		}
-		line("Not affected", plain(f.NotAffected))
+		line("Not affected", quoteIfNeeded(f.NotAffected))
 		if f.NextTry.IsZero() {
-			line("Outlook", plain(f.Outlook))
+			line("Outlook", quoteIfNeeded(f.Outlook))
 		} else {
-			line("Next try", "In "+findings.Span(f.NextTry.Sub(list.At.Time))+". "+plain(f.Outlook))
+			line("Next try", "In "+findings.Span(f.NextTry.Sub(list.At.Time))+". "+quoteIfNeeded(f.Outlook))
 		}
 		label = "What to do"
 		for _, w := range f.Ways {
-			line(label, plain(w.Case+": "+w.Advice))
-			command(plain(w.Command))
+			line(label, quoteIfNeeded(w.Case+": "+w.Advice))
+			command(quoteIfNeeded(w.Command))
 			label = ""
 		}
-		line("Guide", plain(f.Runbook))
+		line("Guide", quoteIfNeeded(f.Runbook))
 	}
 }
 

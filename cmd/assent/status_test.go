@@ -19,7 +19,7 @@ func TestStatus(t *testing.T) {
 		{`{"status":"critical` + found, "In 6 s.", 2},
 		{`{}`, "", exitUnknown},
 	} {
-		_, url := startFake(t, answer{200, c.body}, answer{200, c.body})
+		_, url := startFake(t, response{200, c.body}, response{200, c.body})
 		if code, out, _ := assent(t, "", "status", "--url", url); code != c.code || !strings.Contains(out, c.says) || strings.Contains(out, "\nway") {
 			t.Errorf("%s: %d\n%s", c.body, code, out)
 		}

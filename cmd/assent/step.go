@@ -61,7 +61,7 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 			id = id.Beside(first) // use the same home shard, which knows the first attempt's age
 		}
 		c.ID = id.String()
-		cl.redated = func(unixMs uint64) any {
+		cl.retimestamp = func(unixMs uint64) any {
 			c.ID = id.Dated(unixMs).String()
 			return b
 		}
@@ -72,11 +72,11 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 	if c.IdleTimeout != 0 {
 		b.IdleTimeout = rest.DurationOf(c.IdleTimeout)
 	}
-	answer, err := cl.do(ctx, http.MethodPost, "/v1/transactions:begin", b)
+	response, err := cl.do(ctx, http.MethodPost, "/v1/transactions:begin", b)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, func(out io.Writer, t *rest.Transaction) { fmt.Fprintln(out, t.ID) })
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) { fmt.Fprintln(out, t.ID) })
 }
 
 type txnStepCmd struct {
@@ -115,18 +115,18 @@ func (c *txnStepCmd) Run(ctx context.Context, std *streams) error {
 		}
 	}
 	if len(operations) == 0 {
-		answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/locks", rest.LocksBody{Step: c.Number, Locks: locks})
+		response, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/locks", rest.LocksBody{Step: c.Number, Locks: locks})
 		if err != nil {
 			return err
 		}
-		return stepShown(&c.clientFlags, std.out, answer, func(t *rest.Transaction) *rest.Transaction { return t }, transactionText)
+		return showStep(&c.clientFlags, std.out, response, func(t *rest.Transaction) *rest.Transaction { return t }, transactionText)
 	}
 	b := rest.EnlistBody{Step: c.Number, Locks: locks, Operations: operations}
-	answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/operations", b)
+	response, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/operations", b)
 	if err != nil {
 		return err
 	}
-	return stepShown(&c.clientFlags, std.out, answer, func(a *rest.EnlistAnswer) *rest.Transaction { return a.Transaction }, func(out io.Writer, a *rest.EnlistAnswer) {
+	return showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistAnswer) *rest.Transaction { return a.Transaction }, func(out io.Writer, a *rest.EnlistAnswer) {
 		if !c.Now {
 			transactionText(out, a.Transaction)
 			return
@@ -161,20 +161,20 @@ type txnCommitCmd struct {
 
 // Run commits the transaction.
 func (c *txnCommitCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/commit", rest.CommitBody{Wait: c.WaitFor})
+	response, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/commit", rest.CommitBody{Wait: c.WaitFor})
 	if err != nil {
 		return err
 	}
-	return stepShown(&c.clientFlags, std.out, answer, func(t *rest.Transaction) *rest.Transaction { return t }, transactionText)
+	return showStep(&c.clientFlags, std.out, response, func(t *rest.Transaction) *rest.Transaction { return t }, transactionText)
 }
 
-// stepShown prints a response, and returns an error with exitFailed if the transaction has aborted.
-func stepShown[T any](f *clientFlags, out io.Writer, answer []byte, transaction func(*T) *rest.Transaction, text func(io.Writer, *T)) error {
-	v, err := read[T](answer)
+// showStep prints a response, and returns an error with exitFailed if the transaction has aborted.
+func showStep[T any](f *clientFlags, out io.Writer, response []byte, transaction func(*T) *rest.Transaction, text func(io.Writer, *T)) error {
+	v, err := read[T](response)
 	if err != nil {
 		return err
 	}
-	if err := show(f, out, answer, text); err != nil {
+	if err := show(f, out, response, text); err != nil {
 		return err
 	}
 	if t := transaction(v); t != nil && t.Abort != nil {

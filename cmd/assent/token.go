@@ -19,7 +19,7 @@ type tokenNewCmd struct {
 	Identities string   `env:"ASSENT_IDENTITIES" placeholder:"FILE" help:"Identities file to add the token's hash to; created if missing. Without it, the lines to add are printed."`
 }
 
-const everyNode = "Copy this file to every node; no restart is needed."
+const copyToNodesHint = "Copy this file to every node; no restart is needed."
 
 // Run creates an API token. Only the token goes to standard output, so it can be redirected to a file.
 func (c *tokenNewCmd) Run(std *streams) error {
@@ -37,7 +37,7 @@ func (c *tokenNewCmd) Run(std *streams) error {
 		if err := login.AddToken(c.Identities, c.Name, c.Role, hash); err != nil {
 			return err
 		}
-		fmt.Fprintf(std.err, "The token is shown only once; its hash is in %s. %s\n", c.Identities, everyNode)
+		fmt.Fprintf(std.err, "The token is shown only once; its hash is in %s. %s\n", c.Identities, copyToNodesHint)
 	}
 	_, err := fmt.Fprintln(std.out, token)
 	return err
@@ -59,6 +59,6 @@ func (c *tokenRevokeCmd) Run(std *streams) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(std.out, "Tokens of %s revoked in %s: %d. %s\n", c.Name, c.Identities, n, everyNode)
+	_, err = fmt.Fprintf(std.out, "Tokens of %s revoked in %s: %d. %s\n", c.Name, c.Identities, n, copyToNodesHint)
 	return err
 }

@@ -59,7 +59,7 @@ func TestTokenCommands(t *testing.T) {
 func TestAuditFileThatFails(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	var instead strings.Builder
-	file := &auditFile{name: filepath.Join(dir, "audit"), instead: &instead, log: slog.New(slog.DiscardHandler)}
+	file := &auditFile{name: filepath.Join(dir, "audit"), fallback: &instead, log: slog.New(slog.DiscardHandler)}
 	_, _ = file.Write([]byte("1"))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)

@@ -45,7 +45,7 @@ type txnSubmitCmd struct {
 	Timeout time.Duration `placeholder:"D" help:"Time limit for reaching a decision."`
 	WaitFor string        `name:"wait" placeholder:"UNTIL" help:"When to return: decided, completed or none."`
 
-	madeID bool // whether this command, not the user, generated the ID
+	generatedID bool // whether this command, not the user, generated the ID
 }
 
 // Help is shown by --help.
@@ -71,13 +71,13 @@ func (c *txnSubmitCmd) Run(ctx context.Context, std *streams) error {
 		return &exitError{exitUsage, err}
 	}
 	cl := c.client()
-	if id, err := txnid.Parse(*body.ID); err == nil && c.madeID {
-		cl.redated = func(unixMs uint64) any {
+	if id, err := txnid.Parse(*body.ID); err == nil && c.generatedID {
+		cl.retimestamp = func(unixMs uint64) any {
 			*body.ID = id.Dated(unixMs).String()
 			return body
 		}
 	}
-	answer, err := cl.do(ctx, http.MethodPost, "/v1/transactions", body)
+	response, err := cl.do(ctx, http.MethodPost, "/v1/transactions", body)
 	if err != nil {
 		var e *exitError
 		if errors.As(err, &e) && e.code == exitUnknown {
@@ -85,11 +85,11 @@ func (c *txnSubmitCmd) Run(ctx context.Context, std *streams) error {
 		}
 		return err
 	}
-	t, err := read[rest.Transaction](answer)
+	t, err := read[rest.Transaction](response)
 	if err != nil {
 		return err
 	}
-	if err := show(&c.clientFlags, std.out, answer, transactionText); err != nil {
+	if err := show(&c.clientFlags, std.out, response, transactionText); err != nil {
 		return err
 	}
 	switch t.State {
@@ -150,7 +150,7 @@ func (c *txnSubmitCmd) body(in io.Reader) (*rest.SubmitBody, error) {
 	}
 	if b.ID == nil {
 		id := driver.NewID().String()
-		b.ID, c.madeID = &id, true
+		b.ID, c.generatedID = &id, true
 	}
 	return b, nil
 }
@@ -206,11 +206,11 @@ type txnGetCmd struct {
 
 // Run shows the transaction.
 func (c *txnGetCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodGet, transactionPath(c.ID), nil)
+	response, err := c.client().do(ctx, http.MethodGet, transactionPath(c.ID), nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, transactionText)
+	return show(&c.clientFlags, std.out, response, transactionText)
 }
 
 type txnListCmd struct {
@@ -245,8 +245,8 @@ func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	if !c.OldestFirst {
 		q.Set("newest_first", "true")
 	}
-	answer, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+q.Encode(), nil)
-	var refused *refusal
+	response, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+q.Encode(), nil)
+	var refused *rejection
 	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && !c.OldestFirst && c.OlderThan == 0 && c.Reason == "" {
 		fmt.Fprintln(std.err, "assent: this coordinator's version lists the oldest transactions first")
 		c.OldestFirst = true
@@ -255,7 +255,7 @@ func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, c.text)
+	return show(&c.clientFlags, std.out, response, c.text)
 }
 
 func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
@@ -279,7 +279,7 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 		} else if settled(t) {
 			notes = append(notes, "SETTLED")
 		}
-		for _, left := range actionsLeft(t) {
+		for _, left := range unfinishedActions(t) {
 			notes = append(notes, left.label+" "+strings.Join(left.names, ","))
 			pending = true
 		}
@@ -287,7 +287,7 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 			notes = append(notes, abortText(t.Abort))
 		}
 		if t.WaitsFor != nil {
-			notes = append(notes, "waits for "+plain(t.WaitsFor.Key))
+			notes = append(notes, "waits for "+quoteIfNeeded(t.WaitsFor.Key))
 		}
 		began := ""
 		if !t.BeganAt.IsZero() {
@@ -322,9 +322,9 @@ rejected. A transaction whose commit is decided stays committed (exit code 4).`
 
 // Run aborts the transaction.
 func (c *txnRollbackCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().because(c.Reason).do(ctx, http.MethodPost, transactionPath(c.ID)+"/rollback", nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, transactionPath(c.ID)+"/rollback", nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, transactionText)
+	return show(&c.clientFlags, std.out, response, transactionText)
 }

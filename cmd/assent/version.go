@@ -28,7 +28,7 @@ if they were known at build time.`
 
 // Run prints the version.
 func (c *versionCmd) Run(std *streams) error {
-	o, platform := ownOrigin(), runtime.GOOS+"/"+runtime.GOARCH
+	o, platform := buildOrigin(), runtime.GOOS+"/"+runtime.GOARCH
 	if c.Output == "json" {
 		return json.NewEncoder(std.out).Encode(struct {
 			origin
@@ -56,9 +56,9 @@ type origin struct {
 	Date    string `json:"date,omitempty"` // of the commit
 }
 
-func version() string { return ownOrigin().Version }
+func version() string { return buildOrigin().Version }
 
-func ownOrigin() origin {
+func buildOrigin() origin {
 	info, _ := debug.ReadBuildInfo()
 	return originOf(stamp, cmp.Or(info, &debug.BuildInfo{}))
 }

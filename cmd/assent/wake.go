@@ -23,18 +23,18 @@ service with no pending calls is probed at its status URL.`
 
 // Run makes the coordinator retry its pending calls to the service now.
 func (c *serviceWakeCmd) Run(ctx context.Context, std *streams) error {
-	answer, err := c.client().do(ctx, http.MethodPost, servicePath(c.Name)+":wake", nil)
+	response, err := c.client().do(ctx, http.MethodPost, servicePath(c.Name)+":wake", nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, answer, func(out io.Writer, w *rest.Waking) {
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, w *rest.Waking) {
 		switch {
 		case w.Asked == 0 && w.Service.Health.Outbox > 0:
 			fmt.Fprintf(out, "sending %s the messages that are due in its outbox; to see what is left: assent txn list --service %[1]s --state outbox\n", w.Service.Name)
 		case w.Asked == 0:
 			fmt.Fprintf(out, "%s has no pending calls, and no status URL to probe\n", w.Service.Name)
 		case w.Error != "":
-			fmt.Fprintf(out, "%s responded to %d of %d calls; last error: %s\n", w.Service.Name, w.Answered, w.Asked, plain(w.Error))
+			fmt.Fprintf(out, "%s responded to %d of %d calls; last error: %s\n", w.Service.Name, w.Answered, w.Asked, quoteIfNeeded(w.Error))
 		default:
 			fmt.Fprintf(out, "%s is responding\n", w.Service.Name)
 		}

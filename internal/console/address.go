@@ -31,7 +31,7 @@ func originOf(text string) string {
 	return scheme + "://" + rest[:strings.IndexAny(rest+"/", "/?#")]
 }
 
-func previewAddress(ctx context.Context, v *visit) (view, error) {
+func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
 	s, err := v.api.Service(ctx, v.Query.Get("service"))
 	if err != nil {
 		return view{}, err
@@ -52,17 +52,17 @@ func previewAddress(ctx context.Context, v *visit) (view, error) {
 	if to := v.Query.Get("to"); to != "" && len(f.Fields) == 1 {
 		f.Fields[0].Value = to
 	}
-	f.add(counted(len(urls), "URL gets", "URLs get", "the new address. Paths do not change.").listing(urls, asCode))
-	f.add(counted(s.OpenTransactions, "open transaction continues", "open transactions continue", "there."))
+	f.add(countedEffect(len(urls), "URL gets", "URLs get", "the new address. Paths do not change.").listing(urls, asCode))
+	f.add(countedEffect(s.OpenTransactions, "open transaction continues", "open transactions continue", "there."))
 	return view{Title: title, Data: f}, nil
 }
 
-func changeAddress(ctx context.Context, v *visit) (told, error) {
+func changeAddress(ctx context.Context, v *pageRequest) (flash, error) {
 	s, err := v.api.Service(ctx, v.Query.Get("service"))
 	if err != nil {
-		return told{}, err
+		return flash{}, err
 	}
-	var t told
+	var t flash
 	for _, u := range urlsOf(&s.ServiceSpec) {
 		from := originOf(*u)
 		if !v.posted(from) {
@@ -74,7 +74,7 @@ func changeAddress(ctx context.Context, v *visit) (told, error) {
 		}
 		if to != from {
 			*u = to + strings.TrimPrefix(*u, from)
-			t = told{Text: s.Name + " now has the address " + to + ".", Undo: link("address", "service", s.Name, "to", from, "back", v.Back())}
+			t = flash{Text: s.Name + " now has the address " + to + ".", Undo: link("address", "service", s.Name, "to", from, "back", v.Back())}
 		}
 	}
 	if t.Text == "" {

@@ -17,7 +17,7 @@ type auditRow struct {
 	Deed string // the action in words; the page appends its subject
 }
 
-var auditWords = map[string]string{
+var auditLabels = map[string]string{
 	"settle":   "Settled a branch of",
 	"resolve":  "Resolved the hazard of",
 	"rollback": "Rolled back",
@@ -32,12 +32,12 @@ var auditWords = map[string]string{
 	"restore":  "Restored the cluster from a backup",
 }
 
-func readAudit(ctx context.Context, v *visit) (view, error) {
+func readAudit(ctx context.Context, v *pageRequest) (view, error) {
 	found, err := v.api.Audit(ctx, wire.AuditQuery{PageSize: rowsPerPage, PageToken: v.Query.Get("after")})
 	d := &auditList{Pager: v.pager(number(len(found.Entries))+" on this page, newest first", found.NextPageToken)}
 	for i := range found.Entries {
 		e := &found.Entries[i]
-		d.Rows = append(d.Rows, auditRow{e, cmp.Or(auditWords[e.Action], inWords(e.Action))})
+		d.Rows = append(d.Rows, auditRow{e, cmp.Or(auditLabels[e.Action], codeLabel(e.Action))})
 	}
 	return view{Title: "Audit trail", Data: d}, err
 }

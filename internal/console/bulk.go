@@ -12,9 +12,9 @@ import (
 // Limits of bulk forms. A bulk form carries the ids of its transactions, so it acts on exactly those that
 // its preview counted and not on any that appeared later.
 const (
-	bulkSize     = 1000 // transactions read from each list
-	bulkAtOnce   = 16
-	maxFormBytes = 1 << 20
+	bulkSize        = 1000 // transactions read from each list
+	bulkConcurrency = 16
+	maxFormBytes    = 1 << 20
 )
 
 // failure is the error for one transaction of a bulk action.
@@ -25,10 +25,10 @@ type failure struct {
 
 // forEach calls do concurrently for each target, which is an id or id/branch. It returns the number of calls
 // that succeeded and appends the others to t.Failures.
-func (v *visit) forEach(ctx context.Context, targets []string, t *told, do func(id, branch string) error) (done int) {
+func (v *pageRequest) forEach(ctx context.Context, targets []string, t *flash, do func(id, branch string) error) (done int) {
 	failures := make([]failure, len(targets))
 	var g errgroup.Group
-	g.SetLimit(bulkAtOnce)
+	g.SetLimit(bulkConcurrency)
 	for i, target := range targets {
 		id, branch, _ := strings.Cut(target, "/")
 		failures[i].ID = id
@@ -52,5 +52,5 @@ func (v *visit) forEach(ctx context.Context, targets []string, t *told, do func(
 	return done
 }
 
-// moreThanFit is appended to the introduction of a form whose list was truncated.
-const moreThanFit = " Not all transactions fit in one form, so repeat this for the rest."
+// truncatedNotice is appended to the introduction of a form whose list was truncated.
+const truncatedNotice = " Not all transactions fit in one form, so repeat this for the rest."

@@ -41,7 +41,7 @@ type follower struct {
 	Lag   string
 }
 
-func readCluster(_ context.Context, v *visit) (view, error) {
+func readCluster(_ context.Context, v *pageRequest) (view, error) {
 	s, err := v.snapshotWith("cluster")
 	if err != nil {
 		return view{}, err
@@ -92,12 +92,12 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 		if n == row.Leader || !votes && !slices.Contains(s.Learners, n.ID) {
 			continue
 		}
-		look, notes := "run", []string{}
+		class, notes := "run", []string{}
 		switch {
 		case n.down():
-			look, notes = "off care", append(notes, "down")
+			class, notes = "off care", append(notes, "down")
 		case !votes:
-			look, notes = "wait", append(notes, "non-voting")
+			class, notes = "wait", append(notes, "non-voting")
 		case row.Leader != nil && n.State == "up" && !n.Draining:
 			row.Movable = true
 		}
@@ -108,7 +108,7 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 		case !n.down():
 			notes = append(notes, "up to date")
 		}
-		row.Followers = append(row.Followers, follower{badge(look, n.Name), strings.Join(notes, ", ")})
+		row.Followers = append(row.Followers, follower{badge(class, n.Name), strings.Join(notes, ", ")})
 	}
 	if up < len(s.Voters) && up == len(s.Voters)/2+1 {
 		d.Fragile++
@@ -137,7 +137,7 @@ func (n *nodeRow) Badge() template.HTML {
 	case n.Vitals.DiskLow:
 		return badge("stop grave", "Disk full")
 	case n.State != "up":
-		return badge("wait", inWords(n.State))
+		return badge("wait", codeLabel(n.State))
 	case n.Draining:
 		return badge("wait", "Draining")
 	}
@@ -149,7 +149,7 @@ func (n *nodeRow) Latency() string {
 	if n.Vitals.LogWrites == 0 {
 		return "-"
 	}
-	return span(max(n.Vitals.LogLatency, time.Millisecond))
+	return formatDuration(max(n.Vitals.LogLatency, time.Millisecond))
 }
 
 // Free formats the node's free disk space.

@@ -14,7 +14,7 @@ import (
 // Path is the URL prefix at which a node serves the console.
 const Path = "/console/"
 
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // Console is the HTTP handler for all URLs under Path.
@@ -37,7 +37,7 @@ func New(api Coordinator, gate Gate, log *slog.Logger) *Console {
 
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
@@ -45,13 +45,13 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if serveStatic(w, r, name) {
 		return
 	}
-	v := &visit{Console: c, w: w, r: r, page: c.pages[name], Query: queryOf(r), Now: time.Now()}
+	v := &pageRequest{Console: c, w: w, r: r, page: c.pages[name], Query: queryOf(r), Now: time.Now()}
 	if err := v.serve(name); err != nil {
 		v.fail(err)
 	}
 }
 
-func (v *visit) serve(name string) error {
+func (v *pageRequest) serve(name string) error {
 	posted := v.r.Method == http.MethodPost
 	if v.origins.Check(v.r) != nil {
 		return reason.New(reason.CrossOrigin, "use the console's own form; a proxy must forward the Host header", "a page from another origin sent this request")
@@ -67,15 +67,15 @@ func (v *visit) serve(name string) error {
 	case v.r.Method != http.MethodGet && v.r.Method != http.MethodHead && (!posted || v.page.act == nil):
 		return reason.New(reason.MethodNotAllowed, "", "this page does not accept %.20s", v.r.Method)
 	}
-	ctx, who, leave, err := v.gate.Enter(credentialed(v.r, v.cookie(tokenCookie)), v.page.method)
-	if refusedAs(err, reason.Unauthenticated) {
+	ctx, viewer, leave, err := v.gate.Enter(withToken(v.r, v.cookie(tokenCookie)), v.page.method)
+	if hasReason(err, reason.Unauthenticated) {
 		v.logout(v.Here())
 		return nil
 	} else if err != nil {
 		return err
 	}
 	defer leave()
-	v.Viewer = who
+	v.Viewer = viewer
 	if v.May(pages[0].method) {
 		if v.snapshot, err = v.api.Snapshot(ctx); err != nil {
 			return err
@@ -88,11 +88,11 @@ func (v *visit) serve(name string) error {
 		Redirect(v.w, v.Back())
 		return nil
 	}
-	v.Told = v.takeTold()
+	v.Flash = v.takeFlash()
 	return v.show(ctx, http.StatusOK)
 }
 
-func (v *visit) show(ctx context.Context, status int) (err error) {
+func (v *pageRequest) show(ctx context.Context, status int) (err error) {
 	if v.view, err = v.page.read(ctx, v); err != nil {
 		return err
 	}
@@ -107,9 +107,9 @@ func (v *visit) show(ctx context.Context, status int) (err error) {
 	return nil
 }
 
-func refusedAs(err error, code reason.Code) bool { return errors.Is(err, &reason.Error{Code: code}) }
+func hasReason(err error, code reason.Code) bool { return errors.Is(err, &reason.Error{Code: code}) }
 
-func (v *visit) fail(err error) {
+func (v *pageRequest) fail(err error) {
 	problem, status := v.gate.Explain(err)
 	v.view = view{Title: http.StatusText(status), Data: problem}
 	v.render(status, "error")

@@ -11,7 +11,7 @@ const maxCookieBytes = 4000
 
 // cookieName returns the full name of a cookie. It includes the port because browsers do not scope cookies
 // by port, and two clusters on one host need separate logins.
-func (v *visit) cookieName(name string) string {
+func (v *pageRequest) cookieName(name string) string {
 	return "assent_" + name + (&url.URL{Host: v.r.Host}).Port()
 }
 
@@ -19,7 +19,7 @@ func (v *visit) cookieName(name string) string {
 // last holds exactly maxCookieBytes.
 var cookieParts = []string{"", "_b", "_c"}
 
-func (v *visit) cookie(name string) string {
+func (v *pageRequest) cookie(name string) string {
 	escaped := ""
 	for _, suffix := range cookieParts {
 		c, err := v.r.Cookie(v.cookieName(name + suffix))
@@ -36,11 +36,11 @@ func (v *visit) cookie(name string) string {
 
 // setCookie sets a cookie, or deletes it if value is empty. It sets no Path attribute, so the browser
 // defaults to the console's path, including any proxy prefix. The escaped value must fit into cookieParts.
-func (v *visit) setCookie(name, value string) {
+func (v *pageRequest) setCookie(name, value string) {
 	rest := url.QueryEscape(value)
 	for _, suffix := range cookieParts {
 		n := min(len(rest), maxCookieBytes)
-		c := &http.Cookie{Name: v.cookieName(name + suffix), Value: rest[:n], HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: v.encrypted()}
+		c := &http.Cookie{Name: v.cookieName(name + suffix), Value: rest[:n], HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: v.usesTLS()}
 		if rest = rest[n:]; n == 0 {
 			if _, err := v.r.Cookie(c.Name); err != nil {
 				continue
@@ -51,7 +51,7 @@ func (v *visit) setCookie(name, value string) {
 	}
 }
 
-// encrypted reports whether the browser uses TLS, either to the node or to a proxy.
-func (v *visit) encrypted() bool {
+// usesTLS reports whether the browser uses TLS, either to the node or to a proxy.
+func (v *pageRequest) usesTLS() bool {
 	return v.r.TLS != nil || strings.HasPrefix(v.r.Header.Get("Origin"), "https://") || v.r.Header.Get("X-Forwarded-Proto") == "https"
 }

@@ -11,7 +11,7 @@ type deadlockList struct {
 	Pager pager
 }
 
-func readDeadlocks(ctx context.Context, v *visit) (view, error) {
+func readDeadlocks(ctx context.Context, v *pageRequest) (view, error) {
 	all, err := v.api.Deadlocks(ctx)
 	if err != nil {
 		return view{}, err

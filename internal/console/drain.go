@@ -22,7 +22,7 @@ type nodeLoad struct {
 	replicas, movable, pinned int // a movable shard has a successor, a pinned one has none
 }
 
-func (v *visit) namedNode(ctx context.Context) (nodeLoad, error) {
+func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
 	c, err := v.api.Cluster(ctx)
 	if err != nil {
 		return nodeLoad{}, err
@@ -48,40 +48,40 @@ func (v *visit) namedNode(ctx context.Context) (nodeLoad, error) {
 	return n, nil
 }
 
-func previewDrain(ctx context.Context, v *visit) (view, error) {
-	n, err := v.namedNode(ctx)
+func previewDrain(ctx context.Context, v *pageRequest) (view, error) {
+	n, err := v.queriedNode(ctx)
 	if n.Draining {
 		return nothingToDo("Drain "+n.Name, "It is already drained.")
 	}
 	f := &form{Lead: "A drained node leads no shards, so you can stop it without interrupting service.", Button: "Drain " + n.Name}
-	f.Effects = []effect{counted(n.movable, "shard gets", "shards get", "a new leader. Open transactions continue.")}
-	f.add(counted(n.pinned, "shard has", "shards have", "no other node that could lead now.").withCare())
-	f.add(counted(n.replicas, "replica stays", "replicas stay", "on the node. It gets no new ones."))
+	f.Effects = []effect{countedEffect(n.movable, "shard gets", "shards get", "a new leader. Open transactions continue.")}
+	f.add(countedEffect(n.pinned, "shard has", "shards have", "no other node that could lead now.").withWarning())
+	f.add(countedEffect(n.replicas, "replica stays", "replicas stay", "on the node. It gets no new ones."))
 	return view{Title: f.Button, Data: f}, err
 }
 
-func previewUndrain(ctx context.Context, v *visit) (view, error) {
-	n, err := v.namedNode(ctx)
+func previewUndrain(ctx context.Context, v *pageRequest) (view, error) {
+	n, err := v.queriedNode(ctx)
 	if err == nil && !n.Draining && n.State != "leaving" {
 		return nothingToDo("Undrain "+n.Name, "It is not drained.")
 	}
 	f := &form{Lead: "The node takes its share of the work again. If it is being removed, the removal is canceled.", Button: "Undrain " + n.Name}
-	f.Effects = []effect{counted(n.replicas, "shard", "shards", "may be led by it again.")}
+	f.Effects = []effect{countedEffect(n.replicas, "shard", "shards", "may be led by it again.")}
 	return view{Title: f.Button, Data: f}, err
 }
 
-func drain(ctx context.Context, v *visit) (told, error) {
+func drain(ctx context.Context, v *pageRequest) (flash, error) {
 	return v.setDraining(ctx, true, "You drained ", "undrain")
 }
 
-func undrain(ctx context.Context, v *visit) (told, error) {
+func undrain(ctx context.Context, v *pageRequest) (flash, error) {
 	return v.setDraining(ctx, false, "You undrained ", "drain")
 }
 
-func (v *visit) setDraining(ctx context.Context, draining bool, did, undo string) (told, error) {
-	n, err := v.namedNode(ctx)
+func (v *pageRequest) setDraining(ctx context.Context, draining bool, message, undo string) (flash, error) {
+	n, err := v.queriedNode(ctx)
 	if err == nil {
 		_, err = v.api.DrainMember(ctx, v.Query.Get("node"), draining)
 	}
-	return told{Text: did + n.Name + ".", Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back())}, err
+	return flash{Text: message + n.Name + ".", Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back())}, err
 }

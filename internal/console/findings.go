@@ -7,22 +7,22 @@ import (
 	"github.com/assent-tx/assent/internal/findings"
 )
 
-// firstPage is the data of the findings page, which is the console's home page. Critical findings (Urgent)
+// findingsPage is the data of the findings page, which is the console's home page. Critical findings (Urgent)
 // are expanded, and the others (Later) are collapsed.
-type firstPage struct {
-	Urgent, Later []shownFinding
+type findingsPage struct {
+	Urgent, Later []findingView
 	Checks        []check
 }
 
-type shownFinding struct {
+type findingView struct {
 	findings.Finding
-	Visit *visit
-	Ways  []shownWay
+	Visit *pageRequest
+	Ways  []remedyView
 }
 
-// shownWay is a remedy as the page shows it. It has a button if the console supports the action and the
+// remedyView is a remedy as the page shows it. It has a button if the console supports the action and the
 // viewer is authorized to perform it.
-type shownWay struct {
+type remedyView struct {
 	findings.Way
 	Label, To string
 	AtOnce    bool // the button acts immediately, without a form
@@ -45,12 +45,12 @@ var buttons = map[findings.Action]struct{ label, page, parameter string }{
 	findings.ShowCluster:     {"See cluster", "cluster", "node"},
 }
 
-func readFindings(_ context.Context, v *visit) (view, error) {
-	p := firstPage{Checks: checksOf(v.snapshot)}
+func readFindings(_ context.Context, v *pageRequest) (view, error) {
+	p := findingsPage{Checks: passingChecks(v.snapshot)}
 	for _, f := range v.snapshot.Findings {
-		shown := shownFinding{Finding: f, Visit: v}
+		shown := findingView{Finding: f, Visit: v}
 		for _, w := range f.Ways {
-			shown.Ways = append(shown.Ways, v.offer(&f, w))
+			shown.Ways = append(shown.Ways, v.remedyView(&f, w))
 		}
 		if f.Severity == findings.Critical {
 			p.Urgent = append(p.Urgent, shown)
@@ -68,15 +68,15 @@ func readFindings(_ context.Context, v *visit) (view, error) {
 }
 
 // Warns reports whether any finding has severity Warning.
-func (p firstPage) Warns() bool {
-	return slices.ContainsFunc(p.Later, func(f shownFinding) bool { return f.Severity == findings.Warning })
+func (p findingsPage) Warns() bool {
+	return slices.ContainsFunc(p.Later, func(f findingView) bool { return f.Severity == findings.Warning })
 }
 
-func (v *visit) offer(f *findings.Finding, w findings.Way) shownWay {
+func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView {
 	b, ok := buttons[w.Action]
 	p := v.pages[b.page]
 	if !ok || p == nil {
-		return shownWay{Way: w}
+		return remedyView{Way: w}
 	}
 	var services []string
 	if b.parameter == "service" && w.Action != findings.ShowMessages {
@@ -84,24 +84,24 @@ func (v *visit) offer(f *findings.Finding, w findings.Way) shownWay {
 	}
 	switch {
 	case !v.May(p.method, services...):
-		return shownWay{Way: w, Denied: true}
+		return remedyView{Way: w, Denied: true}
 	case w.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered): // the service's other branches are healthy
-		return shownWay{Way: w, Label: "Choose a branch…", To: listOf(f.Affected[0].Filter)}
+		return remedyView{Way: w, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
 	case w.Action == findings.Settle && f.Kind == findings.MessageFailing:
-		return shownWay{Way: w, Label: "Choose a message…", To: listOf(f.Affected[0].Filter)}
+		return remedyView{Way: w, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
 	case w.Action == findings.ShowMessages:
-		return shownWay{Way: w, Label: b.label, To: link(p.name, "state", "failing", "service", w.Target)}
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "failing", "service", w.Target)}
 	case w.Action == findings.ResolveRestored:
-		return shownWay{Way: w, Label: b.label, To: link(p.name, "state", "restored")}
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "restored")}
 	case w.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing):
-		return shownWay{Way: w, Label: "Sweep now", To: link(p.name, "service", w.Target, "sweep", "yes"), AtOnce: true}
+		return remedyView{Way: w, Label: "Sweep now", To: link(p.name, "service", w.Target, "sweep", "yes"), AtOnce: true}
 	case w.Action == findings.Resolve && f.Kind == findings.Hazard && f.HeldUp() > 1:
-		return shownWay{Way: w, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
+		return remedyView{Way: w, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
 	}
-	return shownWay{Way: w, Label: b.label, To: link(p.name, b.parameter, w.Target), AtOnce: p.read == nil}
+	return remedyView{Way: w, Label: b.label, To: link(p.name, b.parameter, w.Target), AtOnce: p.read == nil}
 }
 
-// listOf returns the URL of the page that lists what the filter selects.
-func listOf(f findings.Filter) string {
+// listURL returns the URL of the page that lists what the filter selects.
+func listURL(f findings.Filter) string {
 	return link(string(f.List), "state", f.State, "service", f.Service, "key", f.Key)
 }

@@ -12,9 +12,9 @@ import (
 // check is a health check that has passed.
 type check struct{ Name, Value string }
 
-// checksOf returns the health checks that pass. It omits a check if its value is unknown or if a finding
+// passingChecks returns the health checks that pass. It omits a check if its value is unknown or if a finding
 // covers the same subject.
-func checksOf(s *findings.Snapshot) (checks []check) {
+func passingChecks(s *findings.Snapshot) (checks []check) {
 	add := func(known bool, name, value string, unless findings.Kind) {
 		if known && !slices.ContainsFunc(s.Findings, func(f findings.Finding) bool { return f.Kind == unless }) {
 			checks = append(checks, check{name, value})
@@ -40,8 +40,8 @@ func checksOf(s *findings.Snapshot) (checks []check) {
 			free = append(free, 100*v.Disk.Free/v.Disk.Size)
 		}
 	}
-	add(latency > 0, "Log write, p99", span(max(latency, time.Millisecond)), findings.LogSlow)
+	add(latency > 0, "Log write, p99", formatDuration(max(latency, time.Millisecond)), findings.LogSlow)
 	add(len(free) > 0, "Lowest free disk space", fmt.Sprintf("%d\u00a0%%", slices.Min(append(free, 100))), findings.DiskLow)
-	add(!backup.IsZero(), "Last backup", span(s.At.Sub(backup))+" ago", findings.BackupOld)
+	add(!backup.IsZero(), "Last backup", formatDuration(s.At.Sub(backup))+" ago", findings.BackupOld)
 	return checks
 }

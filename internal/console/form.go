@@ -52,8 +52,8 @@ func (f *form) add(e effect) {
 	}
 }
 
-// counted returns an effect on n items. Its text is the singular or plural phrase, followed by text.
-func counted(n int, one, many, text string) effect {
+// countedEffect returns an effect on n items. Its text is the singular or plural phrase, followed by text.
+func countedEffect(n int, one, many, text string) effect {
 	return effect{N: n, Text: plural(n, one, many) + " " + text}
 }
 
@@ -65,7 +65,7 @@ func (e effect) listing(items []string, show func(string) template.HTML) effect 
 	return e
 }
 
-func (e effect) withCare() effect {
+func (e effect) withWarning() effect {
 	e.Care = true
 	return e
 }
@@ -77,7 +77,7 @@ func nothingToDo(title, format string, args ...any) (view, error) {
 }
 
 // answerTo returns the operator's answer to q. It fails unless that is one of the offered answers.
-func (v *visit) answerTo(q question) (string, error) {
+func (v *pageRequest) answerTo(q question) (string, error) {
 	for _, a := range q.Answers {
 		if a.Value == v.Typed(q.Name) {
 			return a.Value, nil
@@ -87,7 +87,7 @@ func (v *visit) answerTo(q question) (string, error) {
 }
 
 // submit performs the page's action. If the action is rejected, it shows the form again with the error.
-func (v *visit) submit(ctx context.Context) error {
+func (v *pageRequest) submit(ctx context.Context) error {
 	if err := v.readForm(maxFormBytes); err != nil {
 		return err
 	}
@@ -105,18 +105,18 @@ func (v *visit) submit(ctx context.Context) error {
 		v.view = view{Title: count(len(t.Failures), "step", "steps") + " failed", Data: t}
 		v.render(http.StatusConflict, "failures")
 	default:
-		return v.tell(t)
+		return v.redirectWithFlash(t)
 	}
 	return nil
 }
 
-func (v *visit) act(ctx context.Context) (told, error) {
+func (v *pageRequest) act(ctx context.Context) (flash, error) {
 	if v.page.read != nil && typed.Value(v.Typed("reason")) == "" {
-		return told{}, reason.New(reason.InvalidField, "enter one for the audit trail", "the reason is missing")
+		return flash{}, reason.New(reason.InvalidField, "enter one for the audit trail", "the reason is missing")
 	}
 	ctx, err := v.gate.Because(ctx, v.Typed("reason"))
 	if err != nil {
-		return told{}, err
+		return flash{}, err
 	}
 	defer v.api.Changed()
 	return v.page.act(ctx, v)

@@ -248,7 +248,7 @@ func TestTransferDrainAndUndo(t *testing.T) {
 		b.tabTo("Leads")
 		b.press(" ")
 		b.confirm("busy")
-		return strings.Contains(b.text("#told"), "You transferred leadership of shard 1")
+		return strings.Contains(b.text("#flash"), "You transferred leadership of shard 1")
 	})
 	w.wantAudit("transfer", "", "busy")
 

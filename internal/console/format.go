@@ -10,19 +10,19 @@ import (
 	"unicode/utf8"
 )
 
-// functions are available to all templates. Helpers that depend on the current time or on the viewer are
-// methods of visit instead.
-var functions = template.FuncMap{
-	"capital": capital,
-	"clock":   clock,
+// templateFuncs are available to all templates. Helpers that depend on the current time or on the viewer are
+// methods of pageRequest instead.
+var templateFuncs = template.FuncMap{
+	"capital": capitalize,
+	"clock":   timeOfDay,
 	"count":   count,
 	"heading": heading,
 	"id":      idLink,
 	"link":    link,
-	"listOf":  listOf,
+	"listOf":  listURL,
 	"number":  number,
 	"plural":  plural,
-	"span":    span,
+	"span":    formatDuration,
 }
 
 // link returns the relative URL of a page. pairs holds alternating query parameter names and values.
@@ -73,11 +73,11 @@ func timeTag(t time.Time, text string) template.HTML {
 	return markup(`<time datetime="%s" title="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("Mon 2 Jan 15:04:05 MST"), text)
 }
 
-// clock renders the time of day, such as "03:12:41 UTC".
-func clock(t time.Time) template.HTML { return timeTag(t, t.UTC().Format("15:04:05 MST")) }
+// timeOfDay renders the time of day, such as "03:12:41 UTC".
+func timeOfDay(t time.Time) template.HTML { return timeTag(t, t.UTC().Format("15:04:05 MST")) }
 
-// span formats a duration in a single unit, or in hours and minutes if it is between an hour and two days.
-func span(d time.Duration) string {
+// formatDuration formats a duration in a single unit, or in hours and minutes if it is between an hour and two days.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < time.Second:
 		return fmt.Sprintf("%d\u00a0ms", max(d.Milliseconds(), 0))
@@ -110,7 +110,7 @@ func plural(n any, one, many string) string {
 	return many
 }
 
-func capital(text string) string {
+func capitalize(text string) string {
 	if text == "" {
 		return ""
 	}

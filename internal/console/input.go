@@ -11,8 +11,8 @@ import (
 
 // Only this file reads a request's query and form, so that no value bypasses normalization by package typed.
 
-// parameterReaders normalize query parameters further, after typed.Form.
-var parameterReaders = map[string]func(string) string{
+// parameterNormalizers normalize query parameters further, after typed.Form.
+var parameterNormalizers = map[string]func(string) string{
 	"id":      typed.TransactionID,
 	"behind":  typed.TransactionID,
 	"service": strings.ToLower,
@@ -23,7 +23,7 @@ var parameterReaders = map[string]func(string) string{
 
 func queryOf(r *http.Request) url.Values {
 	query := typed.Form(r.URL.Query(), "key") // quotes and spaces can be part of a lock key
-	for name, read := range parameterReaders {
+	for name, read := range parameterNormalizers {
 		if query.Has(name) {
 			query.Set(name, read(query.Get(name)))
 		}
@@ -42,7 +42,7 @@ func optionNamed(options []option, s string) string {
 	return strings.NewReplacer(" ", "_", "-", "_").Replace(s)
 }
 
-func (v *visit) readForm(limit int64) error {
+func (v *pageRequest) readForm(limit int64) error {
 	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
 	if v.r.ParseForm() != nil { // the error is not shown, because it may quote an API token
 		return reason.New(reason.InvalidField, "open it again", "the form is malformed or larger than %d bytes", limit)
@@ -52,9 +52,9 @@ func (v *visit) readForm(limit int64) error {
 }
 
 // posted reports whether the form has this field.
-func (v *visit) posted(name string) bool { return v.r.PostForm.Has(name) }
+func (v *pageRequest) posted(name string) bool { return v.r.PostForm.Has(name) }
 
 // Typed returns the submitted value of a form field. Templates use it to refill a rejected form.
-func (v *visit) Typed(name string) string {
+func (v *pageRequest) Typed(name string) string {
 	return strings.TrimSpace(strings.ReplaceAll(v.r.PostForm.Get(name), "\r\n", "\n"))
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// frame is the data that the layout shows around every page.
-type frame struct {
+// layoutData is the data that the layout shows around every page.
+type layoutData struct {
 	Tabs            []tab
 	Live            bool // the script refreshes the page
 	Held            bool // the cluster is held after a restore
@@ -23,7 +23,7 @@ type tab struct {
 }
 
 // Frame returns the layout's data. It reveals nothing about the cluster to a viewer without read access.
-func (v *visit) Frame() (f frame) {
+func (v *pageRequest) Frame() (f layoutData) {
 	if v.snapshot == nil {
 		return f
 	}
@@ -31,7 +31,7 @@ func (v *visit) Frame() (f frame) {
 	f.Held = v.snapshot.Cluster.Held
 	for i := range pages {
 		if p := &pages[i]; p.tab != "" {
-			f.Tabs = append(f.Tabs, tab{p.name, p.tab, v.page == p || v.page.under == p.name})
+			f.Tabs = append(f.Tabs, tab{p.name, p.tab, v.page == p || v.page.parentTab == p.name})
 		}
 	}
 	for i := range v.snapshot.Findings {

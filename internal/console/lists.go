@@ -18,7 +18,7 @@ const rowsPerPage = 25
 type pager struct{ Text, First, Next string }
 
 // With returns the URL of the first page of the current list, with one query parameter changed.
-func (v *visit) With(name, value string) string {
+func (v *pageRequest) With(name, value string) string {
 	query := maps.Clone(v.Query)
 	query.Del("after")
 	query.Set(name, value)
@@ -26,7 +26,7 @@ func (v *visit) With(name, value string) string {
 	return (&url.URL{Path: v.page.name, RawQuery: query.Encode()}).String()
 }
 
-func (v *visit) pager(text, next string) pager {
+func (v *pageRequest) pager(text, next string) pager {
 	p := pager{Text: text}
 	if v.Query.Get("after") != "" {
 		p.First = v.With("after", "")
@@ -39,7 +39,7 @@ func (v *visit) pager(text, next string) pager {
 
 // pageOf returns the requested page of a complete list. If the list has shrunk and that page no longer exists,
 // it returns the last page.
-func pageOf[T any](v *visit, list []T, size int, order string) ([]T, pager, error) {
+func pageOf[T any](v *pageRequest, list []T, size int, order string) ([]T, pager, error) {
 	from := 0
 	if after := v.Query.Get("after"); after != "" {
 		var err error
@@ -59,7 +59,7 @@ func pageOf[T any](v *visit, list []T, size int, order string) ([]T, pager, erro
 
 // snapshotWith returns the snapshot, or an error if the given part could not be read. Showing an empty list
 // instead would wrongly suggest that nothing is wrong.
-func (v *visit) snapshotWith(part string) (*findings.Snapshot, error) {
+func (v *pageRequest) snapshotWith(part string) (*findings.Snapshot, error) {
 	if slices.Contains(v.snapshot.Missing, part) {
 		return nil, reason.New(reason.NotReady, "check the findings: a shard may have no leader", "the %s cannot be read right now", part)
 	}

@@ -16,8 +16,8 @@ const tokenCookie = "token"
 // maxTokenBytes leaves room for the other headers and cookies in the 16 KiB that a node accepts.
 const maxTokenBytes = 10_000
 
-// credentialed returns r with the token in its Authorization header, as an API client would send it.
-func credentialed(r *http.Request, token string) *http.Request {
+// withToken returns r with the token in its Authorization header, as an API client would send it.
+func withToken(r *http.Request, token string) *http.Request {
 	if token != "" {
 		r = r.Clone(r.Context())
 		r.Header.Set("Authorization", "Bearer "+token)
@@ -25,7 +25,7 @@ func credentialed(r *http.Request, token string) *http.Request {
 	return r
 }
 
-func (v *visit) login() error {
+func (v *pageRequest) login() error {
 	if err := v.readForm(4 * maxTokenBytes); err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (v *visit) login() error {
 	status := http.StatusOK
 	switch {
 	case v.r.Method == http.MethodPost:
-		err := v.keepToken(v.Typed("token"))
+		err := v.storeToken(v.Typed("token"))
 		if err == nil {
 			Redirect(v.w, v.Back())
 			return nil
@@ -48,7 +48,7 @@ func (v *visit) login() error {
 	return nil
 }
 
-func (v *visit) keepToken(pasted string) error {
+func (v *pageRequest) storeToken(pasted string) error {
 	token, err := typed.Token(pasted)
 	if err != nil {
 		return reason.New(reason.InvalidField, "", "the token %v", err)
@@ -56,7 +56,7 @@ func (v *visit) keepToken(pasted string) error {
 	if len(url.QueryEscape(token)) > maxTokenBytes {
 		return reason.New(reason.InvalidField, "use a JWT with fewer claims, or a token from assent token new", "the console accepts tokens of at most %d bytes", maxTokenBytes)
 	}
-	_, _, leave, err := v.gate.Enter(credentialed(v.r, token), pages[0].method)
+	_, _, leave, err := v.gate.Enter(withToken(v.r, token), pages[0].method)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (v *visit) keepToken(pasted string) error {
 }
 
 // logout deletes the token cookie and redirects to the login page, which returns to back after a login.
-func (v *visit) logout(back string) {
+func (v *pageRequest) logout(back string) {
 	if v.HasToken() {
 		v.setCookie(tokenCookie, "")
 	}
@@ -75,10 +75,10 @@ func (v *visit) logout(back string) {
 
 // HasToken reports whether the viewer has a token cookie. The console can end such a login, but not one that
 // uses a client certificate.
-func (v *visit) HasToken() bool { return v.cookie(tokenCookie) != "" }
+func (v *pageRequest) HasToken() bool { return v.cookie(tokenCookie) != "" }
 
 // InTheClear reports whether a token would cross a network unencrypted.
-func (v *visit) InTheClear() bool {
+func (v *pageRequest) InTheClear() bool {
 	host := (&url.URL{Host: v.r.Host}).Hostname()
-	return !v.encrypted() && host != "localhost" && !net.ParseIP(host).IsLoopback()
+	return !v.usesTLS() && host != "localhost" && !net.ParseIP(host).IsLoopback()
 }

@@ -49,7 +49,7 @@ type Operator interface { //nolint:interfacebloat // one method for each form
 // Gate admits requests under the same rules as the API.
 type Gate interface {
 	// Enter admits r as a request for the given API method. If it succeeds, the caller must call leave.
-	Enter(r *http.Request, method string) (ctx context.Context, who Viewer, leave func(), err error)
+	Enter(r *http.Request, method string) (ctx context.Context, viewer Viewer, leave func(), err error)
 	// Because attaches the operator's reason to the calls that are made with the returned context.
 	Because(ctx context.Context, why string) (context.Context, error)
 	// Explain converts err to the error and HTTP status that the API would return.

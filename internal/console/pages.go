@@ -5,15 +5,15 @@ import "context"
 // page describes one console page. Its name is its URL path and, unless it is a form, also the name of its
 // template.
 type page struct {
-	name   string
-	method string // API method that supplies the page's access rule and its name in the audit log
-	tab    string // label in the top bar; empty if the page has no tab
-	under  string // for a page without a tab, the page whose tab is highlighted
+	name      string
+	method    string // API method that supplies the page's access rule and its name in the audit log
+	tab       string // label in the top bar; empty if the page has no tab
+	parentTab string // for a page without a tab, the page whose tab is highlighted
 
-	read func(ctx context.Context, v *visit) (view, error)
+	read func(ctx context.Context, v *pageRequest) (view, error)
 	// act, if set, makes the page a form, and read then builds its preview. If read is nil, the action
 	// takes a single click and requires no reason.
-	act func(ctx context.Context, v *visit) (told, error)
+	act func(ctx context.Context, v *pageRequest) (flash, error)
 }
 
 // view is what a page shows.
@@ -29,23 +29,23 @@ type view struct {
 var pages = []page{
 	{name: "findings", method: "ListFindings", tab: "Findings", read: readFindings},
 	{name: "transactions", method: "ListTransactions", tab: "Transactions", read: readTransactions},
-	{name: "transaction", method: "ListTransactions", under: "transactions", read: readTransaction},
+	{name: "transaction", method: "ListTransactions", parentTab: "transactions", read: readTransaction},
 	{name: "waits", method: "ListLocks", tab: "Waits", read: readWaits},
-	{name: "deadlocks", method: "ListDeadlocks", under: "waits", read: readDeadlocks},
+	{name: "deadlocks", method: "ListDeadlocks", parentTab: "waits", read: readDeadlocks},
 	{name: "services", method: "ListServices", tab: "Services", read: readServices},
 	{name: "cluster", method: "ListServices", tab: "Cluster", read: readCluster},
 	{name: "audit", method: "ListAuditEntries", tab: "Audit", read: readAudit},
 
-	{name: "ask", method: "WakeService", act: ask},
-	{name: "address", method: "PutService", under: "services", read: previewAddress, act: changeAddress},
-	{name: "remove", method: "DeleteService", under: "services", read: previewRemove, act: remove},
-	{name: "settle", method: "SettleBranch", under: "transactions", read: previewSettle, act: settle},
+	{name: "ask", method: "WakeService", act: wakeService},
+	{name: "address", method: "PutService", parentTab: "services", read: previewAddress, act: changeAddress},
+	{name: "remove", method: "DeleteService", parentTab: "services", read: previewRemove, act: remove},
+	{name: "settle", method: "SettleBranch", parentTab: "transactions", read: previewSettle, act: settle},
 	{name: "retry", method: "RetryBranch", act: retry},
-	{name: "drop", method: "SettleBranch", under: "transactions", read: previewDrop, act: drop},
-	{name: "rollback", method: "RollbackTransaction", under: "transactions", read: previewRollback, act: rollback},
-	{name: "resolve", method: "ResolveTransaction", under: "transactions", read: previewResolve, act: resolve},
-	{name: "release", method: "ReleaseCluster", under: "cluster", read: previewRelease, act: release},
-	{name: "drain", method: "DrainNode", under: "cluster", read: previewDrain, act: drain},
-	{name: "undrain", method: "UndrainNode", under: "cluster", read: previewUndrain, act: undrain},
-	{name: "transfer", method: "TransferShard", under: "cluster", read: previewTransfer, act: transfer},
+	{name: "drop", method: "SettleBranch", parentTab: "transactions", read: previewDrop, act: drop},
+	{name: "rollback", method: "RollbackTransaction", parentTab: "transactions", read: previewRollback, act: rollback},
+	{name: "resolve", method: "ResolveTransaction", parentTab: "transactions", read: previewResolve, act: resolve},
+	{name: "release", method: "ReleaseCluster", parentTab: "cluster", read: previewRelease, act: release},
+	{name: "drain", method: "DrainNode", parentTab: "cluster", read: previewDrain, act: drain},
+	{name: "undrain", method: "UndrainNode", parentTab: "cluster", read: previewUndrain, act: undrain},
+	{name: "transfer", method: "TransferShard", parentTab: "cluster", read: previewTransfer, act: transfer},
 }

@@ -21,7 +21,7 @@ const (
 // how many it fetches and how long it waits.
 const (
 	maxPayloadsShown = 20
-	payloadPatience  = 3 * time.Second
+	payloadTimeout   = 3 * time.Second
 )
 
 type branchValue struct {
@@ -51,8 +51,8 @@ func (f *form) addPayload(id string, b *wire.Branch) {
 }
 
 // addPayloads adds the payloads of the first few branches to f. Each branch is given as id/branch.
-func (v *visit) addPayloads(ctx context.Context, f *form, branches []string) {
-	ctx, cancel := context.WithTimeout(ctx, payloadPatience)
+func (v *pageRequest) addPayloads(ctx context.Context, f *form, branches []string) {
+	ctx, cancel := context.WithTimeout(ctx, payloadTimeout)
 	defer cancel()
 	read := make([]wire.Transaction, min(len(branches), maxPayloadsShown))
 	var wg sync.WaitGroup

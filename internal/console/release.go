@@ -6,7 +6,7 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-func previewRelease(ctx context.Context, v *visit) (view, error) {
+func previewRelease(ctx context.Context, v *pageRequest) (view, error) {
 	const title = "Release the cluster"
 	c, err := v.api.Cluster(ctx)
 	if err != nil {
@@ -19,11 +19,11 @@ func previewRelease(ctx context.Context, v *visit) (view, error) {
 		Lead:   "The restored cluster starts calling services and accepting transactions. Timeouts restart from now.",
 		First:  "Make sure that the old cluster has stopped, and cannot start again.",
 		Button: "Release cluster", Final: true,
-		Effects: []effect{counted(len(c.Shards), "shard resumes", "shards resume", "work.")},
+		Effects: []effect{countedEffect(len(c.Shards), "shard resumes", "shards resume", "work.")},
 	}
 	for _, kind := range []struct {
 		state, one, many, text string
-		care                   bool
+		warn                   bool
 	}{
 		{"restored", "restored transaction", "restored transactions", "may have ended differently in the old cluster.", true},
 		{"in_doubt", "decision is", "decisions are", "sent to services again.", false},
@@ -33,8 +33,8 @@ func previewRelease(ctx context.Context, v *visit) (view, error) {
 		if err != nil {
 			return view{}, err
 		}
-		e := counted(len(list.Transactions), kind.one, kind.many, kind.text)
-		if e.Link, e.Care = link("transactions", "state", kind.state), kind.care; list.NextPageToken != "" {
+		e := countedEffect(len(list.Transactions), kind.one, kind.many, kind.text)
+		if e.Link, e.Care = link("transactions", "state", kind.state), kind.warn; list.NextPageToken != "" {
 			e.Text = "or more " + e.Text
 		}
 		f.add(e)
@@ -42,7 +42,7 @@ func previewRelease(ctx context.Context, v *visit) (view, error) {
 	return view{Title: title, Data: f}, nil
 }
 
-func release(ctx context.Context, v *visit) (told, error) {
+func release(ctx context.Context, v *pageRequest) (flash, error) {
 	_, err := v.api.ReleaseCluster(ctx)
-	return told{Text: "You released the cluster."}, err
+	return flash{Text: "You released the cluster."}, err
 }

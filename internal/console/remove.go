@@ -7,10 +7,10 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 )
 
-// removePatience limits the wait for open transactions: those of a lost service never end on their own.
-const removePatience = 3 * time.Second
+// removeTimeout limits the wait for open transactions: those of a lost service never end on their own.
+const removeTimeout = 3 * time.Second
 
-func previewRemove(ctx context.Context, v *visit) (view, error) {
+func previewRemove(ctx context.Context, v *pageRequest) (view, error) {
 	s, err := v.api.Service(ctx, v.Query.Get("service"))
 	if err != nil {
 		return view{}, err
@@ -24,23 +24,23 @@ func previewRemove(ctx context.Context, v *visit) (view, error) {
 		Button: "Remove service", Final: true,
 	}
 	f.add(effect{N: 1, Text: "registration is removed as soon as nothing is open there."})
-	f.add(counted(s.OpenTransactions, "open transaction still has", "open transactions still have", "to end or be settled."))
+	f.add(countedEffect(s.OpenTransactions, "open transaction still has", "open transactions still have", "to end or be settled."))
 	return view{Title: title, Data: f}, nil
 }
 
-func remove(ctx context.Context, v *visit) (told, error) {
-	brief, cancel := context.WithTimeout(ctx, removePatience)
+func remove(ctx context.Context, v *pageRequest) (flash, error) {
+	brief, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	name := v.Query.Get("service")
 	s, err := v.api.DeleteService(brief, name)
-	if err != nil && !refusedAs(err, reason.PermissionDenied) { // a remote leader's response may miss the deadline
+	if err != nil && !hasReason(err, reason.PermissionDenied) { // a remote leader's response may miss the deadline
 		if now, unread := v.api.Service(ctx, name); unread == nil && now.State == "draining" {
 			err = nil
 		}
 	}
 	if s.State == "removed" {
 		v.Query.Del("back") // the previous page was about the removed service
-		return told{Text: "You removed " + name + "."}, err
+		return flash{Text: "You removed " + name + "."}, err
 	}
-	return told{Text: name + " no longer accepts new work.", More: "It will be removed once nothing is open there."}, err
+	return flash{Text: name + " no longer accepts new work.", More: "It will be removed once nothing is open there."}, err
 }

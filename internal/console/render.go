@@ -20,7 +20,7 @@ var files embed.FS
 // templates returns the templates by page name. They are parsed on first use, so that commands do not pay for
 // them at startup. Each includes the layout and the shared partials.
 var templates = sync.OnceValue(func() map[string]*template.Template {
-	shared := template.Must(template.New("layout.html").Funcs(functions).ParseFS(files, "templates/shared/*.html"))
+	shared := template.Must(template.New("layout.html").Funcs(templateFuncs).ParseFS(files, "templates/shared/*.html"))
 	all := map[string]*template.Template{}
 	entries, _ := files.ReadDir("templates") // cannot fail: the directory is embedded
 	for _, e := range entries {
@@ -31,17 +31,17 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	return all
 })
 
-// writeTime is how long a browser may take to receive a page.
-const writeTime = 30 * time.Second
+// writeTimeout is how long a browser may take to receive a page.
+const writeTimeout = 30 * time.Second
 
-func (v *visit) render(status int, name string) {
+func (v *pageRequest) render(status int, name string) {
 	var page bytes.Buffer
 	if err := templates()[name].Execute(&page, v); err != nil {
 		v.log.Error("failed to render a console page", "page", name, "error", err)
 		http.Error(v.w, "This page cannot be shown. See the node's log.", http.StatusInternalServerError)
 		return
 	}
-	_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(writeTime)) // not supported by every ResponseWriter
+	_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not supported by every ResponseWriter
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(status)
 	// HTML escaping does not touch control and bidirectional characters, which could be used to disguise a

@@ -8,20 +8,20 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-var heldActions = question{Name: "after_commit", Text: "What should happen to the after-commit actions?", Answers: []answer{
+var heldActionsQuestion = question{Name: "after_commit", Text: "What should happen to the after-commit actions?", Answers: []answer{
 	{"run", "Run them", "The data is repaired, and the transaction stands."},
 	{"drop", "Drop them", "The transaction is void, so they never run."},
 }}
 
 // listToResolve returns the state filter of the list that a bulk form resolves.
-func (v *visit) listToResolve() string {
+func (v *pageRequest) listToResolve() string {
 	if v.Query.Get("state") == "restored" {
 		return "restored"
 	}
 	return "hazard"
 }
 
-func (v *visit) hazardsToResolve(ctx context.Context) (wire.TransactionPage, error) {
+func (v *pageRequest) hazardsToResolve(ctx context.Context) (wire.TransactionPage, error) {
 	if v.Query.Has("id") {
 		t, err := v.api.Transaction(ctx, v.Query.Get("id"))
 		return wire.TransactionPage{Transactions: []wire.Transaction{t}}, err
@@ -29,7 +29,7 @@ func (v *visit) hazardsToResolve(ctx context.Context) (wire.TransactionPage, err
 	return v.api.Transactions(ctx, wire.ListQuery{State: v.listToResolve(), Service: v.Query.Get("service"), PageSize: bulkSize})
 }
 
-func previewResolve(ctx context.Context, v *visit) (view, error) {
+func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 	list, err := v.hazardsToResolve(ctx)
 	if err != nil {
 		return view{}, err
@@ -79,27 +79,27 @@ func previewResolve(ctx context.Context, v *visit) (view, error) {
 		Hidden: map[string]string{"plain": strings.Join(plain, " "), "holding": strings.Join(holding, " ")},
 	}
 	if list.NextPageToken != "" {
-		f.Lead += moreThanFit
+		f.Lead += truncatedNotice
 	}
-	f.add(counted(len(all), "transaction leaves", "transactions leave", "the list of hazards. The payloads kept for the repair are no longer shown.").listing(all, idLink))
+	f.add(countedEffect(len(all), "transaction leaves", "transactions leave", "the list of hazards. The payloads kept for the repair are no longer shown.").listing(all, idLink))
 	if len(all) > 1 {
 		f.Effects[0].Link = link("transactions", "state", v.listToResolve(), "service", v.Query.Get("service"))
 	}
-	f.add(counted(len(differing), "has", "have", "not ended as decided at some service. That data stays wrong unless you repair it.").withCare())
-	f.add(counted(len(doubtful), "action", "actions", "may have taken effect without an undo. Look up each Idempotency-Key at the provider first.").listing(doubtful, asCode).withCare())
-	f.add(counted(len(restored), "was", "were", "undecided in the backup, and may have ended differently in the old cluster. Compare with the providers first.").withCare())
-	f.add(counted(len(unfinished), "restored transaction has", "restored transactions have", "not ended, and will stay listed.").listing(unfinished, idLink))
-	f.add(counted(len(holding), "has", "have", "after-commit actions on hold.").withCare())
+	f.add(countedEffect(len(differing), "has", "have", "not ended as decided at some service. That data stays wrong unless you repair it.").withWarning())
+	f.add(countedEffect(len(doubtful), "action", "actions", "may have taken effect without an undo. Look up each Idempotency-Key at the provider first.").listing(doubtful, asCode).withWarning())
+	f.add(countedEffect(len(restored), "was", "were", "undecided in the backup, and may have ended differently in the old cluster. Compare with the providers first.").withWarning())
+	f.add(countedEffect(len(unfinished), "restored transaction has", "restored transactions have", "not ended, and will stay listed.").listing(unfinished, idLink))
+	f.add(countedEffect(len(holding), "has", "have", "after-commit actions on hold.").withWarning())
 	if len(holding) > 0 {
-		f.Questions = []question{heldActions}
+		f.Questions = []question{heldActionsQuestion}
 	}
 	return view{Title: f.Button, Data: f}, nil
 }
 
-func resolve(ctx context.Context, v *visit) (t told, err error) {
+func resolve(ctx context.Context, v *pageRequest) (t flash, err error) {
 	holding, afterCommit := strings.Fields(v.Typed("holding")), ""
 	if len(holding) > 0 {
-		if afterCommit, err = v.answerTo(heldActions); err != nil {
+		if afterCommit, err = v.answerTo(heldActionsQuestion); err != nil {
 			return t, err
 		}
 	}

@@ -43,8 +43,8 @@ func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != r
 // Failing reports whether the latest call failed.
 func (s serviceRow) Failing() bool { return failing(&s.Health) }
 
-// trouble returns the label for the service's most severe finding, which must not be nil.
-func (s serviceRow) trouble() string {
+// findingLabel returns the label for the service's most severe finding, which must not be nil.
+func (s serviceRow) findingLabel() string {
 	if s.finding.Kind == findings.ServiceSilent && s.Health.Cause == rm.Slow {
 		return "Slow"
 	}
@@ -52,20 +52,20 @@ func (s serviceRow) trouble() string {
 }
 
 // state returns the service's sort rank, lowest first, and the style and label of its badge.
-func (s serviceRow) state() (rank int, look, word string) {
+func (s serviceRow) state() (rank int, class, label string) {
 	switch f := s.finding; {
 	case f != nil && f.Severity == findings.Critical:
-		return 0, "stop grave", s.trouble()
+		return 0, "stop grave", s.findingLabel()
 	case f != nil && f.Severity == findings.Warning:
-		return 1, "warn care", s.trouble()
+		return 1, "warn care", s.findingLabel()
 	case s.Failing():
 		return 1, "warn care", "Failing"
 	case s.State != "active":
-		return 2, "wait", inWords(s.State)
+		return 2, "wait", codeLabel(s.State)
 	case s.Health.Cause == rm.InProgress:
 		return 2, "run", "Working"
 	case f != nil:
-		return 2, "note", s.trouble()
+		return 2, "note", s.findingLabel()
 	case s.Health.Answered.IsZero():
 		return 4, "note", "No response yet"
 	}
@@ -74,11 +74,11 @@ func (s serviceRow) state() (rank int, look, word string) {
 
 // Badge renders the service's health.
 func (s serviceRow) Badge() template.HTML {
-	_, look, word := s.state()
-	return badge(look, word)
+	_, class, label := s.state()
+	return badge(class, label)
 }
 
-func readServices(_ context.Context, v *visit) (view, error) {
+func readServices(_ context.Context, v *pageRequest) (view, error) {
 	s, err := v.snapshotWith("services")
 	if err != nil {
 		return view{}, err

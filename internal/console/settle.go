@@ -10,27 +10,27 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-var stillAnswers = question{Name: "force", Text: "The service is still responding, so it may finish this branch on its own.", Answers: []answer{
+var forceQuestion = question{Name: "force", Text: "The service is still responding, so it may finish this branch on its own.", Answers: []answer{
 	{"yes", "Settle it anyway", "Only if you know that it never will."},
 }}
 
-const decideChecked = "A client's local transaction may have committed, so look each one up in its database, then commit it or roll it back."
+const pendingCheckAdvice = "A client's local transaction may have committed, so look each one up in its database, then commit it or roll it back."
 
-func (f *form) addDebt(d *debt, branches []string) {
-	e := counted(len(branches), d.one, d.many, d.effect).listing(branches, func(branch string) template.HTML {
+func (f *form) addPending(d *pendingKind, branches []string) {
+	e := countedEffect(len(branches), d.one, d.many, d.effect).listing(branches, func(branch string) template.HTML {
 		id, _, _ := strings.Cut(branch, "/")
 		return idLink(id)
 	})
-	e.Care = d != owesRollback
+	e.Care = d != pendingRollback
 	f.add(e)
 	f.Hidden[d.Name+".branches"] = strings.Join(branches, " ")
 }
 
-func freed(keys []string) effect {
-	return counted(len(keys), "key is", "keys are", "unlocked.").listing(keys, asCode)
+func releasedKeysEffect(keys []string) effect {
+	return countedEffect(len(keys), "key is", "keys are", "unlocked.").listing(keys, asCode)
 }
 
-func previewSettle(ctx context.Context, v *visit) (view, error) {
+func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 	if v.Query.Has("id") {
 		return previewSettleBranch(ctx, v)
 	}
@@ -39,13 +39,13 @@ func previewSettle(ctx context.Context, v *visit) (view, error) {
 		return view{}, err
 	}
 	title := "Settle the transactions that " + s.Name + " left open"
-	o, err := v.owedBy(ctx, s.Name)
+	o, err := v.openWorkAt(ctx, s.Name)
 	switch {
 	case err != nil:
 		return view{}, err
-	case len(o.ids) == 0 && len(o.checked) > 0:
+	case len(o.ids) == 0 && len(o.withCheck) > 0:
 		return view{Title: title, Data: &form{
-			Lead:  "Nothing can be settled here. " + count(len(o.checked), "transaction", "transactions") + " with a check " + plural(len(o.checked), "stays", "stay") + " open. " + decideChecked,
+			Lead:  "Nothing can be settled here. " + count(len(o.withCheck), "transaction", "transactions") + " with a check " + plural(len(o.withCheck), "stays", "stay") + " open. " + pendingCheckAdvice,
 			First: markup(`<a href="%s">See the undecided transactions</a>`, link("transactions", "state", "active", "service", s.Name)),
 		}}, nil
 	case len(o.ids) == 0:
@@ -62,26 +62,26 @@ func previewSettle(ctx context.Context, v *visit) (view, error) {
 		Button: "Settle " + count(len(o.ids), "transaction", "transactions"), Final: true, Hidden: map[string]string{},
 	}
 	if o.more {
-		f.Lead += moreThanFit
+		f.Lead += truncatedNotice
 	}
 	keys, waiters := heldBy(locks.Locks, o.ids)
-	free := freed(keys)
+	free := releasedKeysEffect(keys)
 	if locks.NextPageToken != "" {
 		free.Text = "or more keys are unlocked."
 	}
 	f.add(free)
-	f.add(counted(len(waiters), "other transaction stops", "other transactions stop", "waiting for them."))
-	var owed []string
-	for _, d := range debts {
-		f.addDebt(d, o.branches[d])
-		owed = append(owed, o.branches[d]...)
-		if d == owesRollback { // the service was never sent a commit for these
+	f.add(countedEffect(len(waiters), "other transaction stops", "other transactions stop", "waiting for them."))
+	var work []string
+	for _, d := range pendingKinds {
+		f.addPending(d, o.branches[d])
+		work = append(work, o.branches[d]...)
+		if d == pendingRollback { // the service was never sent a commit for these
 			f.Hidden[d.Name] = "rolled_back"
 		} else if len(o.branches[d]) > 0 {
 			f.Questions = append(f.Questions, d.question)
 		}
 	}
-	v.addPayloads(ctx, f, owed)
+	v.addPayloads(ctx, f, work)
 	var undecided []string
 	for _, state := range undecidedStates {
 		f.Hidden[state] = strings.Join(o.undecided[state], " ")
@@ -94,17 +94,17 @@ func previewSettle(ctx context.Context, v *visit) (view, error) {
 			f.First = markup(why+` <a href="%s">Remove the service first…</a>`, v.Form("remove", "service", s.Name))
 		}
 	}
-	f.add(counted(len(undecided), "undecided transaction that needs this service is", "undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
-	f.add(counted(len(o.checked), "transaction with a check stays", "transactions with a check stay", "open. "+decideChecked).listing(o.checked, idLink).withCare())
+	f.add(countedEffect(len(undecided), "undecided transaction that needs this service is", "undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
+	f.add(countedEffect(len(o.withCheck), "transaction with a check stays", "transactions with a check stay", "open. "+pendingCheckAdvice).listing(o.withCheck, idLink).withWarning())
 	return view{Title: title, Data: f}, nil
 }
 
-func previewSettleBranch(ctx context.Context, v *visit) (view, error) {
-	t, b, err := v.namedBranch(ctx)
+func previewSettleBranch(ctx context.Context, v *pageRequest) (view, error) {
+	t, b, err := v.queriedBranch(ctx)
 	if err != nil {
 		return view{}, err
 	}
-	title, d := "Settle a branch of "+b.Service, debtOf(t, b)
+	title, d := "Settle a branch of "+b.Service, pendingKindOf(t, b)
 	switch {
 	case d == nil && t.Terminal():
 		return nothingToDo(title, "This branch has already ended.")
@@ -115,17 +115,17 @@ func previewSettleBranch(ctx context.Context, v *visit) (view, error) {
 		Lead:   "Use this for a branch that its service will never finish. Assent stops waiting for it and records the outcome that you choose.",
 		Button: "Settle this branch", Final: true, Hidden: map[string]string{}, Questions: []question{d.question},
 	}
-	trial := wire.Settlement{Outcome: d.Answers[0].Value, Reason: "preview", DryRun: true}
-	after, err := v.api.Settle(ctx, t.ID, b.ID, trial)
-	if trial.Force = refusedAs(err, reason.StillAnswers); trial.Force {
-		f.Questions = append(f.Questions, stillAnswers)
-		after, err = v.api.Settle(ctx, t.ID, b.ID, trial)
+	dryRun := wire.Settlement{Outcome: d.Answers[0].Value, Reason: "preview", DryRun: true}
+	after, err := v.api.Settle(ctx, t.ID, b.ID, dryRun)
+	if dryRun.Force = hasReason(err, reason.StillAnswers); dryRun.Force {
+		f.Questions = append(f.Questions, forceQuestion)
+		after, err = v.api.Settle(ctx, t.ID, b.ID, dryRun)
 	}
-	if err != nil && !refusedAs(err, reason.NotDecided) { // settleBranch rolls back a one-phase transaction first
+	if err != nil && !hasReason(err, reason.NotDecided) { // settleBranch rolls back a one-phase transaction first
 		return view{}, err
 	}
-	f.add(freed(after.Releases))
-	f.addDebt(d, []string{t.ID + "/" + b.ID})
+	f.add(releasedKeysEffect(after.Releases))
+	f.addPending(d, []string{t.ID + "/" + b.ID})
 	f.addPayload(t.ID, b)
 	if (branch{b}).Doubtful() {
 		f.First = markup("Look up the Idempotency-Key <code>%s</code> at the provider first: an earlier attempt may have taken effect.", t.ID+"/"+b.ID+"/do")
@@ -133,9 +133,9 @@ func previewSettleBranch(ctx context.Context, v *visit) (view, error) {
 	return view{Title: title, Data: f}, nil
 }
 
-func settle(ctx context.Context, v *visit) (t told, err error) {
-	outcomes := map[*debt]string{}
-	for _, d := range debts {
+func settle(ctx context.Context, v *pageRequest) (t flash, err error) {
+	outcomes := map[*pendingKind]string{}
+	for _, d := range pendingKinds {
 		if v.Typed(d.Name+".branches") != "" {
 			if outcomes[d], err = v.answerTo(d.question); err != nil {
 				return t, err
@@ -148,7 +148,7 @@ func settle(ctx context.Context, v *visit) (t told, err error) {
 			return t, err
 		}
 	}
-	for _, d := range debts {
+	for _, d := range pendingKinds {
 		if outcomes[d] != postponed {
 			settled += v.forEach(ctx, strings.Fields(v.Typed(d.Name+".branches")), &t, func(id, branch string) error {
 				return v.settleBranch(ctx, id, branch, d, outcomes[d])
@@ -161,17 +161,17 @@ func settle(ctx context.Context, v *visit) (t told, err error) {
 	}
 	t.Text += "."
 	if service != "" {
-		t.More = v.stillLocked(ctx, service)
+		t.More = v.remainingWork(ctx, service)
 	}
 	return t, nil
 }
 
-func (v *visit) settleBranch(ctx context.Context, id, branch string, d *debt, outcome string) error {
-	s := wire.Settlement{Outcome: outcome, Reason: v.Typed("reason"), Force: v.Typed(stillAnswers.Name) == "yes"}
+func (v *pageRequest) settleBranch(ctx context.Context, id, branch string, d *pendingKind, outcome string) error {
+	s := wire.Settlement{Outcome: outcome, Reason: v.Typed("reason"), Force: v.Typed(forceQuestion.Name) == "yes"}
 	_, err := v.api.Settle(ctx, id, branch, s)
 	// An undecided one-phase transaction must be rolled back before it can be settled. The rollback only has
 	// to reach the log, so wait briefly and retry with a growing timeout.
-	for wait := 100 * time.Millisecond; d == owesDecision && refusedAs(err, reason.NotDecided) && wait < 2*rollbackPatience; wait *= 2 {
+	for wait := 100 * time.Millisecond; d == pendingDecision && hasReason(err, reason.NotDecided) && wait < 2*rollbackTimeout; wait *= 2 {
 		_, _ = v.rollBackWithin(ctx, id, wait) // the next Settle reveals whether this took effect
 		_, err = v.api.Settle(ctx, id, branch, s)
 	}
@@ -180,7 +180,7 @@ func (v *visit) settleBranch(ctx context.Context, id, branch string, d *debt, ou
 
 // abortUndecided rolls back the undecided transactions listed in the form and returns how many succeeded.
 // They would otherwise acquire the freed locks and get stuck on the same service.
-func (v *visit) abortUndecided(ctx context.Context, service string, t *told) (n int, err error) {
+func (v *pageRequest) abortUndecided(ctx context.Context, service string, t *flash) (n int, err error) {
 	s, err := v.api.Service(ctx, service)
 	if err != nil {
 		return 0, err
@@ -197,10 +197,10 @@ func (v *visit) abortUndecided(ctx context.Context, service string, t *told) (n 
 			} else if pendingCheck(&open) != nil {
 				return reason.New(reason.NotDecided, "look up its client's local transaction, then decide it on its page", "it has a check, so it was not rolled back")
 			}
-			aborted, err := v.rollBackWithin(ctx, id, rollbackPatience)
+			aborted, err := v.rollBackWithin(ctx, id, rollbackTimeout)
 			for _, b := range aborted.Branches {
-				if err == nil && b.Service == service && debtOf(&aborted, &b) == owesRollback {
-					err = v.settleBranch(ctx, id, b.ID, owesRollback, "rolled_back")
+				if err == nil && b.Service == service && pendingKindOf(&aborted, &b) == pendingRollback {
+					err = v.settleBranch(ctx, id, b.ID, pendingRollback, "rolled_back")
 				}
 			}
 			return err
@@ -209,14 +209,14 @@ func (v *visit) abortUndecided(ctx context.Context, service string, t *told) (n 
 	return n, nil
 }
 
-// stillLocked returns a message that says what is still open at the service, or "" if that cannot be read.
-func (v *visit) stillLocked(ctx context.Context, service string) string {
-	o, err := v.owedBy(ctx, service)
+// remainingWork returns a message that says what is still open at the service, or "" if that cannot be read.
+func (v *pageRequest) remainingWork(ctx context.Context, service string) string {
+	o, err := v.openWorkAt(ctx, service)
 	switch {
 	case err != nil:
 		return ""
-	case len(o.ids) == 0 && len(o.checked) > 0:
-		return count(len(o.checked), "transaction with a check is", "transactions with a check are") + " still open at " + service + ". " + decideChecked
+	case len(o.ids) == 0 && len(o.withCheck) > 0:
+		return count(len(o.withCheck), "transaction with a check is", "transactions with a check are") + " still open at " + service + ". " + pendingCheckAdvice
 	case len(o.ids) == 0:
 		return "The locks are released, and nothing is open at " + service + ". Next, check the data and resolve what you settled."
 	}

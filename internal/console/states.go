@@ -12,13 +12,13 @@ import (
 
 // badge renders a state as a shape and a label, with the CSS classes in look. Only unhealthy states have a
 // color.
-func badge(look, word string) template.HTML {
-	return markup(`<span class="is %s">%s</span>`, look, word)
+func badge(class, label string) template.HTML {
+	return markup(`<span class="is %s">%s</span>`, class, label)
 }
 
-// inWords turns ROLLED_BACK and rolled_back into "Rolled back".
-func inWords(code string) string {
-	return capital(strings.ToLower(strings.ReplaceAll(code, "_", " ")))
+// codeLabel turns ROLLED_BACK and rolled_back into "Rolled back".
+func codeLabel(code string) string {
+	return capitalize(strings.ToLower(strings.ReplaceAll(code, "_", " ")))
 }
 
 // branch adds methods that describe a branch's status to wire.Branch.
@@ -52,28 +52,28 @@ func (b branch) openHazard() bool { return b.State == "hazard" && b.Resolution =
 
 // Badge renders the branch's state.
 func (b branch) Badge() template.HTML {
-	look := "off"
+	class := "off"
 	switch {
 	case b.openHazard():
-		look = "stop grave"
+		class = "stop grave"
 	case b.State == "hazard":
 		return badge("done", "Hazard, resolved")
 	case b.Fails():
-		look = "wait grave"
+		class = "wait grave"
 	case b.InProgress():
 		return badge("run", "In progress")
 	case b.Owes():
-		look = "run"
+		class = "run"
 	case b.State == "waiting", b.State == "held", b.State == "prepared":
-		look = "wait"
+		class = "wait"
 	case b.State == "committed", b.State == "done", b.State == "read_only":
-		look = "done"
+		class = "done"
 	}
-	return badge(look, inWords(b.State))
+	return badge(class, codeLabel(b.State))
 }
 
-// standing describes a transaction's status and the reason for it.
-type standing struct {
+// statusSummary describes a transaction's status and the reason for it.
+type statusSummary struct {
 	*wire.Transaction
 	Badge   template.HTML
 	Why     string       // one-line summary
@@ -81,24 +81,24 @@ type standing struct {
 	Awaited *wire.Branch // the branch whose response is outstanding, or nil
 }
 
-var hazardWords = map[string]string{
+var hazardLabels = map[string]string{
 	"unknown":     " has no record of its branch",
 	"committed":   " committed instead of rolling back",
 	"rolled_back": " rolled back instead of committing",
 }
 
-func standingOf(t *wire.Transaction) standing {
-	s := standing{Transaction: t}
+func summarizeStatus(t *wire.Transaction) statusSummary {
+	s := statusSummary{Transaction: t}
 	if b := firstBranch(t, branch.openHazard); t.Hazard && b != nil {
-		s.Badge, s.Why, s.Said = badge("stop grave", "Hazard"), b.Service+hazardWords[b.Hazard], b.LastError
+		s.Badge, s.Why, s.Said = badge("stop grave", "Hazard"), b.Service+hazardLabels[b.Hazard], b.LastError
 		if findings.Doubtful(b) {
 			s.Why = "Aborted, but " + b.Service + " may have executed its action"
 		}
 		return s
 	}
-	look := "run"
+	class := "run"
 	if s.Awaited = firstBranch(t, branch.Fails); s.Awaited != nil {
-		look, s.Said = "wait grave", s.Awaited.LastError
+		class, s.Said = "wait grave", s.Awaited.LastError
 	} else {
 		s.Awaited = firstBranch(t, branch.Owes)
 	}
@@ -108,7 +108,7 @@ func standingOf(t *wire.Transaction) standing {
 	}
 	switch b := s.Awaited; {
 	case t.WaitsFor != nil:
-		look, s.Why, s.Said = "wait", "Waiting for a key", t.WaitsFor.Key
+		class, s.Why, s.Said = "wait", "Waiting for a key", t.WaitsFor.Key
 	case b != nil && (branch{b}).InProgress():
 		s.Why = b.Service + " is working on its action"
 	case b != nil && b.State == "doubted":
@@ -127,17 +127,17 @@ func standingOf(t *wire.Transaction) standing {
 		s.Badge, s.Why = badge("stop grave", "Hazard"), decision+", but the old cluster may have ended it differently"
 		return s
 	case t.Abort != nil:
-		look, s.Why, s.Said = "off", "Aborted: "+abortWords(t.Abort), t.Abort.Message
+		class, s.Why, s.Said = "off", "Aborted: "+abortText(t.Abort), t.Abort.Message
 	case t.Terminal() && firstBranch(t, func(b branch) bool { return b.State == "waiting" }) != nil:
-		look, s.Why = "done", "Committed, with actions still to run"
+		class, s.Why = "done", "Committed, with actions still to run"
 	case t.Terminal():
-		look, s.Why = "done", decision
+		class, s.Why = "done", decision
 	case t.Interactive && t.State == "active":
 		s.Why = "Waiting for its client"
 	default:
 		s.Why = "Running"
 	}
-	s.Badge = badge(look, inWords(t.State))
+	s.Badge = badge(class, codeLabel(t.State))
 	return s
 }
 
@@ -160,10 +160,10 @@ func pendingCheck(t *wire.Transaction) *wire.Branch {
 }
 
 // Check returns the transaction's pending check, or nil.
-func (s standing) Check() *wire.Branch { return pendingCheck(s.Transaction) }
+func (s statusSummary) Check() *wire.Branch { return pendingCheck(s.Transaction) }
 
 // Services lists the first few of the transaction's services, in alphabetical order.
-func (s standing) Services() string {
+func (s statusSummary) Services() string {
 	const few = 3
 	var names []string
 	for i := range s.Branches {
@@ -198,7 +198,7 @@ var abortReasons = []struct {
 	{reason.PreparedTooLong, "it was prepared for too long"},
 }
 
-func abortWords(a *wire.Abort) string {
+func abortText(a *wire.Abort) string {
 	for _, r := range abortReasons {
 		if r.code != a.Reason {
 			continue

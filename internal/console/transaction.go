@@ -6,7 +6,7 @@ import (
 )
 
 type transactionDetail struct {
-	standing
+	statusSummary
 	Timeline timeline
 	Parts    []branchDetail // failing branches and open hazards first
 	Behind   int            // number of transactions that wait for this one, directly or indirectly
@@ -18,7 +18,7 @@ type branchDetail struct {
 	Message bool // an after-commit action that has not been delivered
 }
 
-func readTransaction(ctx context.Context, v *visit) (view, error) {
+func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	id := v.Query.Get("id")
 	if !fullID.MatchString(id) { // redirect, so that refreshes do not search again
 		id, err := v.completeID(ctx, id)
@@ -28,16 +28,16 @@ func readTransaction(ctx context.Context, v *visit) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	d := &transactionDetail{standing: standingOf(&t), Timeline: timelineOf(&t, v.Now)}
+	d := &transactionDetail{statusSummary: summarizeStatus(&t), Timeline: timelineOf(&t, v.Now)}
 	if t.Ended.IsZero() || t.Hazard {
 		if w := forestOf(v.snapshot.Waits.Locks).byID[t.ID]; w != nil {
 			d.Behind = w.Behind
 		}
 	}
-	var well []branchDetail
+	var healthy []branchDetail
 	used := 0
 	for i := range t.Branches {
-		b := branchDetail{branch: branch{&t.Branches[i]}, Message: debtOf(&t, &t.Branches[i]) == owesAction}
+		b := branchDetail{branch: branch{&t.Branches[i]}, Message: pendingKindOf(&t, &t.Branches[i]) == pendingAction}
 		add := func(name string, values ...[]byte) {
 			if value := valueOf(name, &used, values...); value.Text != "" || value.Cut {
 				b.Values = append(b.Values, value)
@@ -49,11 +49,11 @@ func readTransaction(ctx context.Context, v *visit) (view, error) {
 		if b.Fails() || b.openHazard() {
 			d.Parts = append(d.Parts, b)
 		} else {
-			well = append(well, b)
+			healthy = append(healthy, b)
 		}
 	}
-	d.Parts = slices.Concat(d.Parts, well)
-	return view{Title: "Transaction " + idEnd(t.ID), Data: d}, nil
+	d.Parts = slices.Concat(d.Parts, healthy)
+	return view{Title: "Transaction " + idSuffix(t.ID), Data: d}, nil
 }
 
-func idEnd(id string) string { return "…" + id[max(len(id)-8, 0):] }
+func idSuffix(id string) string { return "…" + id[max(len(id)-8, 0):] }

@@ -21,7 +21,7 @@ var (
 const searchedPages = 3
 
 // completeID expands the short id in text to a full id. It fails unless exactly one transaction matches.
-func (v *visit) completeID(ctx context.Context, text string) (string, error) {
+func (v *pageRequest) completeID(ctx context.Context, text string) (string, error) {
 	m := shortID.FindStringSubmatch(strings.ToLower(text))
 	if m == nil {
 		return "", reason.New(reason.InvalidID, "paste one id, its last 8 characters, an Idempotency-Key or a link", "%.60q is not a valid transaction id", text)

@@ -48,9 +48,9 @@ func timelineOf(t *wire.Transaction, now time.Time) timeline {
 	}
 	add := func(b bar, from, to time.Time) {
 		const thinnest = 0.6
-		length := span(to.Sub(from))
+		length := formatDuration(to.Sub(from))
 		if to.IsZero() {
-			to, length = end, span(end.Sub(from))+" so far"
+			to, length = end, formatDuration(end.Sub(from))+" so far"
 		}
 		x := min(place(from), 100-thinnest)
 		b.X, b.Width, b.Length = fmt.Sprintf("%.1f%%", x), fmt.Sprintf("%.1f%%", max(place(to)-x, thinnest)), cmp.Or(b.Length, length)
@@ -84,7 +84,7 @@ func timelineOf(t *wire.Transaction, now time.Time) timeline {
 		case t.Ended.IsZero(), b.Action != "":
 			add(bar{Service: b.Service, Length: "responded"}, from, from)
 		default:
-			add(bar{Service: b.Service, Look: "within", Length: "within " + span(t.Ended.Sub(from))}, from, t.Ended)
+			add(bar{Service: b.Service, Look: "within", Length: "within " + formatDuration(t.Ended.Sub(from))}, from, t.Ended)
 		}
 	}
 	return l

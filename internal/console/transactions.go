@@ -34,22 +34,22 @@ var ageOptions = []option{{"", "Any age"}, {"10s", "10 s"}, {"1m", "1 min"}, {"1
 var reasonOptions = func() []option {
 	list := []option{{"", "Any or none"}}
 	for _, r := range abortReasons {
-		list = append(list, option{string(r.code), inWords(string(r.code))})
+		list = append(list, option{string(r.code), codeLabel(string(r.code))})
 	}
 	return list
 }()
 
-// including returns list with an option for value, adding one if necessary. The URL may contain a value that
+// withOption returns list with an option for value, adding one if necessary. The URL may contain a value that
 // the list does not offer, and the page must show every active filter.
-func including(list []option, value string) []option {
+func withOption(list []option, value string) []option {
 	if slices.ContainsFunc(list, func(o option) bool { return o.Value == value }) {
 		return list
 	}
-	return append(slices.Clone(list), option{value, inWords(value)})
+	return append(slices.Clone(list), option{value, codeLabel(value)})
 }
 
 func optionTags(list []option, chosen string) (tags template.HTML) {
-	for _, o := range including(list, chosen) {
+	for _, o := range withOption(list, chosen) {
 		selected := ""
 		if o.Value == chosen {
 			selected = " selected"
@@ -64,11 +64,11 @@ type transactionList struct {
 	States        []option
 	Ages, Reasons template.HTML
 	Filtered      bool
-	Rows          []standing
+	Rows          []statusSummary
 	Pager         pager
 }
 
-func readTransactions(ctx context.Context, v *visit) (view, error) {
+func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 	q := wire.ListQuery{
 		Service: v.Query.Get("service"), Reason: v.Query.Get("reason"),
 		PageToken: v.Query.Get("after"), PageSize: rowsPerPage,
@@ -99,19 +99,19 @@ func readTransactions(ctx context.Context, v *visit) (view, error) {
 		return view{}, err
 	}
 	d := &transactionList{
-		State: state, States: including(stateOptions, state), Ages: optionTags(ageOptions, age), Reasons: optionTags(reasonOptions, q.Reason),
+		State: state, States: withOption(stateOptions, state), Ages: optionTags(ageOptions, age), Reasons: optionTags(reasonOptions, q.Reason),
 		Filtered: q.Service+q.Reason+age != "",
 		Pager:    v.pager(number(len(found.Transactions))+" on this page, "+order, found.NextPageToken),
 	}
 	for i := range found.Transactions {
-		d.Rows = append(d.Rows, standingOf(&found.Transactions[i]))
+		d.Rows = append(d.Rows, summarizeStatus(&found.Transactions[i]))
 	}
 	return view{Title: "Transactions", Data: d}, nil
 }
 
 // openTransactions merges the lists of the three open states. It reads them in the order in which a
 // transaction passes through them. If a transaction advances between reads, its latest state is kept.
-func (v *visit) openTransactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+func (v *pageRequest) openTransactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
 	var all []wire.Transaction
 	more := false
 	for _, q.State = range []string{"active", "preparing", "in_doubt"} {

@@ -9,7 +9,7 @@ import (
 )
 
 // nextLeader returns the shard that the query names, and a question that offers its possible new leaders.
-func (v *visit) nextLeader(ctx context.Context) (shard uint32, q question, err error) {
+func (v *pageRequest) nextLeader(ctx context.Context) (shard uint32, q question, err error) {
 	c, err := v.api.Cluster(ctx)
 	if err != nil {
 		return 0, q, err
@@ -30,7 +30,7 @@ func (v *visit) nextLeader(ctx context.Context) (shard uint32, q question, err e
 	return 0, q, reason.New(reason.NotFound, "choose one on the Cluster page", "the cluster has no shard %.20q", v.Query.Get("shard"))
 }
 
-func previewTransfer(ctx context.Context, v *visit) (view, error) {
+func previewTransfer(ctx context.Context, v *pageRequest) (view, error) {
 	shard, q, err := v.nextLeader(ctx)
 	if err != nil {
 		return view{}, err
@@ -46,14 +46,14 @@ func previewTransfer(ctx context.Context, v *visit) (view, error) {
 	}}, nil
 }
 
-func transfer(ctx context.Context, v *visit) (told, error) {
+func transfer(ctx context.Context, v *pageRequest) (flash, error) {
 	shard, q, err := v.nextLeader(ctx)
 	if err != nil {
-		return told{}, err
+		return flash{}, err
 	}
 	to, err := v.answerTo(q)
 	if err == nil {
 		_, err = v.api.TransferShard(ctx, shard, to)
 	}
-	return told{Text: fmt.Sprintf("You transferred leadership of shard %d to %s.", shard, to)}, err
+	return flash{Text: fmt.Sprintf("You transferred leadership of shard %d to %s.", shard, to)}, err
 }

@@ -16,21 +16,21 @@ const (
 type waitList struct {
 	Waiting, Roots int
 	Partial        bool // more keys have waiters than a snapshot reads
-	Trees          []*twig
+	Trees          []*waitNode
 	Graph          graph
 	Pager          pager
 }
 
-// twig is a waiter with the part of its subtree that the page shows.
-type twig struct {
+// waitNode is a waiter with the part of its subtree that the page shows.
+type waitNode struct {
 	*waiter
-	For      string    // time since waiter.Since, formatted
-	Standing *standing // set only for a root whose transaction could be read
-	Twigs    []*twig
+	For      string         // time since waiter.Since, formatted
+	Standing *statusSummary // set only for a root whose transaction could be read
+	Children []*waitNode
 	More     int // number of omitted children and their descendants
 }
 
-func readWaits(ctx context.Context, v *visit) (view, error) {
+func readWaits(ctx context.Context, v *pageRequest) (view, error) {
 	s, err := v.snapshotWith("waits")
 	if err != nil {
 		return view{}, err
@@ -38,7 +38,7 @@ func readWaits(ctx context.Context, v *visit) (view, error) {
 	f := forestOf(s.Waits.Locks)
 	roots, widest := f.roots, maxChildren
 	if service := v.Query.Get("service"); service != "" {
-		roots = slices.DeleteFunc(roots, func(w *waiter) bool { return !w.touches(service, v.Query.Get("key")) })
+		roots = slices.DeleteFunc(roots, func(w *waiter) bool { return !w.waitsAt(service, v.Query.Get("key")) })
 	}
 	d := &waitList{Partial: s.Waits.NextPageToken != ""}
 	if id := v.Query.Get("behind"); id == "" {
@@ -61,7 +61,7 @@ func readWaits(ctx context.Context, v *visit) (view, error) {
 	d.Trees = v.prune(roots, widest)
 	for _, root := range d.Trees {
 		if t, err := v.api.Transaction(ctx, root.ID); err == nil { // the tree is useful even if this fails
-			root.Standing = new(standingOf(&t))
+			root.Standing = new(summarizeStatus(&t))
 		}
 	}
 	d.Graph = graphOf(d.Trees)
@@ -69,26 +69,26 @@ func readWaits(ctx context.Context, v *visit) (view, error) {
 }
 
 // prune selects the waiters to show. It goes breadth first, so that the first tree cannot fill the page.
-func (v *visit) prune(roots []*waiter, widest int) (trees []*twig) {
-	room := maxShown
-	show := func(w *waiter) *twig {
-		room--
-		return &twig{waiter: w, For: span(v.Now.Sub(w.Since))}
+func (v *pageRequest) prune(roots []*waiter, maxWidth int) (trees []*waitNode) {
+	budget := maxShown
+	show := func(w *waiter) *waitNode {
+		budget--
+		return &waitNode{waiter: w, For: formatDuration(v.Now.Sub(w.Since))}
 	}
 	for _, w := range roots {
 		trees = append(trees, show(w))
 	}
 	for depth, layer := 1, trees; len(layer) > 0; depth++ {
-		var next []*twig
+		var next []*waitNode
 		for _, t := range layer {
 			for i, c := range t.children {
-				if i < widest && depth <= maxDepth && room > 0 {
-					t.Twigs = append(t.Twigs, show(c))
+				if i < maxWidth && depth <= maxDepth && budget > 0 {
+					t.Children = append(t.Children, show(c))
 				} else {
 					t.More += 1 + c.Behind
 				}
 			}
-			next = append(next, t.Twigs...)
+			next = append(next, t.Children...)
 		}
 		layer = next
 	}

@@ -46,7 +46,7 @@ func forestOf(locks []wire.Lock) forest {
 		for at := len(l.Holders); at < len(line); at++ {
 			w := get(&line[at])
 			w.Lock, w.Since = l, cmp.Or(line[at].Since, w.Since)
-			if h := inTheWay(&line[at], line[:at]); h != nil {
+			if h := firstConflict(&line[at], line[:at]); h != nil {
 				w.parent = get(h)
 			}
 		}
@@ -65,13 +65,13 @@ func forestOf(locks []wire.Lock) forest {
 		parent := cmp.Or(w.parent, top)
 		parent.children = append(parent.children, w)
 	}
-	top.weigh()
+	top.countBlocked()
 	f.roots = top.children
 	return f
 }
 
-// inTheWay returns the first other transaction in ahead whose lock mode conflicts with that of w, or nil.
-func inTheWay(w *wire.LockHolder, ahead []wire.LockHolder) *wire.LockHolder {
+// firstConflict returns the first other transaction in ahead whose lock mode conflicts with that of w, or nil.
+func firstConflict(w *wire.LockHolder, ahead []wire.LockHolder) *wire.LockHolder {
 	wanted, _ := lock.ParseMode(w.Mode)
 	for i := range ahead {
 		if mode, _ := lock.ParseMode(ahead[i].Mode); ahead[i].Transaction != w.Transaction && !lock.Compatible(wanted, mode) {
@@ -81,19 +81,19 @@ func inTheWay(w *wire.LockHolder, ahead []wire.LockHolder) *wire.LockHolder {
 	return nil
 }
 
-func (w *waiter) weigh() {
+func (w *waiter) countBlocked() {
 	for _, c := range w.children {
-		c.weigh()
+		c.countBlocked()
 		w.Behind += 1 + c.Behind
 	}
 	slices.SortStableFunc(w.children, func(a, b *waiter) int { return cmp.Compare(b.Behind, a.Behind) })
 }
 
-// touches reports whether w or one of its descendants waits for a lock at the service. If key is not empty,
+// waitsAt reports whether w or one of its descendants waits for a lock at the service. If key is not empty,
 // the lock must be for that key.
-func (w *waiter) touches(service, key string) bool {
+func (w *waiter) waitsAt(service, key string) bool {
 	if l := w.Lock; l != nil && l.Service == service && (key == "" || key == cmp.Or(l.Key, wire.WholeService)) {
 		return true
 	}
-	return slices.ContainsFunc(w.children, func(c *waiter) bool { return c.touches(service, key) })
+	return slices.ContainsFunc(w.children, func(c *waiter) bool { return c.waitsAt(service, key) })
 }

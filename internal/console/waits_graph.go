@@ -22,7 +22,7 @@ type box struct {
 	Look, Name, Text, Link string
 }
 
-func graphOf(trees []*twig) graph {
+func graphOf(trees []*waitNode) graph {
 	var g graph
 	y := graphMargin
 	for _, t := range trees {
@@ -32,8 +32,8 @@ func graphOf(trees []*twig) graph {
 }
 
 // draw places t and its subtree at (x, y) and returns the y coordinate of the next free row.
-func (g *graph) draw(t *twig, x, y int) int {
-	b := box{X: x, Y: y, Name: idEnd(t.ID), Text: "waiting " + t.For, Link: link("transaction", "id", t.ID)}
+func (g *graph) draw(t *waitNode, x, y int) int {
+	b := box{X: x, Y: y, Name: idSuffix(t.ID), Text: "waiting " + t.For, Link: link("transaction", "id", t.ID)}
 	if t.Lock == nil {
 		b.Look, b.Text = "first", "blocks "+number(t.Behind)
 	}
@@ -42,7 +42,7 @@ func (g *graph) draw(t *twig, x, y int) int {
 	}
 	g.add(b)
 	next := y
-	for _, c := range t.Twigs {
+	for _, c := range t.Children {
 		g.connect(b, next)
 		next = g.draw(c, x+layerStep, next)
 	}

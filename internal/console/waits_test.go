@@ -64,9 +64,9 @@ func TestAnyWaitsAreDrawn(t *testing.T) {
 		for _, w := range f.roots[shown:] {
 			counted += 1 + w.Behind
 		}
-		trees := new(visit).prune(f.roots[:shown], maxChildren)
+		trees := new(pageRequest).prune(f.roots[:shown], maxChildren)
 		g := graphOf(trees)
-		for ; len(trees) > 0; trees = append(trees[1:], trees[0].Twigs...) {
+		for ; len(trees) > 0; trees = append(trees[1:], trees[0].Children...) {
 			counted += 1 + trees[0].More
 		}
 		if counted != len(f.byID) || len(g.Boxes) > 2*maxShown {

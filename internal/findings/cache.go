@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	keptFor  = time.Second
-	patience = 2 * time.Second // bounds a snapshot; a shard without a leader would block a list forever
+	snapshotTTL     = time.Second
+	snapshotTimeout = 2 * time.Second // bounds a snapshot; a shard without a leader would block a list forever
 )
 
 // Cache shares snapshots among callers. It takes them only on demand and, unless Expire is called, at most
@@ -29,10 +29,10 @@ func NewCache(source Source) *Cache { return &Cache{source: source} }
 func (c *Cache) Get() *Snapshot {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.latest == nil || time.Since(c.latest.At) >= keptFor {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+	if c.latest == nil || time.Since(c.latest.At) >= snapshotTTL {
+		ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 		defer cancel()
-		c.latest = take(ctx, c.source)
+		c.latest = takeSnapshot(ctx, c.source)
 	}
 	return c.latest
 }

@@ -10,7 +10,7 @@ import (
 
 func leaderless(s wire.ShardReplicas) bool { return s.Leader == "" }
 
-func showCluster(when, advice string) Way {
+func showClusterRemedy(when, advice string) Way {
 	return Way{Case: when, Advice: advice, Command: "assent cluster status", Action: ShowCluster}
 }
 
@@ -21,14 +21,14 @@ func (s *Snapshot) vitalsOf(member string) wire.Vitals {
 	return wire.Vitals{}
 }
 
-// ofCluster returns the findings about leaders and members. A down node that votes in a leaderless shard is
+// clusterFindings returns the findings about leaders and members. A down node that votes in a leaderless shard is
 // reported as part of the NoLeader finding instead of separately.
-func (s *Snapshot) ofCluster() (all []Finding) {
-	var lacking []string
+func (s *Snapshot) clusterFindings() (all []Finding) {
+	var missing []string
 	for _, m := range s.Cluster.Members {
 		needed := m.State == "down" && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool { return leaderless(r) && slices.Contains(r.Voters, m.ID) })
 		if needed {
-			lacking = append(lacking, m.Name)
+			missing = append(missing, m.Name)
 		}
 		switch {
 		case s.vitalsOf(m.ID).Diverged:
@@ -39,7 +39,7 @@ func (s *Snapshot) ofCluster() (all []Finding) {
 	}
 	switch {
 	case slices.ContainsFunc(s.Cluster.Shards, leaderless):
-		all = append(all, s.noLeader(lacking))
+		all = append(all, s.noLeader(missing))
 	case len(s.Missing) > 0:
 		all = append(all, s.incomplete())
 	}
@@ -55,7 +55,7 @@ func (s *Snapshot) noLeader(down []string) Finding {
 	}
 	n := len(shards)
 	f := Finding{
-		Kind: NoLeader, Severity: Critical, Cause: fmt.Sprintf("%s %s %s no leader", plural(n, "Shard", "Shards"), listed(shards), plural(n, "has", "have")),
+		Kind: NoLeader, Severity: Critical, Cause: fmt.Sprintf("%s %s %s no leader", plural(n, "Shard", "Shards"), joinNames(shards), plural(n, "has", "have")),
 		Affected: []Affected{
 			{Text: "Transactions on a leaderless shard cannot begin or end, and their keys stay locked."},
 			{Text: "Services, waits and hazards cannot be read, so there may be other problems."},
@@ -64,10 +64,10 @@ func (s *Snapshot) noLeader(down []string) Finding {
 		Outlook:     "A leader is elected within seconds once a quorum of voters can reach each other.",
 	}
 	if n := len(down); n > 0 {
-		f.Cause += ": " + listed(down) + plural(n, " is down", " are down")
+		f.Cause += ": " + joinNames(down) + plural(n, " is down", " are down")
 	}
 	f.Ways = []Way{
-		showCluster("Nodes are down", "Start them with their data directories."),
+		showClusterRemedy("Nodes are down", "Start them with their data directories."),
 		{Case: "They are running", Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so query another node too."},
 		{Case: "A majority is permanently gone", Advice: "Restore the cluster from a backup.", Command: "assent restore --help"},
 	}
@@ -83,14 +83,14 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		Kind: NodeDown, Severity: Warning, Subject: target, Cause: "Node " + target + " is down", Since: s.vitalsOf(m.ID).Heard,
 		NotAffected: "No decision is lost.", Outlook: "It catches up automatically when it returns.",
 		Ways: []Way{
-			showCluster("It is down", "Start it. If it is running, check its network connection."),
+			showClusterRemedy("It is down", "Start it. If it is running, check its network connection."),
 			{Case: "It is permanently gone", Advice: "Add a new node, then remove " + target + ".", Command: "assent cluster remove " + target, Action: RemoveNode, Target: target},
 		},
 	}
 	if !f.Since.IsZero() {
 		f.Cause = "Node " + target + " has been down for " + s.age(f.Since)
 	}
-	shards, atEdge := 0, false
+	shards, atQuorumLimit := 0, false
 	for _, r := range s.Cluster.Shards {
 		if !slices.Contains(r.Voters, m.ID) {
 			continue
@@ -101,12 +101,12 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 				up++
 			}
 		}
-		shards, atEdge = shards+1, atEdge || up-1 <= len(r.Voters)/2
+		shards, atQuorumLimit = shards+1, atQuorumLimit || up-1 <= len(r.Voters)/2
 	}
 	if shards > 0 {
 		f.Affected = []Affected{{Text: count(shards, "shard") + plural(shards, " is", " are") + " missing a replica."}}
 	}
-	if atEdge {
+	if atQuorumLimit {
 		f.Affected = append(f.Affected, Affected{Text: "If one more node stops, transactions may stop too."})
 	}
 	return f
@@ -114,11 +114,11 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 
 func diverged(node string) Finding {
 	return Finding{
-		Kind: NodeDiverged, Severity: Critical, Subject: node, Cause: "The state of node " + node + " diverged from the leader's", Outlook: stays,
+		Kind: NodeDiverged, Severity: Critical, Subject: node, Cause: "The state of node " + node + " diverged from the leader's", Outlook: needsOperator,
 		Affected: []Affected{{Text: "It halted, and its replicas cannot be trusted."}},
 		Ways: []Way{
 			{Case: "Only this node diverged", Advice: "Keep its data directory and log for a bug report. Remove the node, and add one with an empty directory.", Command: "assent cluster remove " + node, Action: RemoveNode, Target: node},
-			showCluster("Several nodes diverged", "The leader may be the one that is wrong. Copy all data directories before you change anything."),
+			showClusterRemedy("Several nodes diverged", "The leader may be the one that is wrong. Copy all data directories before you change anything."),
 		},
 	}
 }
@@ -126,9 +126,9 @@ func diverged(node string) Finding {
 func (s *Snapshot) incomplete() Finding {
 	f := Finding{
 		Kind: Incomplete, Severity: Warning, Cause: "Some checks could not be completed",
-		Affected: []Affected{{Text: "The data on " + listed(s.Missing) + " is incomplete, so there may be other problems."}},
+		Affected: []Affected{{Text: "The data on " + joinNames(s.Missing) + " is incomplete, so there may be other problems."}},
 		Outlook:  "This is temporary if a node is starting or busy, or an upgrade is in progress.",
-		Ways:     []Way{showCluster("It persists", "Query another node, and check the nodes' logs.")},
+		Ways:     []Way{showClusterRemedy("It persists", "Query another node, and check the nodes' logs.")},
 	}
 	if slices.Contains(s.Missing, "cluster") {
 		f.Severity, f.Cause = Critical, "This node has not started yet"
@@ -147,7 +147,7 @@ func (s *Snapshot) unprotected() []Finding {
 		return nil
 	}
 	return []Finding{{
-		Kind: Unprotected, Severity: Warning, Cause: listed(open) + " can be reached without TLS or without authentication", Outlook: stays,
+		Kind: Unprotected, Severity: Warning, Cause: joinNames(open) + " can be reached without TLS or without authentication", Outlook: needsOperator,
 		Affected: []Affected{{Text: "Others on the network may be able to read and end transactions."}},
 		Ways: []Way{
 			{Case: "It was never protected", Advice: "Set up certificates and authentication.", Command: "assent secure init --help"},

@@ -7,18 +7,18 @@ import (
 
 const maxFindings = 200
 
-var urgency = map[Severity]int{Critical: 2, Warning: 1}
+var severityRank = map[Severity]int{Critical: 2, Warning: 1}
 
 // find derives the findings from the snapshot. They are sorted by severity, then by the number of affected
 // transactions, then by age.
 func (s *Snapshot) find() []Finding {
 	w := newWaits(s.Waits)
-	all := s.ofServices(w) // must precede ofQueues, which skips the queues that these findings explain
-	all = slices.Concat(all, s.ofQueues(w), s.ofSweeps(), s.ofHazards(), s.restored(), s.ofCluster(), s.ofNodes())
+	all := s.serviceFindings(w) // must precede queueFindings, which skips the queues that these findings explain
+	all = slices.Concat(all, s.queueFindings(w), s.sweepFindings(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
 	slices.SortStableFunc(all, func(a, b Finding) int {
-		return cmp.Or(urgency[b.Severity]-urgency[a.Severity], b.HeldUp()-a.HeldUp(), cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))
+		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.HeldUp()-a.HeldUp(), cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))
 	})
-	all = append(s.held(), all...) // listed first, because nothing progresses until the hold is released
+	all = append(s.heldActions(), all...) // listed first, because nothing progresses until the hold is released
 	return all[:min(len(all), maxFindings)]
 }
 

@@ -123,12 +123,12 @@ var cases = []struct {
 	{"signature", "critical service_refusing a", "service key a", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.SignatureRefused }},
 	{"undo", "critical undo_stuck a", "undo 212 actions", func(w *world) { w.silent(time.Hour); w.a.Health.LastError, w.a.Health.Stuck = "status 500", 212 }},
 	{"one branch", "critical not_delivered a", "disk full", func(w *world) {
-		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdue)}
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdueAfter)}
 		w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: "disk full"})
 		w.queue("a", "k", "h", "t")
 	}},
 	{"one branch that voted no", "critical not_delivered a", "disk full", func(w *world) {
-		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdue)}
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdueAfter)}
 		w.has("in_doubt", "h", wire.Branch{State: "refused", LastError: "disk full"})
 		w.queue("a", "k", "h", "t")
 	}},
@@ -172,8 +172,8 @@ var cases = []struct {
 		w.has("active", "c", wire.Branch{When: "check", State: "acting"})
 		w.has("active", "d", wire.Branch{When: "check", State: "waiting"})
 	}},
-	{"a message failed just now", "", "", func(w *world) { w.failingMessages(messageRetries-1, "status 422") }},
-	{"messages fail, others succeed", "warning message_failing a", "3 messages to a keep failing", func(w *world) { w.failingMessages(messageRetries, "status 422") }},
+	{"a message failed just now", "", "", func(w *world) { w.failingMessages(messageFailureAge-1, "status 422") }},
+	{"messages fail, others succeed", "warning message_failing a", "3 messages to a keep failing", func(w *world) { w.failingMessages(messageFailureAge, "status 422") }},
 	{"messages of a silent service", "critical service_silent a", "3 messages have not been delivered", func(w *world) { w.silent(time.Hour); w.failingMessages(time.Hour, "EOF") }},
 	{"messages beside a stuck undo", "critical undo_stuck a, warning message_failing a", "", func(w *world) { w.a.Health.Stuck = 1; w.failingMessages(time.Hour, "status 422") }},
 	{"orphans", "critical orphan a", "Branch t/2 belongs to a committed transaction. The service's in-doubt listing has 6 more.", func(w *world) {
@@ -181,8 +181,8 @@ var cases = []struct {
 			w.vitals[i].OrphanCounts, w.vitals[i].Orphans = map[string]int{"a": 7}, []wire.Orphan{{Service: "a", Transaction: "t", Branch: 2, Cause: wire.OrphanCommitted}}
 		}
 	}},
-	{"a listing failed just now", "", "", func(w *world) { w.unlisted(sweepRetries - 1) }},
-	{"a listing fails", "warning sweep_failing a", "status 404", func(w *world) { w.unlisted(sweepRetries) }},
+	{"a listing failed just now", "", "", func(w *world) { w.unlisted(sweepFailureAge - 1) }},
+	{"a listing fails", "warning sweep_failing a", "status 404", func(w *world) { w.unlisted(sweepFailureAge) }},
 	{"the listing of a silent service", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.unlisted(time.Hour) }},
 	{"exposed file", "warning file_exposed n2", "--credential: pay", func(w *world) {
 		w.vitals[1].Exposed = []wire.UnusableFile{{Flag: "--credential", Why: "pay"}}
@@ -193,7 +193,7 @@ var cases = []struct {
 	{"one slow write", "", "", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 5, 300*time.Millisecond }},
 	{"slow log", "warning log_slow n1", "300 ms", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 500, 300*time.Millisecond }},
 	{"disks", "critical disk_low n2, warning disk_low n1", "600 MiB", func(w *world) { w.vitals[0].Disk.Free, w.vitals[1].DiskLow = 600<<20, true }},
-	{"valid", "", "", func(w *world) { w.expires(renewSoon) }},
+	{"valid", "", "", func(w *world) { w.expires(expiryWarning) }},
 	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},
 	{"expired", "critical certificate_expires n1", "expired 2 h ago", func(w *world) { w.expires(-2 * time.Hour) }},
 	{"unusable file", "warning file_unusable n2", "--identities: line 3", func(w *world) {
@@ -276,7 +276,7 @@ func TestViewersShareASnapshot(t *testing.T) {
 			}
 		}
 		view(1)
-		time.Sleep(keptFor - 1)
+		time.Sleep(snapshotTTL - 1)
 		view(1)
 		time.Sleep(time.Hour)
 		view(2)

@@ -7,7 +7,7 @@
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, messages.go, sweep.go, hazards.go, restore.go, waits.go, cluster.go, nodes.go:
 //     the rules for each subject
-//   - words.go: formats numbers and durations for sentences
+//   - format.go: formats numbers and durations for sentences
 package findings
 
 import (

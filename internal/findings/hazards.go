@@ -7,8 +7,8 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// ofHazards returns one finding for each service that has branches waiting to be resolved.
-func (s *Snapshot) ofHazards() (all []Finding) {
+// hazardFindings returns one finding for each service that has branches waiting to be resolved.
+func (s *Snapshot) hazardFindings() (all []Finding) {
 	byService := map[string][]*wire.Transaction{}
 	for i := range s.hazards.Transactions {
 		t := &s.hazards.Transactions[i]
@@ -29,10 +29,10 @@ func (s *Snapshot) ofHazards() (all []Finding) {
 func Doubtful(b *wire.Branch) bool { return b.Action != "" && b.Hazard == "unknown" }
 
 func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
-	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "Manually settled branches at " + service + " are not resolved yet", Outlook: stays}
-	way := Way{Case: "Check the data", Advice: "Make sure that it matches what was settled, then record what you found.", Action: Resolve}
+	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "Manually settled branches at " + service + " are not resolved yet", Outlook: needsOperator}
+	remedy := Way{Case: "Check the data", Advice: "Make sure that it matches what was settled, then record what you found.", Action: Resolve}
 	first, differ, held := list[0], 0, false
-	var doubted []string // the Idempotency-Keys of actions whose outcome is not known
+	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known
 	for _, t := range list {
 		held = held || slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == "held" })
 		at := slices.IndexFunc(t.Branches, func(b wire.Branch) bool { return b.Service == service && b.Hazard != "" })
@@ -40,7 +40,7 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 			continue
 		}
 		if b := &t.Branches[at]; Doubtful(b) {
-			doubted = append(doubted, t.ID+"/"+b.ID+"/do")
+			inDoubt = append(inDoubt, t.ID+"/"+b.ID+"/do")
 		}
 		if differ++; differ == 1 {
 			first, f.Said = t, t.Branches[at].LastError
@@ -49,28 +49,28 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	filter, next := Filter{List: Transactions, Service: service, State: "hazard"}, s.hazards.NextPageToken
 	if differ > 0 {
 		f.Severity, f.Cause = Critical, service+" did not end "+plural(differ, "a transaction", "transactions")+" as decided"
-		f.Affected = []Affected{transactions(differ, "may", "may", "have left its data inconsistent with other services.", filter).ofPage(next)}
-		way.Case, way.Advice = "Compare the data", "Correct any differences, then record what you did."
+		f.Affected = []Affected{transactions(differ, "may", "may", "have left its data inconsistent with other services.", filter).lowerBoundIfMore(next)}
+		remedy.Case, remedy.Advice = "Compare the data", "Correct any differences, then record what you did."
 	}
 	var lookUp []Way
-	if n := len(doubted); n > 0 {
-		advice := "Look up the Idempotency-Key " + doubted[0] + plural(n, "", ", and those of the others,") + " at the provider. If the action took effect, undo it there."
+	if n := len(inDoubt); n > 0 {
+		advice := "Look up the Idempotency-Key " + inDoubt[0] + plural(n, "", ", and those of the others,") + " at the provider. If the action took effect, undo it there."
 		if n == differ {
 			f.Cause = service + " may have executed " + plural(n, "an action of an aborted transaction", "actions of aborted transactions")
-			f.Affected[0] = transactions(n, "has", "have", "an action whose retry was refused after an earlier attempt got no definite response. No undo was sent.", filter).ofPage(next)
-			way.Case, way.Advice = "Check the provider", advice+" Then resolve."
+			f.Affected[0] = transactions(n, "has", "have", "an action whose retry was refused after an earlier attempt got no definite response. No undo was sent.", filter).lowerBoundIfMore(next)
+			remedy.Case, remedy.Advice = "Check the provider", advice+" Then resolve."
 		} else {
 			lookUp = []Way{{Case: "An action's outcome is unknown", Advice: advice}}
 		}
 	}
 	if n := len(list) - differ; n > 0 {
-		f.Affected = append(f.Affected, transactions(n, "was", "were", "settled by an operator.", filter).ofPage(next))
+		f.Affected = append(f.Affected, transactions(n, "was", "were", "settled by an operator.", filter).lowerBoundIfMore(next))
 	}
 	if held {
 		f.Affected = append(f.Affected, Affected{Text: "After-commit actions are on hold."})
 	}
 	f.NotAffected = "These branches no longer hold locks."
-	way.Target, way.Command = first.ID, "assent txn resolve "+first.ID+" --note TEXT"
-	f.Since, f.Ways = first.Decided, append(lookUp, way)
+	remedy.Target, remedy.Command = first.ID, "assent txn resolve "+first.ID+" --note TEXT"
+	f.Since, f.Ways = first.Decided, append(lookUp, remedy)
 	return f
 }

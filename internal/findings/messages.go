@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	messageRetries = 15 * time.Second // a message that has failed for this long has been retried several times
-	longJob        = 5 * time.Minute  // until then, a 202 probably means that the service is still working
+	messageFailureAge = 15 * time.Second // a message that has failed for this long has been retried several times
+	longJobAge        = 5 * time.Minute  // until then, a 202 probably means that the service is still working
 )
 
 // messagesFailing reports after-commit actions that keep failing, whether or not others succeed.
 func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 	h, name := &v.Health, v.Name
 	failing := s.At.Sub(h.MessagesFailingSince)
-	if h.FailingMessages == 0 || failing < messageRetries {
+	if h.FailingMessages == 0 || failing < messageFailureAge {
 		return nil
 	}
 	f := Finding{
@@ -29,11 +29,11 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 	cause := rm.Cause(h.MessageError)
 	if cause == rm.InProgress {
 		f.Cause = name + " is still responding with 202 to " + count(h.FailingMessages, "message")
-		if failing < longJob {
+		if failing < longJobAge {
 			f.Severity = Notice
 		}
 	}
-	f.Ways = append(misconfigured(cause),
+	f.Ways = append(configRemedies(cause),
 		Way{Case: "The service can be fixed", Advice: "Fix it, then retry the message.", Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name},
 		Way{Case: "It can never succeed", Advice: "Drop the message.", Command: "assent txn settle ID BRANCH undone --reason TEXT", Action: Settle, Target: name},
 	)

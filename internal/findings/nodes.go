@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	slowLog     = 100 * time.Millisecond
-	minWrites   = 100 // with fewer writes, a single outlier sets the 99th percentile
-	diskReserve = 2   // warn below this multiple of the free space at which a node rejects work
-	renewSoon   = 14 * day
-	renewNow    = 2 * day
-	oldBackup   = 2 * day
+	slowLog        = 100 * time.Millisecond
+	minWrites      = 100 // with fewer writes, a single outlier sets the 99th percentile
+	diskReserve    = 2   // warn below this multiple of the free space at which a node rejects work
+	expiryWarning  = 14 * day
+	expiryCritical = 2 * day
+	maxBackupAge   = 2 * day
 )
 
-// ofNodes returns the findings that are derived from the nodes' vitals.
-func (s *Snapshot) ofNodes() (all []Finding) {
+// nodeFindings returns the findings that are derived from the nodes' vitals.
+func (s *Snapshot) nodeFindings() (all []Finding) {
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
 		all = slices.Concat(all, s.logSlow(v), diskLow(v), s.certificates(v), unusableFiles(v), exposedFiles(v))
@@ -50,12 +50,12 @@ func diskLow(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: DiskLow, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " is running out of disk space", Outlook: stays,
-		Affected: []Affected{{Text: "Below " + size(d.MinFree) + " it will reject new transactions."}}, NotAffected: "Transactions in progress, as long as any space is left.",
+		Kind: DiskLow, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " is running out of disk space", Outlook: needsOperator,
+		Affected: []Affected{{Text: "Below " + formatBytes(d.MinFree) + " it will reject new transactions."}}, NotAffected: "Transactions in progress, as long as any space is left.",
 		Ways: []Way{{Case: "The disk is filling up", Advice: "Enlarge it, or delete other files. Do not delete anything in the data directory."}},
 	}
 	if d.Size > 0 {
-		f.Cause = "Node " + v.Name + " has " + size(d.Free) + " of disk space left"
+		f.Cause = "Node " + v.Name + " has " + formatBytes(d.Free) + " of disk space left"
 	}
 	if v.DiskLow {
 		f.Severity, f.Affected[0].Text = Critical, "It is rejecting new transactions."
@@ -70,18 +70,18 @@ func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
 	}
 	c := slices.MinFunc(v.Certificates, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
 	left, which := c.Expires.Sub(s.At), "The "+c.Use+" certificate of node "+v.Name
-	if left >= renewSoon {
+	if left >= expiryWarning {
 		return nil
 	}
 	f := Finding{
-		Kind: CertificateExpires, Severity: Warning, Subject: v.Name, Cause: which + " expires in " + Span(left), Outlook: stays,
+		Kind: CertificateExpires, Severity: Warning, Subject: v.Name, Cause: which + " expires in " + Span(left), Outlook: needsOperator,
 		Affected: []Affected{{Text: "After that, new connections that depend on it will fail."}},
 		Ways: []Way{
 			{Case: "Assent issued it", Advice: "Renew it, and copy the files to the node. No restart is needed.", Command: "assent secure cert FOLDER --node " + v.Name},
 			{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
 		},
 	}
-	if left < renewNow {
+	if left < expiryCritical {
 		f.Severity = Critical
 	}
 	if left <= 0 {
@@ -95,7 +95,7 @@ func unusableFiles(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: FileUnusable, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " cannot use some of its configured files", Outlook: stays,
+		Kind: FileUnusable, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " cannot use some of its configured files", Outlook: needsOperator,
 		Affected: []Affected{{Text: "Revocations and renewals in these files may not have taken effect, and the node may fail to restart."}},
 		Ways:     []Way{{Case: "A file was changed", Advice: "Correct it. No restart is needed."}},
 	}
@@ -130,17 +130,17 @@ func (s *Snapshot) backupOld() []Finding {
 		if v.Backup.After(last) {
 			last = v.Backup
 		}
-		longRunning = longRunning || v.Answered && s.At.Sub(v.Started) > oldBackup
+		longRunning = longRunning || v.Answered && s.At.Sub(v.Started) > maxBackupAge
 	}
 	f := Finding{
-		Kind: BackupOld, Outlook: stays, NotAffected: "Transactions run normally.",
+		Kind: BackupOld, Outlook: needsOperator, NotAffected: "Transactions run normally.",
 		Affected: []Affected{{Text: "If a majority of nodes lose their disks, any data that is not backed up is lost."}},
 		Ways:     []Way{{Case: "The backup job is missing or failing", Advice: "Take a backup now, and schedule one daily.", Command: "assent backup --out FILE"}},
 	}
 	switch {
 	case last.IsZero() && longRunning:
 		f.Severity, f.Cause = Notice, "No backup is on record"
-	case !last.IsZero() && s.At.Sub(last) > oldBackup:
+	case !last.IsZero() && s.At.Sub(last) > maxBackupAge:
 		f.Severity, f.Cause, f.Since = Warning, "The last backup is "+s.age(last)+" old", last
 	default:
 		return nil

@@ -2,7 +2,7 @@ package findings
 
 import "github.com/assent-tx/assent/internal/wire"
 
-func (s *Snapshot) held() []Finding {
+func (s *Snapshot) heldActions() []Finding {
 	if !s.Cluster.Held {
 		return nil
 	}
@@ -36,7 +36,7 @@ func (s *Snapshot) restored() []Finding {
 		Kind: Restored, Severity: Critical, Outlook: "They stay listed until you resolve them.",
 		Cause: "The old cluster may have ended " + plural(len(list), "a restored transaction", "restored transactions") + " differently",
 		Affected: []Affected{
-			transactions(len(list), "was", "were", "undecided in the backup, with an action that can be undone.", Filter{List: Transactions, State: "restored"}).ofPage(s.hazards.NextPageToken),
+			transactions(len(list), "was", "were", "undecided in the backup, with an action that can be undone.", Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
 			{Text: "Their after-commit actions are on hold until you resolve the transactions."},
 		},
 		Ways: []Way{{

@@ -10,26 +10,26 @@ import (
 )
 
 const (
-	minFailures = 2                // consecutive failures; a single one is noise
-	restartTime = 30 * time.Second // a shorter outage may be just a restart
-	overdue     = time.Minute      // an unacknowledged decision is reported after this long
+	minFailures  = 2                // consecutive failures; a single one is noise
+	restartGrace = 30 * time.Second // a shorter outage may be just a restart
+	overdueAfter = time.Minute      // an unacknowledged decision is reported after this long
 
-	keepsAsking = "Assent keeps retrying."
+	keepsRetrying = "Assent keeps retrying."
 )
 
-// trouble returns the single kind that best explains a service's problems, or "" if it has none.
-func (s *Snapshot) trouble(h *wire.ServiceHealth, now time.Time) Kind {
+// serviceProblem returns the single kind that best explains a service's problems, or "" if it has none.
+func (s *Snapshot) serviceProblem(h *wire.ServiceHealth, now time.Time) Kind {
 	failing := failingCalls(h)
 	switch {
 	case s.Cluster.Held: // no service is called, so none is at fault
 		return ""
 	case failing && h.Cause == rm.SignatureRefused:
 		return ServiceRefusing
-	case h.Stuck > 0 && (!failing || answersErrors(h) && h.InDoubt <= h.Stuck):
+	case h.Stuck > 0 && (!failing || respondsWithErrors(h) && h.InDoubt <= h.Stuck):
 		return UndoStuck
 	case failing:
 		return ServiceSilent
-	case h.InDoubt > 0 && now.Sub(h.InDoubtSince) >= overdue:
+	case h.InDoubt > 0 && now.Sub(h.InDoubtSince) >= overdueAfter:
 		return NotDelivered
 	}
 	return ""
@@ -40,13 +40,13 @@ func failingCalls(h *wire.ServiceHealth) bool {
 	return h.Failures >= minFailures && h.Cause != rm.InProgress
 }
 
-func answersErrors(h *wire.ServiceHealth) bool {
+func respondsWithErrors(h *wire.ServiceHealth) bool {
 	return h.Cause == rm.ErrorInBody || strings.HasPrefix(h.LastError, "status ")
 }
 
-// misconfigured returns a remedy that names the setting that may be wrong, if the cause of a failed call
+// configRemedies returns a remedy that names the setting that may be wrong, if the cause of a failed call
 // points to one.
-func misconfigured(cause string) []Way {
+func configRemedies(cause string) []Way {
 	switch cause {
 	case rm.Slow:
 		return []Way{{Case: "It is slow", Advice: "Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls."}}
@@ -58,26 +58,26 @@ func misconfigured(cause string) []Way {
 	return nil
 }
 
-func (s *Snapshot) ofServices(w *waits) (all []Finding) {
+func (s *Snapshot) serviceFindings(w *waits) (all []Finding) {
 	for i := range s.Services {
 		v := &s.Services[i]
-		switch kind := s.trouble(&v.Health, s.At); kind {
+		switch kind := s.serviceProblem(&v.Health, s.At); kind {
 		case "":
 			all = append(all, s.messagesFailing(v)...)
 		case ServiceSilent, ServiceRefusing: // these findings already cover the service's messages
 			all = append(all, s.failing(kind, v, w))
 		default:
-			all = append(append(all, s.owing(kind, v, w)), s.messagesFailing(v)...)
+			all = append(append(all, s.unfinishedBranches(kind, v, w)), s.messagesFailing(v)...)
 		}
 	}
 	return all
 }
 
-func wake(service, when, advice string) Way {
+func wakeRemedy(service, when, advice string) Way {
 	return Way{Case: when, Advice: advice, Command: "assent service wake " + service, Action: Wake, Target: service}
 }
 
-func settle(service, when, advice string) Way {
+func settleRemedy(service, when, advice string) Way {
 	return Way{Case: when, Advice: advice, Command: "assent txn settle ID BRANCH OUTCOME --reason TEXT", Action: Settle, Target: service}
 }
 
@@ -85,7 +85,7 @@ func settle(service, when, advice string) Way {
 func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	h, name := &v.Health, v.Name
 	f := Finding{
-		Kind: kind, Severity: Warning, Subject: name, Since: h.FailingSince, Said: h.LastError, NextTry: h.RetryAt, Outlook: keepsAsking,
+		Kind: kind, Severity: Warning, Subject: name, Since: h.FailingSince, Said: h.LastError, NextTry: h.RetryAt, Outlook: keepsRetrying,
 		NotAffected: "Transactions that do not use " + name + ", unless they need a key that a blocked transaction holds. No decision is lost.",
 	}
 	if h.InDoubt > 0 {
@@ -97,9 +97,9 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		ids = append(ids, preparing.Transactions[i].ID)
 	}
 	if len(ids) > 0 {
-		f.Affected = append(f.Affected, transactions(len(ids), "is", "are", "not decided yet.", Filter{List: Transactions, Service: name, State: "preparing"}).ofPage(preparing.NextPageToken))
+		f.Affected = append(f.Affected, transactions(len(ids), "is", "are", "not decided yet.", Filter{List: Transactions, Service: name, State: "preparing"}).lowerBoundIfMore(preparing.NextPageToken))
 	}
-	queued := w.behind(name, w.at[name], ids)
+	queued := w.blockedBy(name, w.byService[name], ids)
 	f.Affected = append(f.Affected, queued...)
 	if h.Outbox > 0 {
 		f.Affected = append(f.Affected, Affected{What: count(h.Outbox, "action"), Text: plural(h.Outbox, "is", "are") + " waiting in the outbox.", Filter: Filter{List: Transactions, Service: name, State: "outbox"}})
@@ -109,9 +109,9 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	}
 	checks := s.checks[name]
 	if n := len(checks.Transactions); n > 0 {
-		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: "active"}).ofPage(checks.NextPageToken))
+		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: "active"}).lowerBoundIfMore(checks.NextPageToken))
 	}
-	if len(queued) > 0 || s.At.Sub(f.Since) >= restartTime {
+	if len(queued) > 0 || s.At.Sub(f.Since) >= restartGrace {
 		f.Severity = Critical
 	}
 
@@ -121,33 +121,33 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Cause = name + " has been rejecting Assent's calls for " + s.age(f.Since)
 		f.Ways = []Way{
 			{Case: "It has the wrong signing key", Advice: "Configure it with the key that the nodes sign with.", Command: "assent service key " + name + " --signing-keys FILE"},
-			wake(name, "Its signing key is correct", "Check its clock, and the credential or certificate that it expects."+then),
+			wakeRemedy(name, "Its signing key is correct", "Check its clock, and the credential or certificate that it expects."+then),
 		}
 	case h.Cause == rm.Slow:
 		f.Cause = name + " is slow: calls to it have been timing out for " + s.age(f.Since)
-		f.Ways = []Way{wake(name, "It hangs or is overloaded", "Check its log and its load."+then)}
-	case answersErrors(h):
+		f.Ways = []Way{wakeRemedy(name, "It hangs or is overloaded", "Check its log and its load."+then)}
+	case respondsWithErrors(h):
 		f.Cause = name + " has returned only errors for " + s.age(f.Since)
-		f.Ways = []Way{wake(name, "It is broken", "Check its log and fix the error."+then)}
+		f.Ways = []Way{wakeRemedy(name, "It is broken", "Check its log and fix the error."+then)}
 	default:
 		f.Cause = name + " has not responded for " + s.age(f.Since)
-		f.Ways = []Way{wake(name, "It is down", "Start it."+then)}
+		f.Ways = []Way{wakeRemedy(name, "It is down", "Start it."+then)}
 		if strings.Contains(h.LastError, "x509:") {
-			f.Ways[0] = wake(name, "Its certificate is not accepted", "Renew it, or add its CA to --participant-ca."+then)
+			f.Ways[0] = wakeRemedy(name, "Its certificate is not accepted", "Renew it, or add its CA to --participant-ca."+then)
 		}
 	}
 	moved := Way{Case: "It has moved", Advice: "Update its address.", Action: ChangeAddress, Target: name}
 	if len(f.Affected) == 0 && v.OpenTransactions == 0 { // nothing calls the service, so it may have recovered long ago
 		f.Severity, f.Cause = Notice, "The last calls to "+name+" failed"
 		f.NotAffected, f.Outlook = "It has no pending work, and no transaction is waiting for it.", "The next transaction that uses it will call it again."
-		f.Ways = append(misconfigured(h.Cause),
+		f.Ways = append(configRemedies(h.Cause),
 			Way{Case: "It is still needed", Advice: "Make sure that it is running and accepts Assent's calls."},
 			moved,
 			Way{Case: "It is permanently gone", Advice: "Remove its registration.", Command: "assent service delete " + name},
 		)
 		return f
 	}
-	f.Ways = append(append(misconfigured(h.Cause), f.Ways...), moved)
+	f.Ways = append(append(configRemedies(h.Cause), f.Ways...), moved)
 	if h.FailingMessages > 0 {
 		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages.", Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
 	}
@@ -158,27 +158,27 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 			Command: "assent txn get " + id, Action: ShowTransaction, Target: id,
 		})
 	}
-	f.Ways = append(f.Ways, settle(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks."))
+	f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks."))
 	return f
 }
 
-// owing returns the finding for a service that does not finish certain branches, even if other calls to it
+// unfinishedBranches returns the finding for a service that does not finish certain branches, even if other calls to it
 // succeed.
-func (s *Snapshot) owing(kind Kind, v *wire.Service, w *waits) Finding {
+func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Finding {
 	h, name := &v.Health, v.Name
 	f := Finding{
-		Kind: kind, Severity: Critical, Subject: name, Since: h.InDoubtSince, Said: h.LastError, NextTry: h.RetryAt, Outlook: keepsAsking,
+		Kind: kind, Severity: Critical, Subject: name, Since: h.InDoubtSince, Said: h.LastError, NextTry: h.RetryAt, Outlook: keepsRetrying,
 		NotAffected: "No decision is lost.",
-		Ways:        []Way{wake(name, "It can be fixed", "Check its log and fix the cause.")},
+		Ways:        []Way{wakeRemedy(name, "It can be fixed", "Check its log and fix the cause.")},
 	}
 	if kind == UndoStuck {
 		f.Cause = fmt.Sprintf("%s keeps failing to undo %s", name, count(h.Stuck, "action"))
 		f.Affected = []Affected{{What: count(h.Stuck, "action"), Text: plural(h.Stuck, "remains", "remain") + " in effect despite an abort.", Filter: Filter{List: Transactions, Service: name, State: "stuck"}}}
-		f.Ways = append(f.Ways, settle(name, "It will never succeed", "Undo the action manually, then settle it."))
+		f.Ways = append(f.Ways, settleRemedy(name, "It will never succeed", "Undo the action manually, then settle it."))
 	} else {
 		f.Cause = name + " has not acknowledged a decision for " + s.age(f.Since)
 		f.Affected = []Affected{transactions(h.InDoubt, "is", "are", "decided, but not finished at "+name+".", Filter{List: Transactions, Service: name, State: "in_doubt"})}
-		f.Ways = append(f.Ways, settle(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks."))
+		f.Ways = append(f.Ways, settleRemedy(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks."))
 	}
 	var ids []string
 	for _, t := range s.samples[name].Transactions {
@@ -191,7 +191,7 @@ func (s *Snapshot) owing(kind Kind, v *wire.Service, w *waits) Finding {
 			}
 		}
 	}
-	f.Affected = append(f.Affected, w.behind(name, nil, ids)...)
-	f.Ways = append(misconfigured(rm.Cause(f.Said)), f.Ways...)
+	f.Affected = append(f.Affected, w.blockedBy(name, nil, ids)...)
+	f.Ways = append(configRemedies(rm.Cause(f.Said)), f.Ways...)
 	return f
 }

@@ -42,8 +42,8 @@ const (
 	sampleSize = 100
 )
 
-// take builds a snapshot. It reads the parts concurrently, so that one that hangs does not block the others.
-func take(ctx context.Context, from Source) *Snapshot {
+// takeSnapshot builds a snapshot. It reads the parts concurrently, so that one that hangs does not block the others.
+func takeSnapshot(ctx context.Context, from Source) *Snapshot {
 	s := &Snapshot{}
 	var err error
 	if s.Cluster, err = from.Cluster(ctx); err != nil {
@@ -55,14 +55,14 @@ func take(ctx context.Context, from Source) *Snapshot {
 		possible bool
 		read     func(context.Context, Source) bool
 	}{{"vitals", true, s.readVitals}, {"services", led, s.readServices}, {"waits", led, s.readWaits}, {"hazards", led, s.readHazards}}
-	whole := make([]bool, len(parts))
+	complete := make([]bool, len(parts))
 	var wg sync.WaitGroup
 	for i, p := range parts {
-		wg.Go(func() { whole[i] = p.possible && p.read(ctx, from) })
+		wg.Go(func() { complete[i] = p.possible && p.read(ctx, from) })
 	}
 	wg.Wait()
 	for i, p := range parts {
-		if !whole[i] {
+		if !complete[i] {
 			s.Missing = append(s.Missing, p.name)
 		}
 	}
@@ -109,7 +109,7 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 	s.samples, s.checks = map[string]wire.TransactionPage{}, map[string]wire.TransactionPage{}
 	for i := range s.Services {
 		v := &s.Services[i]
-		kind := s.trouble(&v.Health, time.Now())
+		kind := s.serviceProblem(&v.Health, time.Now())
 		if kind == "" || v.OpenTransactions == 0 || len(s.samples) == maxSampled {
 			continue
 		}
@@ -118,7 +118,7 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 		case UndoStuck:
 			q.State = "stuck"
 		case NotDelivered:
-			q.State, q.OlderThan = "in_doubt", overdue
+			q.State, q.OlderThan = "in_doubt", overdueAfter
 		default:
 			q.State = "preparing"
 			if len(v.Actions) > 0 {
@@ -140,7 +140,7 @@ func awaitingCheck(ctx context.Context, from Source, service string) wire.Transa
 }
 
 // Redacted returns a copy of the snapshot in which all text that came from services has passed through redact.
-func (s *Snapshot) Redacted(redact func(service, said string) string) *Snapshot {
+func (s *Snapshot) Redacted(redact func(service, message string) string) *Snapshot {
 	c := *s
 	c.Findings = slices.Clone(s.Findings)
 	copied := false // copy on write: there may be thousands of services, and every page calls this

@@ -11,7 +11,7 @@ import (
 
 const (
 	maxNamedOrphans = 5
-	sweepRetries    = time.Minute // a listing that has failed for this long has been retried several times
+	sweepFailureAge = time.Minute // a listing that has failed for this long has been retried several times
 )
 
 // orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy.
@@ -24,9 +24,9 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 	wire.OrphanRollbackFailed: {"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails", "Fix the error, or roll the branch back at the service."},
 }
 
-// ofSweeps reports what the sweep found. Only the leader of shard 0 sweeps, but two nodes may report
+// sweepFindings reports what the sweep found. Only the leader of shard 0 sweeps, but two nodes may report
 // the same service during a change of leader.
-func (s *Snapshot) ofSweeps() (all []Finding) {
+func (s *Snapshot) sweepFindings() (all []Finding) {
 	orphaned, unread := map[string]*wire.Vitals{}, map[string]wire.SweepError{}
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
@@ -48,7 +48,7 @@ func (s *Snapshot) ofSweeps() (all []Finding) {
 		all = append(all, orphans(service, orphaned[service]))
 	}
 	for _, service := range slices.Sorted(maps.Keys(unread)) {
-		if e := unread[service]; s.At.Sub(e.Since) >= sweepRetries {
+		if e := unread[service]; s.At.Sub(e.Since) >= sweepFailureAge {
 			all = append(all, s.sweepFailing(e))
 		}
 	}
@@ -82,14 +82,14 @@ func orphans(service string, v *wire.Vitals) Finding {
 			named++
 			f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("Branch %s/%d %s", o.Transaction, o.Branch, cause.text)})
 		}
-		if way := (Way{Case: cause.when, Advice: cause.advice}); !slices.Contains(f.Ways, way) {
-			f.Ways = append(f.Ways, way)
+		if remedy := (Way{Case: cause.when, Advice: cause.advice}); !slices.Contains(f.Ways, remedy) {
+			f.Ways = append(f.Ways, remedy)
 		}
 	}
 	if n > named {
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("The service's in-doubt listing has %d more.", n-named)})
 	}
-	f.Ways = append(f.Ways, wake(service, "You have finished them", "Sweep the service again."))
+	f.Ways = append(f.Ways, wakeRemedy(service, "You have finished them", "Sweep the service again."))
 	return f
 }
 
@@ -99,6 +99,6 @@ func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {
 		Cause:       "The prepared branches of " + e.Service + " could not be listed for " + s.age(e.Since),
 		Affected:    []Affected{{Text: "A branch that stays prepared there is neither rolled back nor reported."}},
 		NotAffected: "Transactions do not depend on the listing.", Outlook: "Assent retries at least every five minutes.",
-		Ways: []Way{wake(e.Service, "The listing fails", "Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again.")},
+		Ways: []Way{wakeRemedy(e.Service, "The listing fails", "Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again.")},
 	}
 }

@@ -17,17 +17,17 @@ const (
 
 // waits indexes the locks that have waiters, and tracks which of their queues a finding already explains.
 type waits struct {
-	at        map[string][]*wire.Lock // by service
+	byService map[string][]*wire.Lock // by service
 	heldBy    map[string][]*wire.Lock // by transaction
 	explained map[*wire.Lock]bool
 	next      string // page token; not empty if the list is truncated
 }
 
 func newWaits(page wire.LockPage) *waits {
-	w := &waits{at: map[string][]*wire.Lock{}, heldBy: map[string][]*wire.Lock{}, explained: map[*wire.Lock]bool{}, next: page.NextPageToken}
+	w := &waits{byService: map[string][]*wire.Lock{}, heldBy: map[string][]*wire.Lock{}, explained: map[*wire.Lock]bool{}, next: page.NextPageToken}
 	for i := range page.Locks {
 		l := &page.Locks[i]
-		w.at[l.Service] = append(w.at[l.Service], l)
+		w.byService[l.Service] = append(w.byService[l.Service], l)
 		for _, h := range l.Holders {
 			w.heldBy[h.Transaction] = append(w.heldBy[h.Transaction], l)
 		}
@@ -35,9 +35,9 @@ func newWaits(page wire.LockPage) *waits {
 	return w
 }
 
-// behind counts the transactions that are blocked, directly or transitively, by the given locks or holders.
+// blockedBy counts the transactions that are blocked, directly or transitively, by the given locks or holders.
 // It marks the queues that it visits as explained.
-func (w *waits) behind(service string, locks []*wire.Lock, holders []string) []Affected {
+func (w *waits) blockedBy(service string, locks []*wire.Lock, holders []string) []Affected {
 	locks = slices.Clone(locks)
 	for _, id := range holders {
 		locks = append(locks, w.heldBy[id]...)
@@ -60,29 +60,29 @@ func (w *waits) behind(service string, locks []*wire.Lock, holders []string) []A
 	if len(waiting) == 0 {
 		return nil
 	}
-	return []Affected{transactions(len(waiting), "is", "are", "blocked by the locked keys.", filter).ofPage(w.next)}
+	return []Affected{transactions(len(waiting), "is", "are", "blocked by the locked keys.", filter).lowerBoundIfMore(w.next)}
 }
 
-// ofQueues returns at most one KeyQueue and one NoKeys finding for each service.
-func (s *Snapshot) ofQueues(w *waits) (all []Finding) {
+// queueFindings returns at most one KeyQueue and one NoKeys finding for each service.
+func (s *Snapshot) queueFindings(w *waits) (all []Finding) {
 	if s.Cluster.Held { // no queue advances until the hold is released
 		return nil
 	}
 	for i := range s.Services {
 		name := s.Services[i].Name
 		keyless := slices.ContainsFunc(s.Vitals, func(v wire.Vitals) bool { return v.NoKeys[name] > 0 })
-		var long, whole []*wire.Lock
-		for _, l := range w.at[name] {
+		var long, serviceWide []*wire.Lock
+		for _, l := range w.byService[name] {
 			switch {
 			case w.explained[l]:
 			case keyless && l.Key == "":
-				whole = append(whole, l)
+				serviceWide = append(serviceWide, l)
 			case s.isLong(l):
 				long = append(long, l)
 			}
 		}
 		if keyless {
-			all = append(all, s.noKeys(name, whole))
+			all = append(all, s.noKeys(name, serviceWide))
 		}
 		if len(long) > 0 {
 			all = append(all, keyQueue(long))
@@ -131,17 +131,17 @@ func keyQueue(long []*wire.Lock) Finding {
 	return f
 }
 
-func (s *Snapshot) noKeys(service string, whole []*wire.Lock) Finding {
+func (s *Snapshot) noKeys(service string, serviceWide []*wire.Lock) Finding {
 	f := Finding{
-		Kind: NoKeys, Severity: Notice, Subject: service, Cause: service + " is used without keys", Outlook: stays,
+		Kind: NoKeys, Severity: Notice, Subject: service, Cause: service + " is used without keys", Outlook: needsOperator,
 		Affected:    []Affected{{Text: "Transactions without keys lock the whole service, so they run one at a time."}},
 		NotAffected: "Their results are correct.",
 		Ways:        []Way{{Case: "It is too slow", Advice: "Have its clients declare the keys that they use."}},
 	}
-	if n := waiters(whole); n > 0 {
+	if n := waiters(serviceWide); n > 0 {
 		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting now.", Filter{List: Waits, Service: service}))
 	}
-	if slices.ContainsFunc(whole, s.isLong) {
+	if slices.ContainsFunc(serviceWide, s.isLong) {
 		f.Severity = Warning
 	}
 	return f

@@ -100,15 +100,15 @@ type Report struct {
 // Run runs the benchmark. It fails if any transaction did not take effect
 // exactly once at each of its participants.
 func Run(ctx context.Context, cfg Config, progress io.Writer) (report *Report, err error) {
-	err = within(ctx, cfg, func(b *run) (err error) {
+	err = withCoordinator(ctx, cfg, func(b *run) (err error) {
 		report, err = b.rounds(ctx, progress)
 		return err
 	})
 	return report, err
 }
 
-// within starts a coordinator and its participants, calls measure, and then stops them.
-func within(ctx context.Context, cfg Config, measure func(*run) error) error {
+// withCoordinator starts a coordinator and its participants, calls measure, and then stops them.
+func withCoordinator(ctx context.Context, cfg Config, measure func(*run) error) error {
 	if cfg.URL != "" && (cfg.Open > 0 || cfg.Nodes > 1 || cfg.Shards > 1) {
 		return errors.New("open transactions, multiple nodes and multiple shards require a coordinator that the benchmark starts: omit either --url or those settings")
 	}
@@ -129,7 +129,7 @@ func within(ctx context.Context, cfg Config, measure func(*run) error) error {
 		b.work = &httpWorkload{cfg: cfg, path: "/assent"}
 	}
 	defer b.work.stop()
-	flags, err := b.work.before(ctx, dir)
+	flags, err := b.work.setUp(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -142,8 +142,8 @@ func within(ctx context.Context, cfg Config, measure func(*run) error) error {
 		return err
 	}
 	defer func() {
-		if b.silent != nil {
-			b.silent.stop()
+		if b.unresponsive != nil {
+			b.unresponsive.stop()
 		}
 	}()
 	if err := b.background(ctx); err != nil {
@@ -160,7 +160,7 @@ func (b *run) startCoordinator(ctx context.Context, flags []string) (stop func()
 		if err != nil {
 			return nil, err
 		}
-		b.http = &http.Client{Transport: &running{b.cfg.URL, nodes, b.http.Transport}, Timeout: b.http.Timeout}
+		b.http = &http.Client{Transport: &externalTransport{b.cfg.URL, nodes, b.http.Transport}, Timeout: b.http.Timeout}
 		return nodes.Close, nil
 	}
 	b.coord.shards = max(b.cfg.Shards, 1)
@@ -206,7 +206,7 @@ func (b *run) rounds(ctx context.Context, progress io.Writer) (*Report, error) {
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
 	var rounds []round
-	var spent use // by the transactions, excluding the floor
+	var used resourceUsage // by the transactions, excluding the floor
 	for i := range cfg.Rounds {
 		start, err := b.usage(ctx)
 		if err != nil {
@@ -220,15 +220,15 @@ func (b *run) rounds(ctx context.Context, progress io.Writer) (*Report, error) {
 		if err != nil {
 			return nil, err
 		}
-		spent.add(end.minus(start))
-		if len(r.txns.took) == 0 {
+		used.add(end.minus(start))
+		if len(r.txns.latencies) == 0 {
 			return nil, errors.New("no transaction was committed in a whole round")
 		}
 		if cfg.NoFloor {
 			rounds = append(rounds, r)
 			continue
 		}
-		perTxn := end.minus(start).perTxn(len(r.txns.took))
+		perTxn := end.minus(start).perTxn(len(r.txns.latencies))
 		if r.floor, err = b.work.floor(ctx, b, perTxn, 3*cfg.Duration/time.Duration(4*cfg.Rounds)); err != nil {
 			return nil, err
 		}
@@ -238,12 +238,12 @@ func (b *run) rounds(ctx context.Context, progress io.Writer) (*Report, error) {
 	}
 	total := 0
 	for _, r := range rounds {
-		total += len(r.txns.took)
+		total += len(r.txns.latencies)
 	}
 	if err := b.work.audit(ctx, total); err != nil {
 		return nil, err
 	}
-	return b.report(rounds, spent, total), nil
+	return b.report(rounds, used, total), nil
 }
 
 // warmUp submits transactions until Config.Warmup has elapsed and at least Config.Ended have committed.
@@ -251,31 +251,31 @@ func (b *run) warmUp(ctx context.Context) error {
 	for ended, stretch := 0, b.cfg.Warmup; ; stretch = time.Second {
 		warm, err := b.transactions(ctx, stretch)
 		if err == nil {
-			err = b.work.audit(ctx, len(warm.took)) // wait for their commits, so that they are not counted later
+			err = b.work.audit(ctx, len(warm.latencies)) // wait for their commits, so that they are not counted later
 		}
 		if err == nil {
 			err = b.work.reset(ctx)
 		}
-		if ended += len(warm.took); err != nil || ended >= b.cfg.Ended {
+		if ended += len(warm.latencies); err != nil || ended >= b.cfg.Ended {
 			return err
 		}
 	}
 }
 
-func (b *run) report(rounds []round, spent use, total int) *Report {
+func (b *run) report(rounds []round, used resourceUsage, total int) *Report {
 	cfg := b.cfg
 	r := &Report{Concurrency: cfg.Concurrency, Branches: cfg.Branches, Actions: cfg.Actions, Keys: cfg.Keys, Payload: cfg.Payload, Services: cfg.Services, Nodes: max(cfg.Nodes, 1), Shards: max(cfg.Shards, 1), Open: cfg.Open, Rounds: cfg.Rounds, Transactions: int64(total)}
 	var all, calls []time.Duration
 	var rates, floors, callRates, appendRates, appendTimes []float64
 	for _, x := range rounds {
-		all = append(all, x.txns.took...)
-		calls = append(calls, x.floor.callTook...)
-		r.Refused += x.txns.refused
+		all = append(all, x.txns.latencies...)
+		calls = append(calls, x.floor.callLatencies...)
+		r.Refused += x.txns.rejected
 		rates = append(rates, x.txns.rate())
 		floors = append(floors, x.floor.txnRate)
 		callRates = append(callRates, x.floor.callRate)
 		appendRates = append(appendRates, x.floor.appendRate)
-		appendTimes = append(appendTimes, ms(x.floor.appendTook))
+		appendTimes = append(appendTimes, ms(x.floor.appendLatency))
 		r.Ratios = append(r.Ratios, math.Round(x.ratio*1000)/1000)
 	}
 	r.TxnPerSecond, r.FloorTxnPerSecond, r.RatioToFloor = median(rates), median(floors), median(r.Ratios)
@@ -288,7 +288,7 @@ func (b *run) report(rounds []round, spent use, total int) *Report {
 	if floor := float64(s.awaitedCalls)*r.FloorCallP50 + float64(s.awaitedAppends)*r.FloorAppendP50; floor > 0 {
 		r.P50ToFloor = r.P50 / floor
 	}
-	per := spent.perTxn(total)
+	per := used.perTxn(total)
 	r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU, r.CoordinatorRSS = per.coordinatorUs, per.participantsUs, per.clientUs, per.rssMiB
 	r.AppendsPerTxn, r.BytesPerTxn, r.FsyncsPerTxn = per.appends, per.bytes, per.fsyncs
 	r.CommandsPerAppend = per.commands / max(per.appends, 1e-9)

@@ -54,10 +54,10 @@ func TestReportOfKnownRounds(t *testing.T) {
 	}
 	b := &run{cfg: Config{Branches: 2, Rounds: 3}}
 	r := b.report([]round{
-		{txns: sample{took: took(1, 2), elapsed: time.Second}, floor: floor{txnRate: 4, callTook: took(1)}, ratio: 0.5},
-		{txns: sample{took: took(3, 4, 5, 6), elapsed: time.Second}, floor: floor{txnRate: 5, callTook: took(1)}, ratio: 0.8},
-		{txns: sample{took: took(9), elapsed: time.Second}, floor: floor{txnRate: 10, callTook: took(1)}, ratio: 0.1},
-	}, use{appends: 14, commands: 42, coordinatorUs: 700}, 7)
+		{txns: sample{latencies: took(1, 2), elapsed: time.Second}, floor: floor{txnRate: 4, callLatencies: took(1)}, ratio: 0.5},
+		{txns: sample{latencies: took(3, 4, 5, 6), elapsed: time.Second}, floor: floor{txnRate: 5, callLatencies: took(1)}, ratio: 0.8},
+		{txns: sample{latencies: took(9), elapsed: time.Second}, floor: floor{txnRate: 10, callLatencies: took(1)}, ratio: 0.1},
+	}, resourceUsage{appends: 14, commands: 42, coordinatorUs: 700}, 7)
 	if r.TxnPerSecond != 2 || r.RatioToFloor != 0.5 || r.P50 != 4 || r.P99 != 9 || r.AppendsPerTxn != 2 || r.CommandsPerAppend != 3 || r.CoordinatorCPU != 100 {
 		t.Fatalf("%+v", r)
 	}
@@ -76,7 +76,7 @@ func TestSuiteJudges(t *testing.T) {
 		}
 	}
 	s.Reports["256 keys"].Keys, s.Reports["256 keys"].CoordinatorCPU = 128, 6400
-	s.judge()
+	s.evaluateGoals()
 	for i := range s.Goals {
 		if !s.Goals[i].Kept() {
 			t.Errorf("%+v", s.Goals[i])
@@ -95,7 +95,7 @@ func TestSuiteJudges(t *testing.T) {
 	} {
 		good := *s.Reports[name]
 		worse(s.Reports[name])
-		s.judge()
+		s.evaluateGoals()
 		missed := 0
 		for i := range s.Goals {
 			if !s.Goals[i].Kept() {

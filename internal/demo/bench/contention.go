@@ -46,8 +46,8 @@ type ContentionRow struct {
 
 const (
 	contentionRounds = 2
-	// maxTries is never reached in practice, because a retried transaction keeps its age.
-	maxTries = 10_000
+	// maxAttempts is never reached in practice, because a retried transaction keeps its age.
+	maxAttempts = 10_000
 	// contentionTimeout exceeds any lock wait that can occur in a run of this length.
 	contentionTimeout = 5 * time.Minute
 )
@@ -95,78 +95,78 @@ func RunContention(ctx context.Context, cfg Config, only string, progress io.Wri
 // contend runs one workload, alternately with and without contention.
 func (b *run) contend(ctx context.Context, client *assent.Client, w contention.Workload) (*ContentionRow, error) {
 	row := &ContentionRow{Workload: w.Name}
-	var met contended
-	var gaveWay givenWay
+	var contended contentionSample
+	var yields yieldCounts
 	var rates, alone, ratios []float64
 	for range contentionRounds {
-		before, err := b.givenWay(ctx)
+		before, err := b.readYieldCounts(ctx)
 		if err != nil {
 			return nil, err
 		}
-		shared, err := b.stretch(ctx, client, w, false)
+		shared, err := b.runInterval(ctx, client, w, false)
 		if err != nil {
 			return nil, err
 		}
-		after, err := b.givenWay(ctx)
+		after, err := b.readYieldCounts(ctx)
 		if err != nil {
 			return nil, err
 		}
-		apart, err := b.stretch(ctx, client, w, true)
+		apart, err := b.runInterval(ctx, client, w, true)
 		if err != nil {
 			return nil, err
 		}
-		if len(shared.took) == 0 || len(apart.took) == 0 {
+		if len(shared.latencies) == 0 || len(apart.latencies) == 0 {
 			return nil, errors.New("nothing was committed in a whole round")
 		}
-		gaveWay.all += after.all - before.all
-		gaveWay.needless += after.needless - before.needless
+		yields.all += after.all - before.all
+		yields.unnecessary += after.unnecessary - before.unnecessary
 		rates, alone, ratios = append(rates, shared.rate()), append(alone, apart.rate()), append(ratios, shared.rate()/apart.rate())
-		met.add(shared)
+		contended.add(shared)
 	}
-	n := float64(len(met.took))
-	slices.Sort(met.took)
-	slices.Sort(met.reader)
+	n := float64(len(contended.latencies))
+	slices.Sort(contended.latencies)
+	slices.Sort(contended.reader)
 	sum := time.Duration(0)
-	for _, d := range met.took {
+	for _, d := range contended.latencies {
 		sum += d
 	}
-	row.Transactions, row.Readers = len(met.took), len(met.reader)
+	row.Transactions, row.Readers = len(contended.latencies), len(contended.reader)
 	row.TxnPerSecond, row.AlonePerSecond, row.RatioToAlone = median(rates), median(alone), median(ratios)
-	row.AbortsPerTxn, row.NeedlessPerTxn = float64(met.aborts)/n, gaveWay.needless/n
-	row.RestartsPerTxn = max(0, gaveWay.all-float64(met.aborts)) / n
-	row.P50, row.P99, row.P999 = ms(quantile(met.took, 0.5)), ms(quantile(met.took, 0.99)), ms(quantile(met.took, 0.999))
-	row.LongestOverMean = float64(met.took[len(met.took)-1]) * n / float64(sum)
-	if len(met.reader) > 0 {
-		row.ReaderP50, row.ReaderLongest = ms(quantile(met.reader, 0.5)), ms(met.reader[len(met.reader)-1])
+	row.AbortsPerTxn, row.NeedlessPerTxn = float64(contended.aborts)/n, yields.unnecessary/n
+	row.RestartsPerTxn = max(0, yields.all-float64(contended.aborts)) / n
+	row.P50, row.P99, row.P999 = ms(quantile(contended.latencies, 0.5)), ms(quantile(contended.latencies, 0.99)), ms(quantile(contended.latencies, 0.999))
+	row.LongestOverMean = float64(contended.latencies[len(contended.latencies)-1]) * n / float64(sum)
+	if len(contended.reader) > 0 {
+		row.ReaderP50, row.ReaderLongest = ms(quantile(contended.reader, 0.5)), ms(contended.reader[len(contended.reader)-1])
 	}
 	return row, nil
 }
 
-// contended holds the clients' measurements for one interval.
-type contended struct {
-	took    []time.Duration // latency of each commit, from its first attempt
-	reader  []time.Duration // the long reader's subset of took
-	aborts  int64
-	elapsed time.Duration
+// contentionSample holds the clients' measurements for one interval.
+type contentionSample struct {
+	latencies []time.Duration // latency of each commit, from its first attempt
+	reader    []time.Duration // the long reader's subset of took
+	aborts    int64
+	elapsed   time.Duration
 }
 
-func (c *contended) add(o contended) {
-	c.took, c.reader = append(c.took, o.took...), append(c.reader, o.reader...)
+func (c *contentionSample) add(o contentionSample) {
+	c.latencies, c.reader = append(c.latencies, o.latencies...), append(c.reader, o.reader...)
 	c.aborts += o.aborts
 	c.elapsed += o.elapsed
 }
 
-func (c *contended) rate() float64 { return float64(len(c.took)) / c.elapsed.Seconds() }
+func (c *contentionSample) rate() float64 { return float64(len(c.latencies)) / c.elapsed.Seconds() }
 
-// stretch runs the workload for one interval. Each client runs transactions sequentially, and finishes
-// its last one even after the interval. If apart is true, the clients use disjoint keys.
-func (b *run) stretch(ctx context.Context, client *assent.Client, w contention.Workload, apart bool) (contended, error) {
+// runInterval runs the workload for one interval. Each client runs transactions sequentially, and finishes
+// its last one even after the interval. If disjoint is true, the clients use disjoint keys.
+func (b *run) runInterval(ctx context.Context, client *assent.Client, w contention.Workload, disjoint bool) (contentionSample, error) {
 	if err := b.work.reset(ctx); err != nil {
-		return contended{}, err
+		return contentionSample{}, err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	each := make([]contended, b.cfg.Concurrency)
+	each := make([]contentionSample, b.cfg.Concurrency)
 	var aborts atomic.Int64
 	var wg sync.WaitGroup
 	start := time.Now()
@@ -174,20 +174,20 @@ func (b *run) stretch(ctx context.Context, client *assent.Client, w contention.W
 		wg.Go(func() {
 			r := mathrand.New(mathrand.NewPCG(uint64(i), uint64(start.UnixNano())))
 			prefix := ""
-			if apart {
+			if disjoint {
 				prefix = strconv.Itoa(i) + "-"
 			}
 			for ctx.Err() == nil && time.Since(start) < b.cfg.Duration/(2*contentionRounds) {
 				p := w.Plan(r, i)
 				began := time.Now()
-				tries, err := carryOut(ctx, client, p, prefix)
+				attempts, err := runToCommit(ctx, client, p, prefix)
 				if err != nil {
 					stop(err)
 					return
 				}
 				took := time.Since(began)
-				each[i].took = append(each[i].took, took)
-				aborts.Add(int64(tries - 1))
+				each[i].latencies = append(each[i].latencies, took)
+				aborts.Add(int64(attempts - 1))
 				if p.Long {
 					each[i].reader = append(each[i].reader, took)
 				}
@@ -195,7 +195,7 @@ func (b *run) stretch(ctx context.Context, client *assent.Client, w contention.W
 		})
 	}
 	wg.Wait()
-	all := contended{aborts: aborts.Load()}
+	all := contentionSample{aborts: aborts.Load()}
 	for _, one := range each {
 		all.add(one)
 	}
@@ -203,11 +203,11 @@ func (b *run) stretch(ctx context.Context, client *assent.Client, w contention.W
 	if err := context.Cause(ctx); err != nil {
 		return all, err
 	}
-	return all, b.work.audit(ctx, len(all.took))
+	return all, b.work.audit(ctx, len(all.latencies))
 }
 
-// carryOut runs one transaction until it commits, and returns the number of attempts.
-func carryOut(ctx context.Context, client *assent.Client, p contention.Plan, prefix string) (tries int, err error) {
+// runToCommit runs one transaction until it commits, and returns the number of attempts.
+func runToCommit(ctx context.Context, client *assent.Client, p contention.Plan, prefix string) (attempts int, err error) {
 	var payload any = 1
 	if p.Long && p.Once {
 		payload = holdPayload // an interactive reader is slow enough without a delay
@@ -225,7 +225,7 @@ func carryOut(ctx context.Context, client *assent.Client, p contention.Plan, pre
 		return 1, err
 	}
 	err = client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
-		tries++
+		attempts++
 		last := len(p.Steps) - 1
 		for _, step := range p.Steps[:last] {
 			keys := locks(step)
@@ -237,25 +237,25 @@ func carryOut(ctx context.Context, client *assent.Client, p contention.Plan, pre
 			}
 		}
 		return tx.Defer(ctx, service(0), payload, locks(p.Steps[last])...)
-	}, assent.WithTries(maxTries), assent.WithTimeout(contentionTimeout))
-	return tries, err
+	}, assent.WithTries(maxAttempts), assent.WithTimeout(contentionTimeout))
+	return attempts, err
 }
 
 var modes = map[contention.Mode]assent.Mode{
 	contention.Shared: assent.ModeShared, contention.Update: assent.ModeUpdate, contention.Exclusive: assent.ModeExclusive,
 }
 
-// givenWay counts transactions that were wounded or were deadlock victims, including restarted ones.
-type givenWay struct{ all, needless float64 }
+// readYieldCounts counts transactions that were wounded or were deadlock victims, including restarted ones.
+type yieldCounts struct{ all, unnecessary float64 }
 
-func (b *run) givenWay(ctx context.Context) (g givenWay, err error) {
+func (b *run) readYieldCounts(ctx context.Context) (g yieldCounts, err error) {
 	for _, url := range b.coord.urls {
 		text, err := b.metrics(ctx, url)
 		if err != nil {
 			return g, err
 		}
 		g.all += metric(text, "assent_wounds_total") + metric(text, "assent_deadlocks_total")
-		g.needless += metric(text, "assent_needless_victims_total")
+		g.unnecessary += metric(text, "assent_needless_victims_total")
 	}
 	return g, nil
 }

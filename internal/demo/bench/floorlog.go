@@ -16,16 +16,16 @@ type floorLog struct {
 	group replog.Group
 }
 
-type nothing struct{}
+type noopMachine struct{}
 
-func (nothing) Apply([]replog.Entry) error         { return nil }
-func (nothing) Snapshot() (replog.Snapshot, error) { return nothing{}, nil }
-func (nothing) Restore(r io.Reader) error          { _, err := io.Copy(io.Discard, r); return err }
-func (nothing) Persist(w io.Writer) error          { _, err := w.Write([]byte("nothing")); return err }
-func (nothing) Release()                           {}
+func (noopMachine) Apply([]replog.Entry) error         { return nil }
+func (noopMachine) Snapshot() (replog.Snapshot, error) { return noopMachine{}, nil }
+func (noopMachine) Restore(r io.Reader) error          { _, err := io.Copy(io.Discard, r); return err }
+func (noopMachine) Persist(w io.Writer) error          { _, err := w.Write([]byte("nothing")); return err }
+func (noopMachine) Release()                           {}
 
 func openFloorLog(dir string) (*floorLog, error) {
-	log, err := replog.Open(replog.Config{Dir: dir, NodeID: "floor", Machines: []replog.Machine{nothing{}}})
+	log, err := replog.Open(replog.Config{Dir: dir, NodeID: "floor", Machines: []replog.Machine{noopMachine{}}})
 	if err != nil {
 		return nil, err
 	}

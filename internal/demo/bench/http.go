@@ -20,7 +20,7 @@ type httpWorkload struct {
 	log   *floorLog
 }
 
-func (w *httpWorkload) before(context.Context, string) ([]string, error) { return nil, nil }
+func (w *httpWorkload) setUp(context.Context, string) ([]string, error) { return nil, nil }
 
 func (w *httpWorkload) start(ctx context.Context, b *run) (err error) {
 	if w.parts, err = startParticipants(ctx, &w.cfg); err != nil {
@@ -64,13 +64,13 @@ func (w *httpWorkload) operation(dst *strings.Builder, _ int, id string) string 
 	return "k/" + id
 }
 
-func (w *httpWorkload) floor(ctx context.Context, b *run, perTxn use, duration time.Duration) (floor, error) {
+func (w *httpWorkload) floor(ctx context.Context, b *run, perTxn resourceUsage, duration time.Duration) (floor, error) {
 	calls, err := w.bareCalls(ctx, b, duration*2/3)
 	if err != nil {
 		return floor{}, err
 	}
-	f := floor{callRate: calls.rate(), callTook: calls.took}
-	if f.appendRate, f.appendTook, err = w.log.appends(ctx, int(perTxn.bytes/max(perTxn.appends, 1e-9)), duration/3); err != nil {
+	f := floor{callRate: calls.rate(), callLatencies: calls.latencies}
+	if f.appendRate, f.appendLatency, err = w.log.appends(ctx, int(perTxn.bytes/max(perTxn.appends, 1e-9)), duration/3); err != nil {
 		return floor{}, err
 	}
 	// Calls are CPU-bound and appends are disk-bound. At best they overlap, so the slower one sets the rate.
@@ -125,7 +125,7 @@ func (w *httpWorkload) bareCalls(ctx context.Context, b *run, duration time.Dura
 // audit waits until every branch has received each of its calls exactly once.
 func (w *httpWorkload) audit(ctx context.Context, transactions int) error {
 	want := transactions * w.cfg.Branches
-	return audited(ctx, func() error {
+	return auditEventually(ctx, func() error {
 		a, err := w.parts.audit(ctx)
 		if err == nil && (a.Once != want || a.Wrong != 0) {
 			err = fmt.Errorf("%d of %d branches were %s, %d were not (%s)", a.Once, want, w.shape().audited, a.Wrong, a.Example)
@@ -137,8 +137,8 @@ func (w *httpWorkload) audit(ctx context.Context, transactions int) error {
 // errAudit means that a transaction did not take effect exactly once at every participant.
 var errAudit = errors.New("audit")
 
-// audited is like eventually, but wraps a failure in errAudit.
-func audited(ctx context.Context, check func() error) error {
+// auditEventually is like eventually, but wraps a failure in errAudit.
+func auditEventually(ctx context.Context, check func() error) error {
 	if err := eventually(ctx, check); err != nil {
 		return fmt.Errorf("%w: %w", errAudit, err)
 	}

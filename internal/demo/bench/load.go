@@ -28,7 +28,7 @@ type run struct {
 	work  workload
 	wait  string // "wait" field of submissions; empty means the coordinator's default
 
-	silent *participants // participants for the background load; nil if there is none
+	unresponsive *participants // participants for the background load; nil if there is none
 }
 
 // client is one of the concurrent submitters.
@@ -61,9 +61,9 @@ func (c *coordinator) at(id txnid.ID) string {
 	return c.urls[0]
 }
 
-// settle waits until leadership has been stable for a few seconds. A new cluster rebalances its leaders,
+// awaitStableLeaders waits until leadership has been stable for a few seconds. A new cluster rebalances its leaders,
 // and a new leader prepares open transactions again, which the audit would count as duplicates.
-func (b *run) settle(ctx context.Context) error {
+func (b *run) awaitStableLeaders(ctx context.Context) error {
 	if len(b.coord.urls) < 2 {
 		return nil
 	}
@@ -172,7 +172,7 @@ func (b *run) putService(ctx context.Context, name string, inFlight int, kind st
 // background registers idle services, and opens transactions that wait for a lock that is never
 // released. This measures the overhead that their mere presence causes.
 func (b *run) background(ctx context.Context) error {
-	if err := b.settle(ctx); err != nil {
+	if err := b.awaitStableLeaders(ctx); err != nil {
 		return err
 	}
 	if b.cfg.Services == 0 && b.cfg.Open == 0 {
@@ -182,7 +182,7 @@ func (b *run) background(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.silent = silent
+	b.unresponsive = silent
 	var next atomic.Int64
 	_, err = b.inParallel(ctx, time.Hour, func(*client) error {
 		n := int(next.Add(1))
@@ -244,7 +244,7 @@ func (b *run) do(req *http.Request, buf *bytes.Buffer) (int, []byte, error) {
 			return 0, nil, fmt.Errorf("status %d with Retry-After %q", resp.StatusCode, resp.Header.Get("Retry-After"))
 		}
 		_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<20)) // drain it, so the connection can be reused
-		return 0, nil, &refusedError{time.Duration(seconds) * time.Second}
+		return 0, nil, &overloadedError{time.Duration(seconds) * time.Second}
 	}
 	if buf == nil {
 		buf = new(bytes.Buffer)
@@ -258,19 +258,19 @@ func (b *run) do(req *http.Request, buf *bytes.Buffer) (int, []byte, error) {
 
 // sample holds the clients' measurements for one interval.
 type sample struct {
-	took    []time.Duration // latency of each successful call
-	refused int64
-	elapsed time.Duration
+	latencies []time.Duration // latency of each successful call
+	rejected  int64
+	elapsed   time.Duration
 }
 
-func (s sample) rate() float64 { return float64(len(s.took)) / s.elapsed.Seconds() }
+func (s sample) rate() float64 { return float64(len(s.latencies)) / s.elapsed.Seconds() }
 
 var errDone = errors.New("this client has nothing more to do")
 
-// refusedError means that the coordinator rejected a request because of overload, with a Retry-After delay.
-type refusedError struct{ after time.Duration }
+// overloadedError means that the coordinator rejected a request because of overload, with a Retry-After delay.
+type overloadedError struct{ after time.Duration }
 
-func (e *refusedError) Error() string { return "rejected, retry after " + e.after.String() }
+func (e *overloadedError) Error() string { return "rejected, retry after " + e.after.String() }
 
 // inParallel calls work repeatedly from every client for the given duration. A client whose request is
 // rejected because of overload backs off for the Retry-After delay, plus jitter.
@@ -285,7 +285,7 @@ func (b *run) inParallel(ctx context.Context, duration time.Duration, work func(
 			c := &client{name: strconv.FormatInt(start.UnixNano(), 36) + "-" + strconv.Itoa(i)}
 			for ctx.Err() == nil && failed.Load() == nil && time.Since(start) < duration {
 				began := time.Now()
-				var overload *refusedError
+				var overload *overloadedError
 				switch err := work(c); {
 				case err == nil:
 					samples[i] = append(samples[i], time.Since(began))
@@ -302,9 +302,9 @@ func (b *run) inParallel(ctx context.Context, duration time.Duration, work func(
 		})
 	}
 	wg.Wait()
-	s := sample{refused: refused.Load(), elapsed: time.Since(start)}
+	s := sample{rejected: refused.Load(), elapsed: time.Since(start)}
 	for _, one := range samples {
-		s.took = append(s.took, one...)
+		s.latencies = append(s.latencies, one...)
 	}
 	if err := failed.Load(); err != nil {
 		return s, *err

@@ -150,7 +150,7 @@ func (p *Participants) count(key string) ([]byte, bool) {
 		} else {
 			c.other++
 		}
-		return booked, true
+		return actionResult, true
 	default:
 		c.other++
 	}

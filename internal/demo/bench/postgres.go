@@ -43,7 +43,7 @@ const (
 	insertTransfer = `INSERT INTO assent_bench_transfer (id) VALUES ($1)`
 )
 
-func (w *postgresWorkload) before(ctx context.Context, dir string) ([]string, error) {
+func (w *postgresWorkload) setUp(ctx context.Context, dir string) ([]string, error) {
 	if len(w.cfg.DSNs) != w.cfg.Branches {
 		return nil, fmt.Errorf("%d databases for %d participants: specify --dsn once for each", len(w.cfg.DSNs), w.cfg.Branches)
 	}
@@ -71,20 +71,20 @@ func (w *postgresWorkload) before(ctx context.Context, dir string) ([]string, er
 			}
 		}
 	}
-	if w.apart() {
+	if w.separateAgents() {
 		return nil, nil
 	}
-	return w.hosted(dir)
+	return w.embeddedAgentFlags(dir)
 }
 
-// apart reports whether the agents run in their own processes. They must if the coordinator was already
+// separateAgents reports whether the agents run in their own processes. They must if the coordinator was already
 // running.
-func (w *postgresWorkload) apart() bool { return w.cfg.Apart || w.cfg.URL != "" }
+func (w *postgresWorkload) separateAgents() bool { return w.cfg.Apart || w.cfg.URL != "" }
 
 func (w *postgresWorkload) connections() string { return strconv.Itoa(min(w.cfg.Concurrency+4, 80)) }
 
-// hosted writes the coordinator's configuration with an agent for each database.
-func (w *postgresWorkload) hosted(dir string) ([]string, error) {
+// embeddedAgentFlags writes the coordinator's configuration with an agent for each database.
+func (w *postgresWorkload) embeddedAgentFlags(dir string) ([]string, error) {
 	var s strings.Builder
 	s.WriteString("agents:\n")
 	for i, dsn := range w.cfg.DSNs {
@@ -97,7 +97,7 @@ func (w *postgresWorkload) hosted(dir string) ([]string, error) {
 
 func (w *postgresWorkload) start(ctx context.Context, b *run) error {
 	for i, dsn := range w.cfg.DSNs {
-		if !w.apart() {
+		if !w.separateAgents() {
 			break
 		}
 		agent := exec.Command(w.cfg.Binary, "agent", "postgres", "--service", service(i), "--listen", "127.0.0.1:0",
@@ -173,17 +173,17 @@ func (w *postgresWorkload) operation(dst *strings.Builder, branch int, id string
 	return "accounts/" + strconv.Itoa(account)
 }
 
-func (w *postgresWorkload) floor(ctx context.Context, b *run, _ use, duration time.Duration) (floor, error) {
-	loop, err := b.inParallel(ctx, duration, func(c *client) error { return w.byHand(ctx, "hand-"+c.next()) })
+func (w *postgresWorkload) floor(ctx context.Context, b *run, _ resourceUsage, duration time.Duration) (floor, error) {
+	loop, err := b.inParallel(ctx, duration, func(c *client) error { return w.manualTransfer(ctx, "hand-"+c.next()) })
 	if err != nil {
 		return floor{}, fmt.Errorf("the hand-written loop: %w", err)
 	}
-	w.loops += len(loop.took)
-	return floor{txnRate: loop.rate(), callTook: loop.took}, nil
+	w.loops += len(loop.latencies)
+	return floor{txnRate: loop.rate(), callLatencies: loop.latencies}, nil
 }
 
-// byHand executes one transfer without a coordinator.
-func (w *postgresWorkload) byHand(ctx context.Context, id string) error {
+// manualTransfer executes one transfer without a coordinator.
+func (w *postgresWorkload) manualTransfer(ctx context.Context, id string) error {
 	return errors.Join(w.onAll(ctx, func(c *pgconn.PgConn, branch int) error {
 		p := c.StartPipeline(ctx)
 		p.SendQueryParams(`BEGIN`, nil, nil, nil, nil)
@@ -243,7 +243,7 @@ func (w *postgresWorkload) count(ctx context.Context, branch int) (n int, err er
 // audit checks that every database has exactly the expected transfers, that the balances match them, and
 // that no transaction is left prepared. Duplicates are impossible, because a transfer's ID is a primary key.
 func (w *postgresWorkload) audit(ctx context.Context, transactions int) error {
-	return audited(ctx, func() error {
+	return auditEventually(ctx, func() error {
 		for i, pool := range w.pools {
 			n, err := w.count(ctx, i)
 			if err != nil {

@@ -50,32 +50,32 @@ func RunProtected(ctx context.Context, cfg Config, p Protection, progress io.Wri
 		if cfg.secrets, err = newSecrets(cfg.Dir, p, cfg.Nodes); err != nil {
 			return err
 		}
-		return within(ctx, cfg, measure)
+		return withCoordinator(ctx, cfg, measure)
 	}
 	r := &ProtectedReport{Protection: p}
 	err := side(Protection{}, func(plain *run) error {
 		return side(p, func(protected *run) error {
 			if !p.TLS || !p.Token {
-				return r.measure(ctx, progress, &turns{b: plain}, &turns{b: protected})
+				return r.measure(ctx, progress, &comparisonSide{b: plain}, &comparisonSide{b: protected})
 			}
 			return side(Protection{TLS: true, Token: true, plainCalls: true}, func(own *run) error {
-				return r.measure(ctx, progress, &turns{b: plain}, &turns{b: protected}, &turns{b: own})
+				return r.measure(ctx, progress, &comparisonSide{b: plain}, &comparisonSide{b: protected}, &comparisonSide{b: own})
 			})
 		})
 	})
 	return r, err
 }
 
-// turns accumulates the rounds of one side of the comparison.
-type turns struct {
+// comparisonSide accumulates the rounds of one side of the comparison.
+type comparisonSide struct {
 	b      *run
 	rounds []round
-	spent  use
+	used   resourceUsage
 	total  int
 }
 
-// take measures one round. It ends with the audit, so that no commits spill into another side's turn.
-func (t *turns) take(ctx context.Context) error {
+// measureRound measures one round. It ends with the audit, so that no commits spill into another side's turn.
+func (t *comparisonSide) measureRound(ctx context.Context) error {
 	start, err := t.b.usage(ctx)
 	if err != nil {
 		return err
@@ -84,22 +84,22 @@ func (t *turns) take(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(txns.took) == 0 {
+	if len(txns.latencies) == 0 {
 		return errors.New("no transaction was committed in a whole round")
 	}
 	end, err := t.b.usage(ctx)
 	if err != nil {
 		return err
 	}
-	t.spent.add(end.minus(start))
-	t.rounds, t.total = append(t.rounds, round{txns: txns}), t.total+len(txns.took)
+	t.used.add(end.minus(start))
+	t.rounds, t.total = append(t.rounds, round{txns: txns}), t.total+len(txns.latencies)
 	return t.b.work.audit(ctx, t.total)
 }
 
-func (t *turns) report() *Report { return t.b.report(t.rounds, t.spent, t.total) }
+func (t *comparisonSide) report() *Report { return t.b.report(t.rounds, t.used, t.total) }
 
 // ratios returns the rate of t divided by that of to, for each round.
-func (t *turns) ratios(to *turns) (list []float64) {
+func (t *comparisonSide) ratios(to *comparisonSide) (list []float64) {
 	for i := range t.rounds {
 		list = append(list, math.Round(t.rounds[i].txns.rate()/to.rounds[i].txns.rate()*1000)/1000)
 	}
@@ -107,7 +107,7 @@ func (t *turns) ratios(to *turns) (list []float64) {
 }
 
 // measure runs the rounds and fills in the report. sides are Plain, Protected and optionally Own, in order.
-func (r *ProtectedReport) measure(ctx context.Context, progress io.Writer, sides ...*turns) error {
+func (r *ProtectedReport) measure(ctx context.Context, progress io.Writer, sides ...*comparisonSide) error {
 	rounds := sides[0].b.cfg.Rounds
 	for _, t := range sides {
 		if err := t.b.warmUp(ctx); err != nil {
@@ -116,7 +116,7 @@ func (r *ProtectedReport) measure(ctx context.Context, progress io.Writer, sides
 	}
 	for i := range rounds {
 		for k := range sides { // rotate which side goes first
-			if err := sides[(i+k)%len(sides)].take(ctx); err != nil {
+			if err := sides[(i+k)%len(sides)].measureRound(ctx); err != nil {
 				return err
 			}
 		}

@@ -12,8 +12,8 @@ import (
 // actionName is the one action of every service.
 const actionName = "book"
 
-// booked is the result of an action. The coordinator logs it for a possible compensation.
-var booked = []byte(`{"booking":"b-0000000001"}`)
+// actionResult is the result of an action. The coordinator logs it for a possible compensation.
+var actionResult = []byte(`{"booking":"b-0000000001"}`)
 
 // registerAction registers a service with a compensatable action. url receives all of its calls.
 func (b *run) registerAction(ctx context.Context, name, url string, inFlight int) error {

@@ -37,9 +37,9 @@ func TestFloorMakesTheCallsThatItCounts(t *testing.T) {
 func TestReportOfSagas(t *testing.T) {
 	b := &run{cfg: Config{Branches: 2, Actions: true}}
 	r := b.report([]round{{
-		txns:  sample{took: []time.Duration{18 * time.Millisecond}, elapsed: time.Second},
-		floor: floor{callTook: []time.Duration{time.Millisecond}, appendTook: 2 * time.Millisecond},
-	}}, use{}, 1)
+		txns:  sample{latencies: []time.Duration{18 * time.Millisecond}, elapsed: time.Second},
+		floor: floor{callLatencies: []time.Duration{time.Millisecond}, appendLatency: 2 * time.Millisecond},
+	}}, resourceUsage{}, 1)
 	var out strings.Builder
 	r.Print(&out)
 	for _, want := range []string{"2 actions", "done exactly once", "(3 bare calls at", "2.00        of 3 bare calls (1.000 ms) and 3 bare appends (2.000 ms)"} {

@@ -23,8 +23,8 @@ type ScalingRow struct {
 }
 
 const (
-	thinClients = 4
-	fullClients = 64
+	fewClients  = 4
+	manyClients = 64
 )
 
 func scalingRuns() (tables []string, runs map[string][]suiteRun) {
@@ -36,7 +36,7 @@ func scalingRuns() (tables []string, runs map[string][]suiteRun) {
 		runs[table] = append(runs[table], suiteRun{name, set})
 	}
 	for _, nodes := range []int{1, 3} {
-		for _, clients := range []int{thinClients, fullClients} {
+		for _, clients := range []int{fewClients, manyClients} {
 			table := fmt.Sprintf("shards: %d nodes, %d clients", nodes, clients)
 			for _, shards := range []int{1, 4, 16} {
 				add(table, fmt.Sprintf("%d shards", shards), func(c *Config) { c.Nodes, c.Shards, c.Concurrency = nodes, shards, clients })
@@ -68,7 +68,7 @@ func RunScaling(ctx context.Context, binary, dir, only string, progress io.Write
 			continue
 		}
 		for _, r := range runs[table] {
-			cfg := Config{Binary: binary, Dir: dir, Concurrency: fullClients, Branches: 2, Keys: 1, Payload: 64, Rounds: 3, Duration: 6 * time.Second, Warmup: time.Second, NoFloor: true}
+			cfg := Config{Binary: binary, Dir: dir, Concurrency: manyClients, Branches: 2, Keys: 1, Payload: 64, Rounds: 3, Duration: 6 * time.Second, Warmup: time.Second, NoFloor: true}
 			r.set(&cfg)
 			fmt.Fprintf(progress, "%s: %s\n", table, r.name)
 			report, err := Run(ctx, cfg, io.Discard)

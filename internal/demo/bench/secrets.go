@@ -33,7 +33,7 @@ func newSecrets(dir string, p Protection, nodes int) (s secrets, err error) {
 		return file
 	}
 	if p.TLS {
-		ca, pair, err := certify("api")
+		ca, pair, err := newCertificate("api")
 		if err != nil {
 			return s, err
 		}
@@ -45,7 +45,7 @@ func newSecrets(dir string, p Protection, nodes int) (s secrets, err error) {
 		}
 	}
 	if p.TLS && nodes > 1 {
-		ca, pair, err := certify("peers")
+		ca, pair, err := newCertificate("peers")
 		if err != nil {
 			return s, err
 		}
@@ -62,8 +62,8 @@ func newSecrets(dir string, p Protection, nodes int) (s secrets, err error) {
 	return s, failed
 }
 
-// certify creates a CA, and a certificate for 127.0.0.1 that it signs.
-func certify(name string) (*pki.Authority, pki.Pair, error) {
+// newCertificate creates a CA, and a certificate for 127.0.0.1 that it signs.
+func newCertificate(name string) (*pki.Authority, pki.Pair, error) {
 	ca, err := pki.NewAuthority(name, time.Now())
 	if err != nil {
 		return nil, pki.Pair{}, err

@@ -46,16 +46,16 @@ var suiteRuns = []suiteRun{
 	{"10,000 open", func(c *Config) { c.Open = 10_000 }},
 	{"2 keys", func(c *Config) { c.Concurrency = 16 }},
 	{"256 keys", func(c *Config) { c.Concurrency, c.Keys = 16, 128 }},
-	{"full, no snapshots", func(c *Config) { full(c, "1GiB") }},
-	{"full, snapshots", func(c *Config) { full(c, "4MiB") }},
+	{"full, no snapshots", func(c *Config) { fullState(c, "1GiB") }},
+	{"full, snapshots", func(c *Config) { fullState(c, "4MiB") }},
 	{"640 clients, 64 served", func(c *Config) {
 		c.Concurrency, c.ServeFlags = overloadClients, []string{"--max-waiting-requests", fmt.Sprint(overloadLimit)}
 	}},
 	{"640 clients", func(c *Config) { c.Concurrency = overloadClients }},
 }
 
-// full configures a coordinator that retains the maximum number of ended transactions and has many open.
-func full(c *Config, snapshotBytes string) {
+// fullState configures a coordinator that retains the maximum number of ended transactions and has many open.
+func fullState(c *Config, snapshotBytes string) {
 	c.Open, c.Ended, c.Duration = 10_000, 100_000, 8*time.Second
 	c.ServeFlags = []string{"--snapshot-bytes", snapshotBytes}
 }
@@ -74,11 +74,11 @@ func RunSuite(ctx context.Context, binary, dir string, progress io.Writer) (*Sui
 		}
 		s.Reports[r.name] = report
 	}
-	s.judge()
+	s.evaluateGoals()
 	return s, nil
 }
 
-func (s *Suite) judge() {
+func (s *Suite) evaluateGoals() {
 	at := func(name string) *Report { return s.Reports[name] }
 	cpu := func(name, many, few string, per float64) Goal {
 		a, b := at(many), at(few)
@@ -88,8 +88,8 @@ func (s *Suite) judge() {
 		}
 	}
 	base, one := at("64 clients"), at("1 client")
-	still, snapped := at("full, no snapshots"), at("full, snapshots")
-	limited, crowd := at("640 clients, 64 served"), at("640 clients")
+	noSnapshots, withSnapshots := at("full, no snapshots"), at("full, snapshots")
+	limited, unlimited := at("640 clients, 64 served"), at("640 clients")
 	keys := at("256 keys")
 	s.Goals = []Goal{
 		{Name: "ratio_to_floor, 64 clients", Got: base.RatioToFloor, Limit: 0.5, Least: true, From: fmt.Sprintf("%.0f txn/s, floor %.0f", base.TxnPerSecond, base.FloorTxnPerSecond)},
@@ -97,10 +97,10 @@ func (s *Suite) judge() {
 		cpu("CPU, many open transactions", "10,000 open", "100 open", 1),
 		cpu("CPU, many services", "10,000 services", "10 services", 1),
 		cpu("CPU for each key", "256 keys", "2 keys", float64(keys.Keys)),
-		{Name: "memory when full, MiB", Got: max(still.CoordinatorRSS, snapped.CoordinatorRSS), Limit: 500, From: "100,000 ended, 10,000 open, at most"},
-		{Name: "p99, snapshots under load", Got: snapped.P99 / still.P99, Limit: 3, From: fmt.Sprintf("%.1f ms with a snapshot every 4 MiB, %.1f ms without", snapped.P99, still.P99)},
+		{Name: "memory when full, MiB", Got: max(noSnapshots.CoordinatorRSS, withSnapshots.CoordinatorRSS), Limit: 500, From: "100,000 ended, 10,000 open, at most"},
+		{Name: "p99, snapshots under load", Got: withSnapshots.P99 / noSnapshots.P99, Limit: 3, From: fmt.Sprintf("%.1f ms with a snapshot every 4 MiB, %.1f ms without", withSnapshots.P99, noSnapshots.P99)},
 		{Name: "goodput, 10 x the limit", Got: limited.TxnPerSecond / base.TxnPerSecond, Limit: 0.8, Least: true, From: fmt.Sprintf("%.0f txn/s with %d rejections", limited.TxnPerSecond, limited.Refused)},
-		{Name: "goodput, 10 x the clients", Got: crowd.TxnPerSecond / base.TxnPerSecond, Limit: 0.8, Least: true, From: fmt.Sprintf("%.0f txn/s, p99 %.0f ms", crowd.TxnPerSecond, crowd.P99)},
+		{Name: "goodput, 10 x the clients", Got: unlimited.TxnPerSecond / base.TxnPerSecond, Limit: 0.8, Least: true, From: fmt.Sprintf("%.0f txn/s, p99 %.0f ms", unlimited.TxnPerSecond, unlimited.P99)},
 	}
 }
 

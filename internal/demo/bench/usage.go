@@ -10,21 +10,21 @@ import (
 	"strings"
 )
 
-// use is the cumulative resource usage at one moment, or the difference between two moments.
-type use struct {
+// resourceUsage is the cumulative resource usage at one moment, or the difference between two moments.
+type resourceUsage struct {
 	coordinatorUs, participantsUs, clientUs float64
 	rssMiB                                  float64 // the peak so far, never a difference
 	appends, commands, bytes, fsyncs        float64
 }
 
-func (u use) minus(o use) use {
-	return use{
+func (u resourceUsage) minus(o resourceUsage) resourceUsage {
+	return resourceUsage{
 		coordinatorUs: u.coordinatorUs - o.coordinatorUs, participantsUs: u.participantsUs - o.participantsUs, clientUs: u.clientUs - o.clientUs,
 		rssMiB: u.rssMiB, appends: u.appends - o.appends, commands: u.commands - o.commands, bytes: u.bytes - o.bytes, fsyncs: u.fsyncs - o.fsyncs,
 	}
 }
 
-func (u *use) add(o use) {
+func (u *resourceUsage) add(o resourceUsage) {
 	u.coordinatorUs += o.coordinatorUs
 	u.participantsUs += o.participantsUs
 	u.clientUs += o.clientUs
@@ -35,9 +35,9 @@ func (u *use) add(o use) {
 	u.rssMiB = max(u.rssMiB, o.rssMiB)
 }
 
-func (u use) perTxn(n int) use {
+func (u resourceUsage) perTxn(n int) resourceUsage {
 	d := float64(n)
-	return use{
+	return resourceUsage{
 		coordinatorUs: u.coordinatorUs / d, participantsUs: u.participantsUs / d, clientUs: u.clientUs / d, rssMiB: u.rssMiB,
 		appends: u.appends / d, commands: u.commands / d, bytes: u.bytes / d, fsyncs: u.fsyncs / d,
 	}
@@ -45,28 +45,28 @@ func (u use) perTxn(n int) use {
 
 // usage returns the current resource usage, summed over all nodes. Peak memory is available only for nodes
 // that the benchmark started; for others it uses the current resident size from their metrics.
-func (b *run) usage(ctx context.Context) (use, error) {
-	var u use
+func (b *run) usage(ctx context.Context) (resourceUsage, error) {
+	var u resourceUsage
 	for i, url := range b.coord.urls {
 		text, err := b.metrics(ctx, url)
 		if err != nil {
-			return use{}, err
+			return resourceUsage{}, err
 		}
-		of := use{
+		of := resourceUsage{
 			appends: metric(text, "assent_log_appends_total"), bytes: metric(text, "assent_log_appended_bytes_total"),
 			commands: metric(text, "assent_append_commands_sum"), fsyncs: metric(text, "assent_log_fsyncs_total"),
 			coordinatorUs: 1e6 * metric(text, "process_cpu_seconds_total"), rssMiB: metric(text, "process_resident_memory_bytes") / (1 << 20),
 		}
 		if i < len(b.coord.pids) {
 			if of.rssMiB, err = peakMiB(b.coord.pids[i]); err != nil {
-				return use{}, err
+				return resourceUsage{}, err
 			}
 		}
 		u.add(of)
 	}
 	var err error
 	if u.participantsUs, err = b.work.cpuUs(); err != nil {
-		return use{}, err
+		return resourceUsage{}, err
 	}
 	u.clientUs, err = ownCPUUs()
 	return u, err

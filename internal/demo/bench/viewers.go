@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// refreshEvery is the refresh interval of the console's script.
-const refreshEvery = 4 * time.Second
+// refreshInterval is the refresh interval of the console's script.
+const refreshInterval = 4 * time.Second
 
 // viewedPages are assigned to the viewers round-robin.
 var viewedPages = []string{"findings", "transactions", "waits", "services", "cluster"}
@@ -36,9 +36,9 @@ type Viewers struct {
 // a loaded coordinator, so it is also measured without clients.
 func RunViewers(ctx context.Context, cfg Config, n int, progress io.Writer) (*Viewers, error) {
 	r := &Viewers{Viewers: n}
-	return r, within(ctx, cfg, func(b *run) error {
+	return r, withCoordinator(ctx, cfg, func(b *run) error {
 		var pages atomic.Int64
-		if err := b.viewed(ctx, n, &pages, func() error { return b.warmUp(ctx) }); err != nil {
+		if err := b.withViewers(ctx, n, &pages, func() error { return b.warmUp(ctx) }); err != nil {
 			return fmt.Errorf("warm-up: %w", err)
 		}
 		each, total := cfg.Duration/time.Duration(cfg.Rounds), 0
@@ -50,20 +50,20 @@ func RunViewers(ctx context.Context, cfg Config, n int, progress io.Writer) (*Vi
 					return rate, cpuMs, err
 				}
 				var s sample
-				if err := b.viewed(ctx, with*n, &pages, func() (err error) { s, err = work(); return err }); err != nil {
+				if err := b.withViewers(ctx, with*n, &pages, func() (err error) { s, err = work(); return err }); err != nil {
 					return rate, cpuMs, err
 				}
 				after, err := b.usage(ctx)
 				if err != nil {
 					return rate, cpuMs, err
 				}
-				total += len(s.took)
+				total += len(s.latencies)
 				rate[with], cpuMs[with] = s.rate(), after.minus(before).coordinatorUs/1000/s.elapsed.Seconds()
 			}
 			return rate, cpuMs, nil
 		}
 		for i := range cfg.Rounds {
-			_, cpuMs, err := pair(i, func() (sample, error) { pause(ctx, each); return sample{elapsed: each}, ctx.Err() })
+			_, cpuMs, err := pair(i, func() (sample, error) { sleep(ctx, each); return sample{elapsed: each}, ctx.Err() })
 			if err != nil {
 				return err
 			}
@@ -87,16 +87,16 @@ func RunViewers(ctx context.Context, cfg Config, n int, progress io.Writer) (*Vi
 	})
 }
 
-// viewed runs work while n viewers refresh their pages. The refreshes are spread evenly over time, which
+// withViewers runs work while n viewers refresh their pages. The refreshes are spread evenly over time, which
 // is the worst case: they share the least work.
-func (b *run) viewed(ctx context.Context, n int, pages *atomic.Int64, work func() error) error {
+func (b *run) withViewers(ctx context.Context, n int, pages *atomic.Int64, work func() error) error {
 	working, done := context.WithCancel(ctx)
 	var viewers errgroup.Group
 	for i := range n {
 		viewers.Go(func() error {
 			var buf bytes.Buffer
 			url := b.coord.urls[0] + "/console/" + viewedPages[i%len(viewedPages)]
-			for next := time.Now().Add(refreshEvery * time.Duration(i) / time.Duration(n)); pause(working, time.Until(next)); next = next.Add(refreshEvery) {
+			for next := time.Now().Add(refreshInterval * time.Duration(i) / time.Duration(n)); sleep(working, time.Until(next)); next = next.Add(refreshInterval) {
 				req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 				if err != nil {
 					return err
@@ -117,8 +117,8 @@ func (b *run) viewed(ctx context.Context, n int, pages *atomic.Int64, work func(
 	return errors.Join(err, viewers.Wait())
 }
 
-// pause sleeps for d or until ctx is done, and reports whether ctx is still active.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep sleeps for d or until ctx is done, and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

@@ -12,15 +12,15 @@ import (
 
 // workload defines the participants and what the transactions do at them.
 type workload interface {
-	// before does the setup that must precede the coordinator's start, and returns additional flags for it.
-	before(ctx context.Context, dir string) (serveFlags []string, err error)
+	// setUp does the setup that must precede the coordinator's start, and returns additional flags for it.
+	setUp(ctx context.Context, dir string) (serveFlags []string, err error)
 	// start starts the participants, and returns when they are registered.
 	start(ctx context.Context, b *run) error
 	// operation appends a branch's JSON payload to dst, and returns the key that the branch locks. id is
 	// the transaction's ID.
 	operation(dst *strings.Builder, branch int, id string) (key string)
 	// floor measures the minimum work that a transaction needs, for the given duration.
-	floor(ctx context.Context, b *run, perTxn use, duration time.Duration) (floor, error)
+	floor(ctx context.Context, b *run, perTxn resourceUsage, duration time.Duration) (floor, error)
 	// audit returns an error unless each transaction since the last reset took effect exactly once at
 	// every participant. It waits for the last ones to finish.
 	audit(ctx context.Context, transactions int) error
@@ -47,11 +47,11 @@ func shapeOf(branches int, actions bool) shape {
 
 // floor is one measurement of the baseline: the minimum work that a transaction needs.
 type floor struct {
-	txnRate    float64
-	callRate   float64
-	appendRate float64
-	callTook   []time.Duration
-	appendTook time.Duration
+	txnRate       float64
+	callRate      float64
+	appendRate    float64
+	callLatencies []time.Duration
+	appendLatency time.Duration
 }
 
 func newID() txnid.ID {

@@ -33,7 +33,7 @@ func NewPlainCluster(binary, dir string, nodes int, extra ...string) (*Cluster, 
 }
 
 func newCluster(c *Cluster, binary, dir string, nodes int, extra []string) (*Cluster, error) {
-	var founders, listen []string
+	var initialMembers, listen []string
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
 		own, err := FreeAddress()
@@ -46,11 +46,11 @@ func newCluster(c *Cluster, binary, dir string, nodes int, extra []string) (*Clu
 				return nil, err
 			}
 		}
-		listen, founders = append(listen, own), append(founders, name+"="+dialled)
+		listen, initialMembers = append(listen, own), append(initialMembers, name+"="+dialled)
 	}
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
-		flags := append([]string{"--node", name, "--peer", listen[i], "--cluster", strings.Join(founders, ",")}, extra...)
+		flags := append([]string{"--node", name, "--peer", listen[i], "--cluster", strings.Join(initialMembers, ",")}, extra...)
 		p, err := New(binary, filepath.Join(dir, name), flags...)
 		if err != nil {
 			return nil, err
@@ -121,11 +121,11 @@ func (p *Process) Health(ctx context.Context) (*rest.HealthAnswer, error) {
 	return h, rest.DecodeAnswer(body, h)
 }
 
-const healthTime = 300 * time.Millisecond
+const healthTimeout = 300 * time.Millisecond
 
-// healths returns the health of each node, or nil for one that does not respond within healthTime.
+// healths returns the health of each node, or nil for one that does not respond within healthTimeout.
 func (c *Cluster) healths(ctx context.Context) []*rest.HealthAnswer {
-	ctx, cancel := context.WithTimeout(ctx, healthTime)
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	list := make([]*rest.HealthAnswer, len(c.Nodes))
 	var all sync.WaitGroup
@@ -202,7 +202,7 @@ func (c *Cluster) Settled(ctx context.Context) error {
 	var errs []error
 	for _, n := range c.Nodes {
 		for {
-			left, err := n.open(ctx)
+			left, err := n.describeOpen(ctx)
 			if err == nil && left == "" {
 				break
 			}
@@ -220,8 +220,8 @@ func (c *Cluster) Settled(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// open describes the transactions, hazards or locks that the node reports, or returns "" if there are none.
-func (p *Process) open(ctx context.Context) (string, error) {
+// describeOpen describes the transactions, hazards or locks that the node reports, or returns "" if there are none.
+func (p *Process) describeOpen(ctx context.Context) (string, error) {
 	for _, path := range []string{
 		"/v1/transactions?state=active", "/v1/transactions?state=preparing", "/v1/transactions?state=in_doubt", "/v1/transactions?state=hazard", "/v1/locks",
 	} {

@@ -18,14 +18,14 @@ import (
 // identifies the dialing node from the handshake. Each direction between two nodes can therefore be
 // stalled, cut or delayed without their cooperation. Nodes are identified by name.
 type Links struct {
-	mu        sync.Mutex
-	changed   chan struct{} // closed and replaced when a link changes
-	links     map[[2]string]Link
-	listeners []net.Listener
-	conns     map[*proxied]struct{}
-	closed    bool
-	standIn   func(node string) (*tls.Config, error) // nil if the nodes do not use TLS
-	wg        sync.WaitGroup
+	mu           sync.Mutex
+	changed      chan struct{} // closed and replaced when a link changes
+	links        map[[2]string]Link
+	listeners    []net.Listener
+	conns        map[*proxiedConn]struct{}
+	closed       bool
+	tlsConfigFor func(node string) (*tls.Config, error) // nil if the nodes do not use TLS
+	wg           sync.WaitGroup
 }
 
 // Link is one direction between two nodes. The zero value lets everything through.
@@ -35,15 +35,15 @@ type Link struct {
 	Delay time.Duration // added to each chunk of data
 }
 
-// proxied is one connection through a proxy.
-type proxied struct {
+// proxiedConn is one connection through a proxy.
+type proxiedConn struct {
 	from, to string
 	done     chan struct{}
 	once     sync.Once
 	ends     []net.Conn
 }
 
-func (p *proxied) close() {
+func (p *proxiedConn) close() {
 	p.once.Do(func() {
 		close(p.done)
 		for _, c := range p.ends {
@@ -54,7 +54,7 @@ func (p *proxied) close() {
 
 // NewLinks makes a network without faults.
 func NewLinks() *Links {
-	return &Links{changed: make(chan struct{}), links: map[[2]string]Link{}, conns: map[*proxied]struct{}{}}
+	return &Links{changed: make(chan struct{}), links: map[[2]string]Link{}, conns: map[*proxiedConn]struct{}{}}
 }
 
 // Listen starts a proxy for the node that listens at address, and returns the address that other nodes
@@ -73,29 +73,29 @@ func (l *Links) Listen(node, address string) (string, error) {
 			if err != nil {
 				return
 			}
-			l.wg.Go(func() { l.carry(c, node, address) })
+			l.wg.Go(func() { l.proxy(c, node, address) })
 		}
 	})
 	return listener.Addr().String(), nil
 }
 
-// protect makes the proxies terminate TLS, so that they can read the handshake. A proxy presents to each
+// useTLS makes the proxies terminate TLS, so that they can read the handshake. A proxy presents to each
 // of the two nodes the other's certificate.
-func (l *Links) protect(standIn func(node string) (*tls.Config, error)) {
+func (l *Links) useTLS(tlsConfigFor func(node string) (*tls.Config, error)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.standIn = standIn
+	l.tlsConfigFor = tlsConfigFor
 }
 
 // as wraps c in TLS with the node's certificate, if TLS is in use. side is tls.Server or tls.Client.
 func (l *Links) as(node string, c net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (net.Conn, error) {
 	l.mu.Lock()
-	standIn := l.standIn
+	tlsConfigFor := l.tlsConfigFor
 	l.mu.Unlock()
-	if standIn == nil {
+	if tlsConfigFor == nil {
 		return c, nil
 	}
-	config, err := standIn(node)
+	config, err := tlsConfigFor(node)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (l *Links) Close() {
 
 // add tracks c as one end of p. If the link is cut or the network is closed, it closes both and returns
 // false.
-func (l *Links) add(p *proxied, c net.Conn) bool {
+func (l *Links) add(p *proxiedConn, c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p.ends = append(p.ends, c)
@@ -157,36 +157,36 @@ func (l *Links) add(p *proxied, c net.Conn) bool {
 	return true
 }
 
-func (l *Links) drop(p *proxied) {
+func (l *Links) drop(p *proxiedConn) {
 	p.close()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.conns, p)
 }
 
-const greetingTime = 5 * time.Second
+const handshakeTimeout = 5 * time.Second
 
-func (l *Links) carry(c net.Conn, to, address string) {
-	p := &proxied{to: to, done: make(chan struct{})}
+func (l *Links) proxy(c net.Conn, to, address string) {
+	p := &proxiedConn{to: to, done: make(chan struct{})}
 	defer l.drop(p)
-	if !l.add(p, c) || c.SetReadDeadline(time.Now().Add(greetingTime)) != nil {
+	if !l.add(p, c) || c.SetReadDeadline(time.Now().Add(handshakeTimeout)) != nil {
 		return
 	}
 	c, err := l.as(to, c, tls.Server)
 	if err != nil {
 		return
 	}
-	greeting, from, err := readGreeting(c)
+	handshake, from, err := readHandshake(c)
 	if err != nil || c.SetReadDeadline(time.Time{}) != nil {
 		return
 	}
 	l.mu.Lock()
 	p.from = from
 	l.mu.Unlock()
-	if !l.pass(p, from, to) {
+	if !l.awaitForward(p, from, to) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), greetingTime)
+	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	backend, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	cancel()
 	if err != nil || !l.add(p, backend) {
@@ -195,7 +195,7 @@ func (l *Links) carry(c net.Conn, to, address string) {
 	if backend, err = l.as(from, backend, tls.Client); err != nil {
 		return
 	}
-	if _, err := backend.Write(greeting); err != nil {
+	if _, err := backend.Write(handshake); err != nil {
 		return
 	}
 	l.wg.Go(func() {
@@ -206,12 +206,12 @@ func (l *Links) carry(c net.Conn, to, address string) {
 }
 
 // copy forwards the data that node from sends to node to, subject to the link's faults.
-func (l *Links) copy(p *proxied, into io.Writer, out io.Reader, from, to string) {
+func (l *Links) copy(p *proxiedConn, into io.Writer, out io.Reader, from, to string) {
 	buffer := make([]byte, 64<<10)
 	for {
 		n, err := out.Read(buffer)
 		if n > 0 {
-			if !l.pass(p, from, to) {
+			if !l.awaitForward(p, from, to) {
 				return
 			}
 			if _, err := into.Write(buffer[:n]); err != nil {
@@ -224,8 +224,8 @@ func (l *Links) copy(p *proxied, into io.Writer, out io.Reader, from, to string)
 	}
 }
 
-// pass waits until a chunk may be forwarded. It returns false if the link is cut or p is closed.
-func (l *Links) pass(p *proxied, from, to string) bool {
+// awaitForward waits until a chunk may be forwarded. It returns false if the link is cut or p is closed.
+func (l *Links) awaitForward(p *proxiedConn, from, to string) bool {
 	delayed := false
 	for {
 		l.mu.Lock()
@@ -250,9 +250,9 @@ func (l *Links) pass(p *proxied, from, to string) bool {
 	}
 }
 
-// readGreeting reads the handshake that starts a connection between nodes: 14 magic bytes, a 4-byte length,
+// readHandshake reads the handshake that starts a connection between nodes: 14 magic bytes, a 4-byte length,
 // and JSON that identifies the dialing member.
-func readGreeting(r io.Reader) (greeting []byte, from string, err error) {
+func readHandshake(r io.Reader) (handshake []byte, from string, err error) {
 	const head = 18
 	var begin [head]byte
 	if _, err := io.ReadFull(r, begin[:]); err != nil {
@@ -262,15 +262,15 @@ func readGreeting(r io.Reader) (greeting []byte, from string, err error) {
 	if n > 1<<16 || !bytes.HasPrefix(begin[:], []byte("assent-peer-")) {
 		return nil, "", fmt.Errorf("no greeting: %q", begin)
 	}
-	greeting = make([]byte, head+n)
-	copy(greeting, begin[:])
-	if _, err := io.ReadFull(r, greeting[head:]); err != nil {
+	handshake = make([]byte, head+n)
+	copy(handshake, begin[:])
+	if _, err := io.ReadFull(r, handshake[head:]); err != nil {
 		return nil, "", err
 	}
 	var h struct {
 		From string `json:"from"`
 	}
-	err = json.Unmarshal(greeting[head:], &h)
+	err = json.Unmarshal(handshake[head:], &h)
 	from, _, _ = strings.Cut(h.From, "@")
-	return greeting, from, err
+	return handshake, from, err
 }

@@ -44,12 +44,12 @@ func dial(t *testing.T, address, from string) net.Conn {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	hello := fmt.Sprintf(`{"cluster":"c","from":"%s@0123abcd","to":"","kind":"call"}`, from)
-	greeting := binary.BigEndian.AppendUint32([]byte("assent-peer-1\n"), uint32(len(hello)))
-	if _, err := c.Write(append(greeting, hello...)); err != nil {
+	handshake := binary.BigEndian.AppendUint32([]byte("assent-peer-1\n"), uint32(len(hello)))
+	if _, err := c.Write(append(handshake, hello...)); err != nil {
 		t.Fatal(err)
 	}
 	_ = c.SetReadDeadline(time.Now().Add(5 * time.Second))
-	if _, err := io.ReadFull(c, make([]byte, len(greeting)+len(hello))); err != nil {
+	if _, err := io.ReadFull(c, make([]byte, len(handshake)+len(hello))); err != nil {
 		t.Fatal("the greeting was not carried: ", err)
 	}
 	return c

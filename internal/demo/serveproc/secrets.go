@@ -47,7 +47,7 @@ func (c *Cluster) Protect(ctx context.Context, dir string) (*Secrets, error) {
 		}
 	}
 	if c.Links != nil {
-		c.Links.protect(s.PeerTLS)
+		c.Links.useTLS(s.PeerTLS)
 	}
 	return s, nil
 }
@@ -74,9 +74,9 @@ func (s *Secrets) File(node, name string) string { return filepath.Join(s.Dir, n
 func (s *Secrets) PeerCAFile() string { return filepath.Join(s.Dir, "peer-ca.pem") }
 
 // TLS returns the TLS configuration for an API client.
-func (s *Secrets) TLS() (*tls.Config, error) { return trusting(s.CAFile()) }
+func (s *Secrets) TLS() (*tls.Config, error) { return tlsConfigWithCA(s.CAFile()) }
 
-func trusting(file string) (*tls.Config, error) {
+func tlsConfigWithCA(file string) (*tls.Config, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func trusting(file string) (*tls.Config, error) {
 
 // PeerTLS returns a TLS configuration with the node's peer certificate, for use as a client or a server.
 func (s *Secrets) PeerTLS(node string) (*tls.Config, error) {
-	config, err := trusting(s.PeerCAFile())
+	config, err := tlsConfigWithCA(s.PeerCAFile())
 	if err != nil {
 		return nil, err
 	}

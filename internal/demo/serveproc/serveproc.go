@@ -24,19 +24,19 @@ import (
 
 // Process is one coordinator node. Its data directory and addresses stay the same across restarts.
 type Process struct {
-	Name   string // node name, if it is part of a Cluster
-	URL    string // of the REST API
-	Data   string
-	binary string
-	within []string // command prefix that wraps the binary
-	http   string
-	grpc   string
-	extra  []string
-	config string // configuration file, set by Protect
-	cmd    *exec.Cmd
-	ended  bool          // whether Kill or Terminate was called
-	exited chan struct{} // closed when the process has exited
-	client *http.Client
+	Name    string // node name, if it is part of a Cluster
+	URL     string // of the REST API
+	Data    string
+	binary  string
+	wrapper []string // command prefix that wraps the binary
+	http    string
+	grpc    string
+	extra   []string
+	config  string // configuration file, set by Protect
+	cmd     *exec.Cmd
+	ended   bool          // whether Kill or Terminate was called
+	exited  chan struct{} // closed when the process has exited
+	client  *http.Client
 }
 
 // New configures a node with the given data directory and free loopback ports, without starting it. extra
@@ -58,7 +58,7 @@ func New(binary, data string, extra ...string) (*Process, error) {
 // NewOnHost is like New, but the node serves its APIs on ports 7070 and 7071 of host. within is a command
 // prefix that enters the host's network namespace.
 func NewOnHost(binary, data, host string, within []string, extra ...string) *Process {
-	p := &Process{Data: data, binary: binary, within: within, extra: extra, client: &http.Client{
+	p := &Process{Data: data, binary: binary, wrapper: within, extra: extra, client: &http.Client{
 		Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second,
 	}}
 	p.http, p.grpc = net.JoinHostPort(host, "7070"), net.JoinHostPort(host, "7071")
@@ -66,27 +66,27 @@ func NewOnHost(binary, data, host string, within []string, extra ...string) *Pro
 	return p
 }
 
-// ports allocates each port once, from ranges that are exclusive to this process. A process reserves a
+// portAllocator allocates each port once, from ranges that are exclusive to this process. A process reserves a
 // range by listening on its first port until it exits.
-type ports struct {
+type portAllocator struct {
 	mu        sync.Mutex
 	ranges    []net.Listener
 	next, end int // within the most recently reserved range
 }
 
-var given ports
+var allocator portAllocator
 
 // FreeAddress returns an unused loopback address. It never returns the same address twice, nor one that it
 // returned to another running process. The port is outside the ephemeral range, so no outgoing connection
 // takes it while a server is down for a restart.
-func FreeAddress() (string, error) { return given.free() }
+func FreeAddress() (string, error) { return allocator.allocate() }
 
-func (p *ports) free() (string, error) {
-	const lowest, ranges, size, tries = 12000, 100, 200, 1000
+func (p *portAllocator) allocate() (string, error) {
+	const lowest, ranges, size, attempts = 12000, 100, 200, 1000
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var last error
-	for range tries {
+	for range attempts {
 		if p.next == p.end {
 			first := lowest + rand.IntN(ranges)*size
 			l, err := listen(first)
@@ -149,7 +149,7 @@ func (p *Process) Launch(env ...string) error {
 		return err
 	}
 	defer logFile.Close() // the child has its own descriptor
-	args := append(slices.Clone(p.within), p.binary, "serve", "--data", p.Data, "--http", p.http, "--grpc", p.grpc)
+	args := append(slices.Clone(p.wrapper), p.binary, "serve", "--data", p.Data, "--http", p.http, "--grpc", p.grpc)
 	if p.config != "" {
 		args = append(args, "--config", p.config)
 	}
@@ -201,17 +201,17 @@ func (p *Process) Kill() {
 	<-p.exited
 }
 
-// endTime exceeds the duration of any graceful shutdown, since every wait in a shutdown has a timeout.
-const endTime = 45 * time.Second
+// shutdownTimeout exceeds the duration of any graceful shutdown, since every wait in a shutdown has a timeout.
+const shutdownTimeout = 45 * time.Second
 
-// Terminate sends SIGTERM and returns the exit code. If the process has not exited after endTime, it is
+// Terminate sends SIGTERM and returns the exit code. If the process has not exited after shutdownTimeout, it is
 // sent SIGQUIT, which makes it dump its goroutines to its log and abort.
 func (p *Process) Terminate() int {
 	p.ended = true
 	_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails only if it has already exited
 	select {
 	case <-p.exited:
-	case <-time.After(endTime):
+	case <-time.After(shutdownTimeout):
 		_ = p.cmd.Process.Signal(syscall.SIGQUIT)
 	}
 	return p.ExitCode()
@@ -277,7 +277,7 @@ func (p *Process) Report(ctx context.Context) string {
 // fail, for example during an election.
 func (p *Process) Settled(ctx context.Context) error {
 	for {
-		left, err := p.unsettled(ctx)
+		left, err := p.describeRemaining(ctx)
 		if err == nil && left == "" {
 			return nil
 		}
@@ -291,8 +291,8 @@ func (p *Process) Settled(ctx context.Context) error {
 	}
 }
 
-// unsettled describes the remaining transactions or locks, or returns "" if there are none.
-func (p *Process) unsettled(ctx context.Context) (string, error) {
+// describeRemaining describes the remaining transactions or locks, or returns "" if there are none.
+func (p *Process) describeRemaining(ctx context.Context) (string, error) {
 	left, example := 0, ""
 	for _, state := range []string{"active", "preparing", "in_doubt", "hazard"} {
 		body, err := p.Get(ctx, "/v1/transactions?state="+state)

@@ -4,11 +4,11 @@ import "testing"
 
 // TestFreeAddress: no two processes get the same address, though nobody listens there.
 func TestFreeAddress(t *testing.T) {
-	var processes [2]ports
+	var processes [2]portAllocator
 	given := map[string]bool{}
 	for range 300 { // more than a range has
 		for i := range processes {
-			address, err := processes[i].free()
+			address, err := processes[i].allocate()
 			if err != nil {
 				t.Fatal(err)
 			}

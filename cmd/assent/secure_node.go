@@ -14,12 +14,12 @@ import (
 	"github.com/assent-tx/assent/internal/typed"
 )
 
-// site is a node's name and addresses, parsed from NAME=HOST[:PORT][+HOST...].
-type site struct {
-	name  string
-	hosts []string // the first is the one to dial
-	port  int      // of the REST API
-	fixed bool     // whether the port was given explicitly
+// nodeSpec is a node's name and addresses, parsed from NAME=HOST[:PORT][+HOST...].
+type nodeSpec struct {
+	name         string
+	hosts        []string // the first is the one to dial
+	port         int      // of the REST API
+	explicitPort bool     // whether the port was given explicitly
 }
 
 // A node uses three consecutive ports.
@@ -30,12 +30,12 @@ const (
 	nextOffset = 100 // between nodes on the same host
 )
 
-var holderName = regexp.MustCompile(`^\w[\w.-]{0,62}$`)
+var subjectName = regexp.MustCompile(`^\w[\w.-]{0,62}$`)
 
-// parseHolder parses NAME[=NAME+NAME...] into a certificate's holder and its subject alternative names.
-func parseHolder(text string) (holder string, names []string, err error) {
-	holder, rest, named := strings.Cut(text, "=")
-	if holder = typed.Value(holder); !holderName.MatchString(holder) {
+// parseSubject parses NAME[=NAME+NAME...] into a certificate's subject and its subject alternative names.
+func parseSubject(text string) (subject string, names []string, err error) {
+	subject, rest, named := strings.Cut(text, "=")
+	if subject = typed.Value(subject); !subjectName.MatchString(subject) {
 		return "", nil, fmt.Errorf("%q does not begin with a name: use up to 63 letters, digits, '-', '_' and '.', as in n1=10.0.0.1", text)
 	}
 	if named {
@@ -43,74 +43,74 @@ func parseHolder(text string) (holder string, names []string, err error) {
 			names = append(names, typed.Value(name))
 		}
 	}
-	return holder, names, nil
+	return subject, names, nil
 }
 
-// parseSite parses one node. It accepts a name without hosts.
-func parseSite(text string) (site, error) {
-	name, hosts, err := parseHolder(text)
+// parseNodeSpec parses one node. It accepts a name without hosts.
+func parseNodeSpec(text string) (nodeSpec, error) {
+	name, hosts, err := parseSubject(text)
 	if err != nil {
-		return site{}, err
+		return nodeSpec{}, err
 	}
 	if name == clientsDir || name == servicesDir || strings.HasSuffix(name, certExt) || strings.HasSuffix(name, keyExt) {
-		return site{}, fmt.Errorf("the name %q is reserved for other files: choose another name for the node", name)
+		return nodeSpec{}, fmt.Errorf("the name %q is reserved for other files: choose another name for the node", name)
 	}
-	s := site{name: name, hosts: hosts, port: restPort}
+	s := nodeSpec{name: name, hosts: hosts, port: restPort}
 	for i, host := range hosts {
 		if strings.Contains(host, "/") || i == 0 && strings.Contains(host, "*") {
-			return site{}, fmt.Errorf("%q is not a valid host: use a DNS name or an IP address, without https://", host)
+			return nodeSpec{}, fmt.Errorf("%q is not a valid host: use a DNS name or an IP address, without https://", host)
 		}
 		if bare, port, err := net.SplitHostPort(host); i == 0 && err == nil {
 			if s.port, err = strconv.Atoi(port); err != nil || s.port < 1 || s.port > 65535-peerOffset {
-				return site{}, fmt.Errorf("the port of %q cannot be used: choose one from 1 to %d", text, 65535-peerOffset)
+				return nodeSpec{}, fmt.Errorf("the port of %q cannot be used: choose one from 1 to %d", text, 65535-peerOffset)
 			}
-			host, s.fixed = bare, true
+			host, s.explicitPort = bare, true
 		}
 		s.hosts[i] = strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
 	}
 	return s, nil
 }
 
-// parseSites parses the nodes of one cluster, and assigns distinct ports to nodes that share a host.
-func parseSites(texts []string) ([]site, error) {
+// parseNodeSpecs parses the nodes of one cluster, and assigns distinct ports to nodes that share a host.
+func parseNodeSpecs(texts []string) ([]nodeSpec, error) {
 	if len(texts) == 0 {
 		return nil, errors.New("--nodes is blank: list the nodes as NAME=HOST, separated by commas")
 	}
-	var sites []site
+	var specs []nodeSpec
 	for _, text := range texts {
-		s, err := parseSite(text)
+		s, err := parseNodeSpec(text)
 		if err != nil {
 			return nil, fmt.Errorf("--nodes: %w", err)
 		}
 		if len(s.hosts) == 0 {
 			return nil, fmt.Errorf("--nodes has %q: write each node as NAME=HOST, with any additional names after '+'", text)
 		}
-		for _, o := range sites {
+		for _, o := range specs {
 			if strings.EqualFold(o.name, s.name) {
 				return nil, fmt.Errorf("--nodes names %q twice", s.name)
 			}
 		}
-		for ; slices.ContainsFunc(sites, s.collides); s.port += nextOffset {
-			if s.fixed {
+		for ; slices.ContainsFunc(specs, s.collides); s.port += nextOffset {
+			if s.explicitPort {
 				return nil, fmt.Errorf("--nodes: %s needs three consecutive ports, but another node uses one of them: use, for example, %[1]s=%s", s.name, s.address(nextOffset))
 			}
 		}
-		sites = append(sites, s)
+		specs = append(specs, s)
 	}
-	return sites, nil
+	return specs, nil
 }
 
 // collides reports whether two nodes have the same host and overlapping ports.
-func (s site) collides(o site) bool {
+func (s nodeSpec) collides(o nodeSpec) bool {
 	return o.hosts[0] == s.hosts[0] && max(o.port-s.port, s.port-o.port) <= peerOffset
 }
 
-func (s site) address(offset int) string {
+func (s nodeSpec) address(offset int) string {
 	return net.JoinHostPort(s.hosts[0], strconv.Itoa(s.port+offset))
 }
 
 // apiNames returns the names for the node's API certificate: its hosts and the loopback names.
-func (s site) apiNames() []string {
+func (s nodeSpec) apiNames() []string {
 	names := slices.Clone(s.hosts)
 	for _, local := range []string{"localhost", "127.0.0.1", "::1"} {
 		if !slices.Contains(names, local) {
@@ -121,7 +121,7 @@ func (s site) apiNames() []string {
 }
 
 // securitySettings returns the first part of the node's configuration file.
-func (s site) securitySettings() string {
+func (s nodeSpec) securitySettings() string {
 	text := fmt.Sprintf("# For assent serve --config. %s is the directory that contains this file.\nnode: %q\nsecure: true\n", config.Here, s.name)
 	for _, setting := range [][2]string{
 		{"tls-cert", apiPair + certExt},
@@ -147,7 +147,7 @@ func dataSetting(dir string) string {
 
 // addressSettings returns the node's address settings. Unless its host is loopback, the node listens on
 // all interfaces, because the host may belong to a router in front of it.
-func (s site) addressSettings(clustered bool) string {
+func (s nodeSpec) addressSettings(clustered bool) string {
 	listen := func(flag, scheme string, offset int) string {
 		if config.OnLoopback(s.address(0)) {
 			return fmt.Sprintf("%s: %q\n", flag, s.address(offset))

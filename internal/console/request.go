@@ -12,8 +12,8 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 )
 
-// visit holds the state of one page request. It is the data (the dot) of the page's template.
-type visit struct {
+// pageRequest holds the state of one page request. It is the data (the dot) of the page's template.
+type pageRequest struct {
 	*Console
 	view
 	w        http.ResponseWriter
@@ -24,24 +24,24 @@ type visit struct {
 	Query   url.Values
 	Now     time.Time
 	Viewer  Viewer
-	Told    *told         // result of the action that redirected here, or nil
+	Flash   *flash        // result of the action that redirected here, or nil
 	Problem *reason.Error // why the form was rejected
 }
 
 // May reports whether the viewer may call the API method. Templates use it to decide which actions to offer:
 // {{if $.May "WakeService" .Name}}.
-func (v *visit) May(method string, services ...string) bool {
+func (v *pageRequest) May(method string, services ...string) bool {
 	return v.Viewer.Allowed != nil && v.Viewer.Allowed(method, services...)
 }
 
 // Here returns the relative URL of the current page.
-func (v *visit) Here() string {
+func (v *pageRequest) Here() string {
 	return (&url.URL{Path: v.page.name, RawQuery: v.Query.Encode()}).String()
 }
 
 // Root returns the relative path from the requested URL to the console's pages. It is empty except on the
 // error page for a URL with extra slashes.
-func (v *visit) Root() string {
+func (v *pageRequest) Root() string {
 	return strings.Repeat("../", strings.Count(strings.TrimPrefix(v.r.URL.EscapedPath(), Path), "/"))
 }
 
@@ -60,30 +60,34 @@ func (v *visit) Root() string {
 //	drain     node
 //	undrain   node
 //	transfer  shard
-func (v *visit) Form(name string, pairs ...any) string {
+func (v *pageRequest) Form(name string, pairs ...any) string {
 	return link(name, append(pairs, "back", v.Here())...)
 }
 
 // Since renders the time elapsed since t, such as "14 min".
-func (v *visit) Since(t time.Time) template.HTML { return timeTag(t, span(v.Now.Sub(t))) }
+func (v *pageRequest) Since(t time.Time) template.HTML {
+	return timeTag(t, formatDuration(v.Now.Sub(t)))
+}
 
 // Ago renders a past time, such as "14 min ago".
-func (v *visit) Ago(t time.Time) template.HTML { return timeTag(t, span(v.Now.Sub(t))+" ago") }
+func (v *pageRequest) Ago(t time.Time) template.HTML {
+	return timeTag(t, formatDuration(v.Now.Sub(t))+" ago")
+}
 
 // In renders a future time, such as "in 6 s", or "now" if it is less than a second away.
-func (v *visit) In(t time.Time) template.HTML {
+func (v *pageRequest) In(t time.Time) template.HTML {
 	if t.Sub(v.Now) < time.Second {
 		return timeTag(t, "now")
 	}
-	return timeTag(t, "in "+span(t.Sub(v.Now)))
+	return timeTag(t, "in "+formatDuration(t.Sub(v.Now)))
 }
 
 // Back returns the URL to redirect to after a form or the login is submitted.
-func (v *visit) Back() string { return cmp.Or(v.ownPage(v.Query.Get("back")), "./") }
+func (v *pageRequest) Back() string { return cmp.Or(v.localURL(v.Query.Get("back")), "./") }
 
-// ownPage returns address if it refers to a page of this console, and "" otherwise. This prevents redirects
+// localURL returns address if it refers to a page of this console, and "" otherwise. This prevents redirects
 // and links to other sites.
-func (v *visit) ownPage(address string) string {
+func (v *pageRequest) localURL(address string) string {
 	name, query, _ := strings.Cut(address, "?")
 	values, err := url.ParseQuery(query)
 	if err != nil || name == "" || v.pages[name] == nil {

@@ -6,9 +6,9 @@ import (
 	"net/url"
 )
 
-// told is the result of an action, shown as a flash message on the next page. It travels in a cookie, because
+// flash is the result of an action, shown as a flash message on the next page. It travels in a cookie, because
 // any node may serve that page.
-type told struct {
+type flash struct {
 	Text, More string
 	Said       string // error text from the service
 	Grave      bool
@@ -18,32 +18,32 @@ type told struct {
 }
 
 const (
-	toldCookie = "told"
+	flashCookie = "told"
 	// RefreshHeader marks the script's background requests, which must not consume a flash message that is
 	// meant for another tab.
 	RefreshHeader = "Assent-Refresh"
 )
 
-func (v *visit) tell(t told) error {
+func (v *pageRequest) redirectWithFlash(t flash) error {
 	t.Said = fmt.Sprintf("%.250s", t.Said)
 	text, err := json.Marshal(t)
 	if err != nil {
 		return fmt.Errorf("encode the result of an action: %w", err)
 	}
 	if len(url.QueryEscape(string(text))) > maxCookieBytes && t.More+t.Said+t.Undo != "" {
-		return v.tell(told{Text: t.Text, Grave: t.Grave})
+		return v.redirectWithFlash(flash{Text: t.Text, Grave: t.Grave})
 	}
-	v.setCookie(toldCookie, string(text))
+	v.setCookie(flashCookie, string(text))
 	Redirect(v.w, v.Back())
 	return nil
 }
 
-func (v *visit) takeTold() *told {
-	var t told
-	if v.r.Header.Get(RefreshHeader) != "" || json.Unmarshal([]byte(v.cookie(toldCookie)), &t) != nil {
+func (v *pageRequest) takeFlash() *flash {
+	var t flash
+	if v.r.Header.Get(RefreshHeader) != "" || json.Unmarshal([]byte(v.cookie(flashCookie)), &t) != nil {
 		return nil
 	}
-	v.setCookie(toldCookie, "")
-	t.Undo = v.ownPage(t.Undo)
+	v.setCookie(flashCookie, "")
+	t.Undo = v.localURL(t.Undo)
 	return &t
 }

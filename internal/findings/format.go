@@ -35,8 +35,8 @@ func plural(n int, one, many string) string {
 
 func count(n int, thing string) string { return fmt.Sprintf("%d %s", n, plural(n, thing, thing+"s")) }
 
-// listed joins names as in "a, b and c". After the first few, it only counts the rest.
-func listed(names []string) string {
+// joinNames joins names as in "a, b and c". After the first few, it only counts the rest.
+func joinNames(names []string) string {
 	const most = 5
 	switch n := len(names); {
 	case n < 2:
@@ -48,7 +48,7 @@ func listed(names []string) string {
 	}
 }
 
-func size(bytes uint64) string {
+func formatBytes(bytes uint64) string {
 	if bytes < 1<<30 {
 		return fmt.Sprintf("%d MiB", bytes>>20)
 	}
@@ -60,12 +60,12 @@ func transactions(n int, one, many, rest string, f Filter) Affected {
 	return Affected{Count: n, What: count(n, "transaction"), Text: plural(n, one, many) + " " + rest, Filter: f}
 }
 
-// ofPage marks the count as a lower bound if the list has a next page.
-func (a Affected) ofPage(next string) Affected {
+// lowerBoundIfMore marks the count as a lower bound if the list has a next page.
+func (a Affected) lowerBoundIfMore(next string) Affected {
 	if next != "" {
 		a.What = "At least " + a.What
 	}
 	return a
 }
 
-const stays = "This will not clear on its own."
+const needsOperator = "This will not clear on its own."

@@ -25,15 +25,15 @@ const (
 	signingKeysFile         = "signing.keys"
 )
 
-// folder maps relative paths to the contents of files that have not been written yet.
-type folder map[string][]byte
+// fileSet maps relative paths to the contents of files that have not been written yet.
+type fileSet map[string][]byte
 
-func (f folder) addPair(path string, pair pki.Pair) {
+func (f fileSet) addPair(path string, pair pki.Pair) {
 	f[path+certExt], f[path+keyExt] = pair.Cert, pair.Key
 }
 
 // addNodePairs issues the two certificates of a node.
-func (f folder) addNodePairs(n site, general, peers *pki.Authority, lifetime time.Duration) error {
+func (f fileSet) addNodePairs(n nodeSpec, general, peers *pki.Authority, lifetime time.Duration) error {
 	api, err := general.Issue(pki.Server, time.Now(), lifetime, n.apiNames()...)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", n.name, err)
@@ -47,14 +47,14 @@ func (f folder) addNodePairs(n site, general, peers *pki.Authority, lifetime tim
 	return nil
 }
 
-func (f folder) paths() []string { return slices.Sorted(maps.Keys(f)) }
+func (f fileSet) paths() []string { return slices.Sorted(maps.Keys(f)) }
 
 // create writes all files or none, and replaces nothing.
-func (f folder) create(dir string) error { return f.write(dir, "") }
+func (f fileSet) create(dir string) error { return f.write(dir, "") }
 
 // replace overwrites the files. A node may be reading them, so it first writes all of them under temporary
 // names, and then renames them into place.
-func (f folder) replace(dir string) error {
+func (f fileSet) replace(dir string) error {
 	suffix := "." + rand.Text()
 	if err := f.write(dir, suffix); err != nil {
 		return err
@@ -67,7 +67,7 @@ func (f folder) replace(dir string) error {
 	return nil
 }
 
-func (f folder) write(dir, suffix string) (err error) {
+func (f fileSet) write(dir, suffix string) (err error) {
 	var written []string
 	defer func() {
 		if err != nil {
@@ -99,13 +99,13 @@ func (f folder) write(dir, suffix string) (err error) {
 
 // inherit gives file the owner, group and mode of the file that it replaces, so that a node can still read
 // a key that root has renewed. Only certificates keep their permissions for other users.
-func inherit(file *os.File, former string) error {
-	info, err := os.Stat(former)
-	if err != nil || file.Name() == former {
+func inherit(file *os.File, previous string) error {
+	info, err := os.Stat(previous)
+	if err != nil || file.Name() == previous {
 		return nil //nolint:nilerr // there is no file to replace
 	}
 	mode := info.Mode().Perm()
-	if filepath.Ext(former) != certExt {
+	if filepath.Ext(previous) != certExt {
 		mode &^= 0o007
 	}
 	return errors.Join(login.KeepOwner(file, info), file.Chmod(mode))

@@ -36,11 +36,11 @@ type ByHandRow struct {
 	RateToLoop   float64 `json:"rate_to_loop"`
 }
 
-// handLoop is the two-phase commit that an application would implement without a coordinator. Its log
+// manualLoop is the two-phase commit that an application would implement without a coordinator. Its log
 // is a PostgreSQL table with synchronous commits.
 //
 //	INSERT the work | prepare everywhere | UPDATE: decided | commit everywhere | UPDATE: done
-type handLoop struct {
+type manualLoop struct {
 	b    *run
 	url  string // shared by all participants
 	pool *pgxpool.Pool
@@ -50,7 +50,7 @@ type handLoop struct {
 // transactions that wait for the decision, and transactions that wait for completion. The loop keeps its
 // log in the PostgreSQL database at dsn.
 func RunByHand(ctx context.Context, cfg Config, dsn string, progress io.Writer) (*ByHand, error) {
-	loop := &handLoop{}
+	loop := &manualLoop{}
 	if err := loop.open(ctx, dsn, cfg.Concurrency); err != nil {
 		return nil, err
 	}
@@ -79,11 +79,11 @@ func RunByHand(ctx context.Context, cfg Config, dsn string, progress io.Writer) 
 		}
 		for i := range rows {
 			s, err := measure[i](each)
-			if err == nil && len(s.took) == 0 {
+			if err == nil && len(s.latencies) == 0 {
 				err = errors.New("nothing was committed in a whole round")
 			}
 			if err == nil {
-				err = work.audit(ctx, len(s.took))
+				err = work.audit(ctx, len(s.latencies))
 			}
 			if err == nil {
 				err = work.reset(ctx)
@@ -91,7 +91,7 @@ func RunByHand(ctx context.Context, cfg Config, dsn string, progress io.Writer) 
 			if err != nil {
 				return nil, err
 			}
-			slices.Sort(s.took)
+			slices.Sort(s.latencies)
 			if round > 0 {
 				rounds[i] = append(rounds[i], s)
 			}
@@ -111,17 +111,17 @@ func (r *ByHandRow) sum(rounds, loop []sample) {
 	var all []time.Duration
 	var rates, toRate, toP50 []float64
 	for i, s := range rounds {
-		all = append(all, s.took...)
+		all = append(all, s.latencies...)
 		rates = append(rates, s.rate())
 		toRate = append(toRate, s.rate()/loop[i].rate())
-		toP50 = append(toP50, float64(quantile(s.took, 0.5))/float64(quantile(loop[i].took, 0.5)))
+		toP50 = append(toP50, float64(quantile(s.latencies, 0.5))/float64(quantile(loop[i].latencies, 0.5)))
 	}
 	slices.Sort(all)
 	r.Transactions, r.TxnPerSecond, r.RateToLoop, r.P50ToLoop = len(all), median(rates), median(toRate), median(toP50)
 	r.P50, r.P99 = ms(quantile(all, 0.5)), ms(quantile(all, 0.99))
 }
 
-func (l *handLoop) open(ctx context.Context, dsn string, clients int) error {
+func (l *manualLoop) open(ctx context.Context, dsn string, clients int) error {
 	cfg, err := pgxpool.ParseConfig(inSchema(dsn))
 	if err != nil {
 		return errors.New("the DSN is not valid") // pgx's error may hold the password
@@ -149,27 +149,27 @@ func (l *handLoop) open(ctx context.Context, dsn string, clients int) error {
 	return nil
 }
 
-func (l *handLoop) transaction(ctx context.Context) error {
+func (l *manualLoop) transaction(ctx context.Context) error {
 	id := newID()
 	work := l.b.submission(id)
 	if _, err := l.pool.Exec(ctx, `INSERT INTO assent_bench_log VALUES ($1, 'preparing', $2)`, id.String(), work); err != nil {
 		return err
 	}
-	if err := l.everywhere(ctx, id.String(), "prepare", yes); err != nil {
+	if err := l.callAll(ctx, id.String(), "prepare", yes); err != nil {
 		return err
 	}
 	if _, err := l.pool.Exec(ctx, `UPDATE assent_bench_log SET state = 'committing' WHERE id = $1`, id.String()); err != nil {
 		return err
 	}
-	if err := l.everywhere(ctx, id.String(), "commit", done); err != nil {
+	if err := l.callAll(ctx, id.String(), "commit", done); err != nil {
 		return err
 	}
 	_, err := l.pool.Exec(ctx, `UPDATE assent_bench_log SET state = 'committed' WHERE id = $1`, id.String())
 	return err
 }
 
-// everywhere calls all participants in parallel.
-func (l *handLoop) everywhere(ctx context.Context, id, phase string, want []byte) error {
+// callAll calls all participants in parallel.
+func (l *manualLoop) callAll(ctx context.Context, id, phase string, want []byte) error {
 	errs := make([]error, l.b.cfg.Branches)
 	var wg sync.WaitGroup
 	for i := range errs {

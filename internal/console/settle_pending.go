@@ -8,9 +8,9 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// debt is a kind of response that Assent is still waiting for from a service. Each kind has its own question
+// pendingKind is a kind of response that Assent is still waiting for from a service. Each kind has its own question
 // for the operator, because "the change is in the data" is correct after a commit but wrong after an abort.
-type debt struct {
+type pendingKind struct {
 	question
 	one, many, effect string // for the preview
 }
@@ -19,64 +19,64 @@ type debt struct {
 const postponed = "later"
 
 var (
-	owesCommit = &debt{question{"commit", "How should the changes that it had to commit be recorded?", []answer{
+	pendingCommit = &pendingKind{question{"commit", "How should the changes that it had to commit be recorded?", []answer{
 		{"committed", "Count them as committed", "If you are not sure, choose this, and check its data later. A service that comes back is sent the commit only while Assent keeps the transaction: until you resolve it, and then for the retention period. After that, its branch stays prepared until you end it there."},
 		{"rolled_back", "Count them as lost", "They stay missing at this service, while the other services keep their changes. If the service comes back, it is not notified."},
 	}}, "committed branch ends", "committed branches end", "without the service's acknowledgment. Its data may lack these changes."}
 
-	owesRollback = &debt{question{"rollback", "What happened to the change that it had to roll back?", []answer{
+	pendingRollback = &pendingKind{question{"rollback", "What happened to the change that it had to roll back?", []answer{
 		{"rolled_back", "It is rolled back", "The change is not in its data, as was decided."},
 		{"committed", "It was committed by mistake", "The change is in its data, although no other service committed."},
 	}}, "aborted branch ends", "aborted branches end", "without the service's acknowledgment."}
 
-	owesDecision = &debt{question{"decision", "Did it commit the transactions that it had to decide alone?", []answer{
+	pendingDecision = &pendingKind{question{"decision", "Did it commit the transactions that it had to decide alone?", []answer{
 		{"rolled_back", "No, or its data is lost", "They are aborted, and their clients may retry."},
 		{"committed", "Yes, their changes are in its data", "They are committed."},
 		{postponed, "Leave them for now", "They hold their locks until you settle them, for example one by one."},
 	}}, "transaction was", "transactions were", "left for this service to decide. Your answer becomes the decision."}
 
-	owesUndo = &debt{question{"undo", "What happened to the actions that it had to undo?", []answer{
+	pendingUndo = &pendingKind{question{"undo", "What happened to the actions that it had to undo?", []answer{
 		{"undone", "They are undone", "They never took effect, or you have undone them manually."},
 		{"done", "They stay in effect", "This contradicts the abort of their transactions."},
 	}}, "undo is", "undos are", "no longer retried."}
 
-	owesAction = &debt{question{"action", "What should happen to the after-commit actions?", []answer{
+	pendingAction = &pendingKind{question{"action", "What should happen to the after-commit actions?", []answer{
 		{"done", "They are done", "You have done them manually."},
 		{"undone", "Drop them", "They never run."},
 		{postponed, "Leave them for now", "They hold no locks, and Assent keeps retrying them."},
 	}}, "after-commit action is", "after-commit actions are", "still pending."}
 
-	debts = []*debt{owesDecision, owesCommit, owesRollback, owesUndo, owesAction}
+	pendingKinds = []*pendingKind{pendingDecision, pendingCommit, pendingRollback, pendingUndo, pendingAction}
 )
 
-// debtOf returns the response that the branch still owes, or nil if the branch cannot be settled.
-func debtOf(t *wire.Transaction, b *wire.Branch) *debt {
+// pendingKindOf returns the response that the branch still owes, or nil if the branch cannot be settled.
+func pendingKindOf(t *wire.Transaction, b *wire.Branch) *pendingKind {
 	switch {
 	case t.OnePhase && t.State == "preparing" && b.Action == "":
-		return owesDecision
+		return pendingDecision
 	case !t.Terminal():
 		return nil
 	case b.State == "committing":
-		return owesCommit
-	case b.State == "rolling_back", refusedAndOwes(t, b):
-		return owesRollback
+		return pendingCommit
+	case b.State == "rolling_back", refusedAwaitingRollback(t, b):
+		return pendingRollback
 	case b.State == "undoing", b.State == "stuck", b.State == "doubted":
-		return owesUndo
+		return pendingUndo
 	case b.When == "after_commit" && t.Abort == nil && slices.Contains([]string{"waiting", "acting", "held"}, b.State):
-		return owesAction
+		return pendingAction
 	}
 	return nil
 }
 
-// refusedAndOwes reports whether b voted no and has not yet acknowledged the rollback. Such a branch is sent a
+// refusedAwaitingRollback reports whether b voted no and has not yet acknowledged the rollback. Such a branch is sent a
 // rollback too, but its state is "refused" both before and after it acknowledges. The acknowledgment must
 // be outstanding if the call is failing, or if the transaction is waiting for no other branch.
-func refusedAndOwes(t *wire.Transaction, b *wire.Branch) bool {
+func refusedAwaitingRollback(t *wire.Transaction, b *wire.Branch) bool {
 	if b.State != "refused" || b.Action != "" || b.Settlement != nil || t.State != "aborting" {
 		return false
 	}
 	return b.LastError != "" || !slices.ContainsFunc(t.Branches, func(other wire.Branch) bool {
-		return other.State != "refused" && debtOf(t, &other) != nil
+		return other.State != "refused" && pendingKindOf(t, &other) != nil
 	})
 }
 
@@ -84,17 +84,17 @@ func refusedAndOwes(t *wire.Transaction, b *wire.Branch) bool {
 // go first, or they would acquire the locks that the preparing transactions release.
 var undecidedStates = []string{"active", "preparing"}
 
-// owed describes everything that is open at a service.
-type owed struct {
-	branches  map[*debt][]string  // id/branch, by kind of debt
-	undecided map[string][]string // transaction ids, by state
-	checked   []string            // undecided, but not rolled back because they have a pending check
-	ids       map[string]bool     // all transaction ids except those in checked
+// openWork describes everything that is open at a service.
+type openWork struct {
+	branches  map[*pendingKind][]string // id/branch, by kind of pending response
+	undecided map[string][]string       // transaction ids, by state
+	withCheck []string                  // undecided, but not rolled back because they have a pending check
+	ids       map[string]bool           // all transaction ids except those in checked
 	more      bool
 }
 
-func (v *visit) owedBy(ctx context.Context, service string) (*owed, error) {
-	o := &owed{branches: map[*debt][]string{}, undecided: map[string][]string{}, ids: map[string]bool{}}
+func (v *pageRequest) openWorkAt(ctx context.Context, service string) (*openWork, error) {
+	o := &openWork{branches: map[*pendingKind][]string{}, undecided: map[string][]string{}, ids: map[string]bool{}}
 	// Read the later states first, so that a transaction that advances between reads is not counted twice.
 	for _, state := range []string{"outbox", "in_doubt", "preparing", "active"} {
 		list, err := v.api.Transactions(ctx, wire.ListQuery{State: state, Service: service, PageSize: bulkSize})
@@ -109,7 +109,7 @@ func (v *visit) owedBy(ctx context.Context, service string) (*owed, error) {
 	return o, nil
 }
 
-func (o *owed) add(t *wire.Transaction, service string) {
+func (o *openWork) add(t *wire.Transaction, service string) {
 	if o.ids[t.ID] {
 		return
 	}
@@ -119,14 +119,14 @@ func (o *owed) add(t *wire.Transaction, service string) {
 			continue
 		}
 		needed = needed || b.When != "after_commit"
-		if d := debtOf(t, &b); d != nil {
+		if d := pendingKindOf(t, &b); d != nil {
 			o.ids[t.ID], o.branches[d] = true, append(o.branches[d], t.ID+"/"+b.ID)
 		}
 	}
 	switch {
 	case !needed || o.ids[t.ID] || t.Terminal():
 	case pendingCheck(t) != nil:
-		o.checked = append(o.checked, t.ID)
+		o.withCheck = append(o.withCheck, t.ID)
 	default:
 		o.ids[t.ID], o.undecided[t.State] = true, append(o.undecided[t.State], t.ID)
 	}

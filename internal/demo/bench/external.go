@@ -9,16 +9,16 @@ import (
 	"github.com/assent-tx/assent/discovery"
 )
 
-// running is the transport for benchmarking an already running coordinator. It sends requests to the
+// externalTransport is the transport for benchmarking an already running coordinator. It sends requests to the
 // coordinator like any other command, with the user's credentials. The floor's calls pass through unchanged.
-type running struct {
+type externalTransport struct {
 	url   string
 	nodes *discovery.Nodes
 	bare  http.RoundTripper
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t *running) RoundTrip(req *http.Request) (*http.Response, error) {
+func (t *externalTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	path, ours := strings.CutPrefix(req.URL.String(), t.url+"/")
 	if !ours {
 		return t.bare.RoundTrip(req)
