@@ -14,11 +14,11 @@ import (
 // A resolver takes 5 s per lookup if one name server is down, and longer if several are. No connection
 // timeout should be that long, and a slow lookup should not block the use of known addresses.
 const (
-	lookupTimeout = 20 * time.Second       // two dead name servers, queried twice
-	knownPatience = 300 * time.Millisecond // how long to wait for the resolver if addresses are cached
-	nextAddress   = 300 * time.Millisecond // delay before also dialing a name's next address
-	avoidance     = 30 * time.Second       // how long a failed address is dialed after the others
-	maxNames      = 1024
+	lookupTimeout    = 20 * time.Second       // two dead name servers, queried twice
+	cachedLookupWait = 300 * time.Millisecond // how long to wait for the resolver if addresses are cached
+	dialStagger      = 300 * time.Millisecond // delay before also dialing a name's next address
+	avoidFailedFor   = 30 * time.Second       // how long a failed address is dialed after the others
+	maxNames         = 1024
 )
 
 // Names resolves host names. It queries the resolver every time. A lookup continues after its caller has
@@ -28,18 +28,18 @@ type Names struct {
 	ctx    context.Context //nolint:containedctx // for lookups, which outlive their callers
 	lookup func(context.Context, string) ([]string, error)
 	mu     sync.Mutex
-	known  map[string]*place
+	known  map[string]*hostEntry
 }
 
-// place is what is known about a host.
-type place struct {
+// hostEntry is what is known about a host.
+type hostEntry struct {
 	last    []string // the addresses from the last successful lookup
-	current *question
+	current *pendingLookup
 	failed  map[string]time.Time // when each address last failed to connect or respond; at most maxAddresses
 }
 
-// question is a lookup in flight.
-type question struct {
+// pendingLookup is a lookup in flight.
+type pendingLookup struct {
 	done      chan struct{} // closed when the lookup ends
 	addresses []string      // read only after done is closed, like err
 	err       error
@@ -50,7 +50,7 @@ func NewNames(ctx context.Context, lookup func(ctx context.Context, host string)
 	if lookup == nil {
 		lookup = net.DefaultResolver.LookupHost
 	}
-	return &Names{ctx: ctx, lookup: lookup, known: map[string]*place{}}
+	return &Names{ctx: ctx, lookup: lookup, known: map[string]*hostEntry{}}
 }
 
 var errNoAddress = errors.New("it has no address (add a DNS or hosts entry, or specify the nodes by IP address)")
@@ -60,10 +60,10 @@ func (n *Names) Addresses(ctx context.Context, host string) ([]string, error) {
 	if net.ParseIP(host) != nil {
 		return []string{host}, nil
 	}
-	l, last := n.ask(host)
+	l, last := n.startLookup(host)
 	var enough <-chan time.Time
 	if last != nil {
-		timer := time.NewTimer(knownPatience)
+		timer := time.NewTimer(cachedLookupWait)
 		defer timer.Stop()
 		enough = timer.C
 	}
@@ -84,8 +84,8 @@ func (n *Names) Addresses(ctx context.Context, host string) ([]string, error) {
 	return l.addresses, nil
 }
 
-// ask starts a lookup, or returns the one in flight. It also returns the last known addresses.
-func (n *Names) ask(host string) (l *question, last []string) {
+// startLookup starts a lookup, or returns the one in flight. It also returns the last known addresses.
+func (n *Names) startLookup(host string) (l *pendingLookup, last []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h := n.known[host]
@@ -98,17 +98,17 @@ func (n *Names) ask(host string) (l *question, last []string) {
 				delete(n.known, other)
 			}
 		}
-		h = &place{}
+		h = &hostEntry{}
 		n.known[host] = h
 	}
 	if h.current == nil {
-		h.current = &question{done: make(chan struct{})}
-		go n.find(host, h, h.current)
+		h.current = &pendingLookup{done: make(chan struct{})}
+		go n.runLookup(host, h, h.current)
 	}
 	return h.current, h.last
 }
 
-func (n *Names) find(host string, h *place, l *question) {
+func (n *Names) runLookup(host string, h *hostEntry, l *pendingLookup) {
 	ctx, cancel := context.WithTimeout(n.ctx, lookupTimeout)
 	defer cancel()
 	l.addresses, l.err = n.lookup(ctx, host)
@@ -187,20 +187,20 @@ func (n *Names) inOrder(host string, list []string) []string {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	var well, failed []string
+	var healthy, failed []string
 	for i := range list {
 		for _, k := range kinds {
 			if i >= len(k) {
 				continue
 			}
-			if h := n.known[host]; h != nil && time.Since(h.failed[k[i]]) < avoidance {
+			if h := n.known[host]; h != nil && time.Since(h.failed[k[i]]) < avoidFailedFor {
 				failed = append(failed, k[i])
 			} else {
-				well = append(well, k[i])
+				healthy = append(healthy, k[i])
 			}
 		}
 	}
-	list = append(well, failed...)
+	list = append(healthy, failed...)
 	return list[:min(len(list), maxAddresses)]
 }
 
@@ -215,7 +215,7 @@ type race struct {
 // run dials each address once the previous one has failed or is slow. The delay leaves time for all
 // addresses before the deadline. Addresses that failed or were overtaken are dialed last next time.
 func (r *race) run(ctx context.Context) (net.Conn, error) {
-	pause := nextAddress
+	pause := dialStagger
 	if end, ok := ctx.Deadline(); ok {
 		pause = min(pause, time.Until(end)/time.Duration(len(r.addresses)))
 	}

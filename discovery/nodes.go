@@ -29,25 +29,25 @@ type Nodes struct {
 	gate   chan struct{} // held while the seeds are loaded
 	wg     sync.WaitGroup
 
-	mu       sync.Mutex // guards the fields below, and those of the endpoints
-	closed   bool
-	known    map[string]*endpoint // by key
-	seeds    []*endpoint          // configured
-	members  []*endpoint          // discovered; those that are up and not draining come first
-	former   []*endpoint          // former members and hinted nodes, used as a last resort
-	current  *endpoint            // the node that responded last; may be nil
-	cluster  string               // the cluster that the seeds belong to; empty if unknown
-	restored uint64               // its incarnation
-	busy     int64                // when it last may have accepted a request, in Unix milliseconds
-	replaced int64                // likewise, for the cluster that it replaced
-	leaders  []leader             // by shard
-	mixed    bool                 // the seeds belonged to different clusters
-	reseed   bool                 // the seeds may have changed
-	seeded   time.Time            // when they were loaded
-	stale    bool                 // the members or leaders may be out of date
-	learned  time.Time            // when they were last refreshed
-	half     bool                 // some members have not advertised their address
-	learning bool                 // a refresh is running
+	mu              sync.Mutex // guards the fields below, and those of the endpoints
+	closed          bool
+	known           map[string]*endpoint // by key
+	seeds           []*endpoint          // configured
+	members         []*endpoint          // discovered; those that are up and not draining come first
+	former          []*endpoint          // former members and hinted nodes, used as a last resort
+	current         *endpoint            // the node that responded last; may be nil
+	cluster         string               // the cluster that the seeds belong to; empty if unknown
+	incarnation     uint64               // its incarnation
+	lastAcceptedMs  int64                // when it last may have accepted a request, in Unix milliseconds
+	replacedUntilMs int64                // likewise, for the cluster that it replaced
+	leaders         []leader             // by shard
+	mixed           bool                 // the seeds belonged to different clusters
+	reseed          bool                 // the seeds may have changed
+	seeded          time.Time            // when they were loaded
+	stale           bool                 // the members or leaders may be out of date
+	refreshedAt     time.Time            // when they were last refreshed
+	incomplete      bool                 // some members have not advertised their address
+	refreshing      bool                 // a refresh is running
 }
 
 // leader is the leader of a shard. endpoint is nil while it is unknown.
@@ -60,7 +60,7 @@ type leader struct {
 type endpoint struct {
 	key       string // base, plus the address if base has a resolved host name
 	base      string
-	shown     string // base without a password
+	redacted  string // base without a password
 	name      string // key without a password, for logs
 	client    *http.Client
 	transport *transport // its own transport, or nil
@@ -68,16 +68,16 @@ type endpoint struct {
 	seed     bool
 	failures int       // consecutive failures
 	until    time.Time // skipped until this time, and then until a probe succeeds
-	asked    time.Time // when it was last picked despite being unhealthy
-	looked   time.Time
-	check    *check // the probe in flight
+	pickedAt time.Time // when it was last picked despite being unhealthy
+	probedAt time.Time
+	probe    *check // the probe in flight
 
-	cluster string    // the cluster that it last reported; empty if it never has
-	told    time.Time // when it last responded to an inquiry or named its cluster; zero after a failure
-	heard   time.Time // when it last responded as a node of that cluster
-	left    bool      // it previously belonged to our cluster
-	view    *view     // the view that it reported, until that is adopted
-	inquiry *inquiry  // the latest inquiry
+	cluster      string    // the cluster that it last reported; empty if it never has
+	identifiedAt time.Time // when it last responded to an inquiry or named its cluster; zero after a failure
+	respondedAt  time.Time // when it last responded as a node of that cluster
+	wasOurs      bool      // it previously belonged to our cluster
+	view         *view     // the view that it reported, until that is adopted
+	inquiry      *inquiry  // the latest inquiry
 }
 
 // New returns the Nodes of a coordinator without contacting any. The caller must Close them.
@@ -179,7 +179,7 @@ func (n *Nodes) endpointLocked(u *url.URL, address string) *endpoint {
 	}
 	e := n.known[key]
 	if e == nil {
-		e = &endpoint{key: key, base: u.String(), shown: u.Redacted(), name: name, client: n.client}
+		e = &endpoint{key: key, base: u.String(), redacted: u.Redacted(), name: name, client: n.client}
 		if address != "" {
 			e.transport = n.transport(hostPort(u), address)
 			e.client = &http.Client{Transport: e.transport, CheckRedirect: noRedirects}
@@ -199,10 +199,10 @@ func hostPort(u *url.URL) string {
 }
 
 const (
-	// enoughNames is how long resolve waits for slow names if other nodes are already known.
-	enoughNames  = time.Second
-	maxAddresses = 64 // per name
-	seedEvery    = time.Second
+	// slowLookupWait is how long resolve waits for slow names if other nodes are already known.
+	slowLookupWait  = time.Second
+	maxAddresses    = 64 // per name
+	minSeedInterval = time.Second
 )
 
 // ready loads the seeds if there are none yet, or if they belong to different clusters.
@@ -229,7 +229,7 @@ func (n *Nodes) load(ctx context.Context) error {
 	}
 	defer func() { <-n.gate }()
 	n.mu.Lock()
-	due := n.reseed && time.Since(n.seeded) >= seedEvery
+	due := n.reseed && time.Since(n.seeded) >= minSeedInterval
 	n.mu.Unlock()
 	if !due {
 		return nil // another goroutine has just loaded them
@@ -284,41 +284,41 @@ func (n *Nodes) load(ctx context.Context) error {
 	return nil
 }
 
-// found is the result of resolving a URL's host. Both fields are empty if no lookup was needed.
-type found struct {
+// lookupResult is the result of resolving a URL's host. Both fields are empty if no lookup was needed.
+type lookupResult struct {
 	addresses []string
 	err       error
 }
 
 // resolve resolves the configured URLs concurrently, since some lookups may be much slower than others.
-func (n *Nodes) resolve(ctx context.Context, urls []*url.URL) ([]found, error) {
+func (n *Nodes) resolve(ctx context.Context, urls []*url.URL) ([]lookupResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type numbered struct {
 		i int
-		found
+		lookupResult
 	}
-	results, heard := make([]found, len(urls)), make(chan numbered, len(urls))
-	asked, known := 0, 0
+	results, resolved := make([]lookupResult, len(urls)), make(chan numbered, len(urls))
+	pending, known := 0, 0
 	for i, u := range urls {
 		if n.cfg.HTTPClient != nil || net.ParseIP(u.Hostname()) != nil {
 			known++
 			continue
 		}
-		asked++
+		pending++
 		results[i].err = fmt.Errorf("the name %s is not resolved yet", u.Hostname())
 		go func() {
 			addresses, err := n.names.Addresses(ctx, u.Hostname())
-			heard <- numbered{i, found{addresses, err}}
+			resolved <- numbered{i, lookupResult{addresses, err}}
 		}()
 	}
-	enough := time.NewTimer(enoughNames)
+	enough := time.NewTimer(slowLookupWait)
 	defer enough.Stop()
-	for late := false; asked > 0 && (!late || known == 0); {
+	for late := false; pending > 0 && (!late || known == 0); {
 		select {
-		case r := <-heard:
-			results[r.i] = r.found
-			if asked--; r.err == nil {
+		case r := <-resolved:
+			results[r.i] = r.lookupResult
+			if pending--; r.err == nil {
 				known++
 			}
 		case <-enough.C:
@@ -351,12 +351,12 @@ func (n *Nodes) forgetLocked() {
 
 // The backoff of failed nodes, and the intervals of refreshes and probes.
 const (
-	firstAvoid = 100 * time.Millisecond
-	maxAvoid   = 10 * time.Second
-	keepFor    = 30 * time.Second       // how long a view is used before a refresh
-	keepHalf   = time.Second            // likewise, if the view is incomplete
-	learnEvery = 500 * time.Millisecond // minimum time between refreshes
-	lookEvery  = 250 * time.Millisecond // minimum time between probes of a node when all have failed
+	minBackoff         = 100 * time.Millisecond
+	maxBackoff         = 10 * time.Second
+	viewTTL            = 30 * time.Second       // how long a view is used before a refresh
+	incompleteViewTTL  = time.Second            // likewise, if the view is incomplete
+	minRefreshInterval = 500 * time.Millisecond // minimum time between refreshes
+	minProbeInterval   = 250 * time.Millisecond // minimum time between probes of a node when all have failed
 )
 
 // pick returns the node for a request, or nil if all candidates have been tried.
@@ -365,19 +365,19 @@ func (n *Nodes) pick(key, hint string, tried []*endpoint) *endpoint {
 	defer n.mu.Unlock()
 	now := time.Now()
 	lead := n.leaderLocked(key)
-	keep := keepFor
-	if n.half {
-		keep = keepHalf
+	keep := viewTTL
+	if n.incomplete {
+		keep = incompleteViewTTL
 	}
-	if n.stale && now.Sub(n.learned) >= learnEvery || now.Sub(n.learned) >= keep && !n.cfg.Static {
-		n.learnLocked()
+	if n.stale && now.Sub(n.refreshedAt) >= minRefreshInterval || now.Sub(n.refreshedAt) >= keep && !n.cfg.Static {
+		n.startRefreshLocked()
 	}
 	if n.current == nil && len(tried) == 0 {
 		if only := n.onlyLocked(); only != nil {
 			return only
 		}
 	}
-	fits := func(e *endpoint) bool { return e != nil && !slices.Contains(tried, e) && n.wellLocked(e, now) }
+	fits := func(e *endpoint) bool { return e != nil && !slices.Contains(tried, e) && n.healthyLocked(e, now) }
 	if hint != "" {
 		if e := n.known[hint]; fits(e) {
 			return e
@@ -403,15 +403,15 @@ func (n *Nodes) pick(key, hint string, tried []*endpoint) *endpoint {
 	var first *endpoint
 	for _, list := range [][]*endpoint{n.members, n.seeds, n.former} {
 		for _, e := range list {
-			if first == nil || e.asked.Before(first.asked) {
+			if first == nil || e.pickedAt.Before(first.pickedAt) {
 				first = e
 			}
-			if now.Sub(e.looked) >= lookEvery {
-				n.checkLocked(e)
+			if now.Sub(e.probedAt) >= minProbeInterval {
+				n.probeLocked(e)
 			}
 		}
 	}
-	first.asked = now
+	first.pickedAt = now
 	return first
 }
 
@@ -450,59 +450,59 @@ func home(id string, shards int) (int, bool) {
 	return int(bits) % shards, err == nil
 }
 
-// wellLocked reports whether a node is healthy. It probes a failed node whose backoff has expired.
-func (n *Nodes) wellLocked(e *endpoint, now time.Time) bool {
+// healthyLocked reports whether a node is healthy. It probes a failed node whose backoff has expired.
+func (n *Nodes) healthyLocked(e *endpoint, now time.Time) bool {
 	if e.failures == 0 {
 		return true
 	}
 	if now.After(e.until) {
-		n.checkLocked(e)
+		n.probeLocked(e)
 	}
 	return false
 }
 
-func (n *Nodes) worked(e *endpoint, first bool) {
+func (n *Nodes) markHealthy(e *endpoint, first bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.workedLocked(e)
+	n.markHealthyLocked(e)
 	if n.current == nil || !first {
 		n.current = e
 	}
 }
 
-// moved records that the known leader of a shard is out of date.
-func (n *Nodes) moved() {
+// markLeaderMoved records that the known leader of a shard is out of date.
+func (n *Nodes) markLeaderMoved() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stale = true
 }
 
-func (n *Nodes) workedLocked(e *endpoint) {
+func (n *Nodes) markHealthyLocked(e *endpoint) {
 	if e.failures > 0 {
 		n.log.Debug("assent: a node is available again", "node", e.name)
 	}
 	e.failures, e.until = 0, time.Time{}
 }
 
-// failed records that a node did not respond, or reported that it is not ready.
-func (n *Nodes) failed(e *endpoint, err error) {
+// markFailed records that a node did not respond, or reported that it is not ready.
+func (n *Nodes) markFailed(e *endpoint, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.failedLocked(e, err)
+	n.markFailedLocked(e, err)
 }
 
-func (n *Nodes) failedLocked(e *endpoint, err error) {
+func (n *Nodes) markFailedLocked(e *endpoint, err error) {
 	now := time.Now()
-	e.told = time.Time{} // a different node may come up at this address
+	e.identifiedAt = time.Time{} // a different node may come up at this address
 	if e.failures > 0 && now.Before(e.until) {
 		return // the same failure, seen by several requests in flight
 	}
 	if e.failures == 0 {
 		n.log.Debug("assent: skipping a node", "node", e.name, "error", err)
 	}
-	pause := min(firstAvoid<<min(e.failures, 10), maxAvoid)
+	backoff := min(minBackoff<<min(e.failures, 10), maxBackoff)
 	e.failures++
-	e.until = now.Add(pause/2 + rand.N(pause/2))
+	e.until = now.Add(backoff/2 + rand.N(backoff/2))
 	n.stale = true
 	n.reseed = n.reseed || e.seed
 	if n.current == e {

@@ -76,11 +76,11 @@ const (
 	defaultMaxBytes = 32 << 20
 	// grace is the extra time that a node gets beyond Request.Wait.
 	grace = 5 * time.Second
-	// silence is how long a request is in flight before its node is probed. The request may be waiting
+	// probeAfter is how long a request is in flight before its node is probed. The request may be waiting
 	// for a lock, or the node may have died silently.
-	silence = time.Second
-	// maxMisled bounds how often a request may unexpectedly reach another cluster.
-	maxMisled = 8
+	probeAfter = time.Second
+	// maxMisdirected bounds how often a request may unexpectedly reach another cluster.
+	maxMisdirected = 8
 )
 
 // Do sends a request to the most suitable node, and fails over to other nodes that may be healthy, trying
@@ -96,11 +96,11 @@ func (n *Nodes) Do(ctx context.Context, r *Request) (*Answer, error) {
 		return nil, err
 	}
 	var (
-		tried   []*endpoint
-		hint    string
-		unready *Answer
-		last    error
-		misled  int
+		tried       []*endpoint
+		hint        string
+		unready     *Answer
+		last        error
+		misdirected int
 	)
 	for {
 		e := n.pick(r.Key, hint, tried)
@@ -110,14 +110,14 @@ func (n *Nodes) Do(ctx context.Context, r *Request) (*Answer, error) {
 			}
 			return nil, last
 		}
-		meant, err := n.whose(ctx, e, r, began)
+		cluster, err := n.targetCluster(ctx, e, r, began)
 		if err != nil {
 			if ctx.Err() != nil || errors.Is(err, ErrMixed) || errors.Is(err, ErrOtherCluster) || errors.Is(err, ErrClosed) {
 				return nil, after(err, last)
 			}
 			var refused *unreadyError
 			if errors.As(err, &refused) {
-				unready = refused.answer
+				unready = refused.response
 			}
 			if !errors.Is(last, errForeign) { // keep errForeign, which says what to fix
 				last = err
@@ -125,42 +125,42 @@ func (n *Nodes) Do(ctx context.Context, r *Request) (*Answer, error) {
 			tried = append(tried, e)
 			continue
 		}
-		answer, err := n.once(ctx, e, r, meant)
-		if err != nil && !neverSent(err) || err == nil && answer.foreign() {
-			n.lost(r, meant)
+		response, err := n.attempt(ctx, e, r, cluster)
+		if err != nil && !neverSent(err) || err == nil && response.fromProxy() {
+			n.recordLostResponse(r, cluster)
 		}
-		if err == nil && !n.answered(e, r, answer, meant) {
+		if err == nil && !n.recordResponse(e, r, response, cluster) {
 			// Another cluster has just taken over this address. A 421 means that it rejected the request.
-			if answer.Status != http.StatusMisdirectedRequest {
-				n.lost(r, meant)
+			if response.Status != http.StatusMisdirectedRequest {
+				n.recordLostResponse(r, cluster)
 			}
-			if misled++; misled > maxMisled {
+			if misdirected++; misdirected > maxMisdirected {
 				return nil, fmt.Errorf("%s: %w", e.name, errForeign)
 			}
 			continue
 		}
 		leader, elsewhere := "", false
 		if err == nil {
-			leader, elsewhere = answer.elsewhere()
+			leader, elsewhere = response.failover()
 		}
 		switch {
 		case err != nil && (ctx.Err() != nil || errors.Is(err, ErrTooLarge) || errors.Is(err, ErrCutOff)):
 			return nil, after(err, last) // not the node's fault, or too late to try another
 		case err != nil:
-			n.failed(e, err)
+			n.markFailed(e, err)
 			last = err
 		case !elsewhere:
-			n.worked(e, len(tried) == 0)
-			if r.Key != "" && answer.Header.Get(forwardedHeader) != "" {
-				n.moved() // another node leads that shard
+			n.markHealthy(e, len(tried) == 0)
+			if r.Key != "" && response.Header.Get(forwardedHeader) != "" {
+				n.markLeaderMoved() // another node leads that shard
 			}
-			return answer, nil
+			return response, nil
 		default:
 			if leader != "" {
-				hint = n.hinted(ctx, e, leader)
+				hint = n.followHint(ctx, e, leader)
 			}
-			n.failed(e, errUnready)
-			unready = answer
+			n.markFailed(e, errUnready)
+			unready = response
 		}
 		tried = append(tried, e)
 	}
@@ -174,8 +174,8 @@ func after(err, last error) error {
 	return fmt.Errorf("%w; before that: %s", err, last.Error())
 }
 
-// foreign reports whether a proxy reports that it got no response, or none in time.
-func (a *Answer) foreign() bool {
+// fromProxy reports whether a proxy reports that it got no response, or none in time.
+func (a *Answer) fromProxy() bool {
 	switch a.Status {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return a.Refusal().Reason == ""
@@ -183,8 +183,8 @@ func (a *Answer) foreign() bool {
 	return false
 }
 
-// elsewhere reports whether another node might serve the request, and returns the leader hint, if any.
-func (a *Answer) elsewhere() (leader string, yes bool) {
+// failover reports whether another node might serve the request, and returns the leader hint, if any.
+func (a *Answer) failover() (leader string, yes bool) {
 	switch a.Status {
 	case http.StatusBadGateway: // from a proxy
 		return "", true
@@ -200,37 +200,37 @@ func (a *Answer) elsewhere() (leader string, yes bool) {
 	return refusal.Leader, true
 }
 
-// once makes one attempt at one node, and abandons it if the node stops responding to probes.
-func (n *Nodes) once(ctx context.Context, e *endpoint, r *Request, meant string) (*Answer, error) {
+// attempt sends a request to one node, and abandons it if the node stops responding to probes.
+func (n *Nodes) attempt(ctx context.Context, e *endpoint, r *Request, cluster string) (*Answer, error) {
 	wait := r.Wait
 	if wait <= 0 {
 		wait = defaultWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait+grace)
 	defer cancel()
-	ctx, giveUp := context.WithCancelCause(ctx)
-	defer giveUp(nil)
-	watched, heard := context.WithCancel(ctx)
-	defer heard()
-	look := time.AfterFunc(silence, func() { n.watch(watched, e, giveUp) })
-	defer look.Stop()
+	ctx, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
+	watched, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
+	watchdog := time.AfterFunc(probeAfter, func() { n.watch(watched, e, abandon) })
+	defer watchdog.Stop()
 	begun := func() {}
 	if r.To != nil {
-		begun = heard // the stream may saturate the link and make probes fail
+		begun = stopWatching // the stream may saturate the link and make probes fail
 	}
 	token, certified := n.login.token.Get(), n.login.tls.Get()
-	answer, err := n.send(ctx, e, r, meant, begun)
-	if err == nil && answer.Status == http.StatusUnauthorized && answer.from(meant) && (n.login.token.Fresh() != token || n.login.tls.Fresh() != certified) {
-		answer, err = n.send(ctx, e, r, meant, begun) // the credentials were just renewed
+	response, err := n.send(ctx, e, r, cluster, begun)
+	if err == nil && response.Status == http.StatusUnauthorized && response.from(cluster) && (n.login.token.Fresh() != token || n.login.tls.Fresh() != certified) {
+		response, err = n.send(ctx, e, r, cluster, begun) // the credentials were just renewed
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 		err = fmt.Errorf("%s %s at %s: %w", r.Method, r.Path, e.name, errSilent)
 	}
-	return answer, err
+	return response, err
 }
 
 // watch probes a node for as long as a request to it is in flight.
-func (n *Nodes) watch(ctx context.Context, e *endpoint, giveUp context.CancelCauseFunc) {
+func (n *Nodes) watch(ctx context.Context, e *endpoint, abandon context.CancelCauseFunc) {
 	n.mu.Lock()
 	if n.closed {
 		n.mu.Unlock()
@@ -239,11 +239,11 @@ func (n *Nodes) watch(ctx context.Context, e *endpoint, giveUp context.CancelCau
 	n.wg.Add(1)
 	n.mu.Unlock()
 	defer n.wg.Done()
-	next := time.NewTicker(silence)
+	next := time.NewTicker(probeAfter)
 	defer next.Stop()
 	for ctx.Err() == nil {
 		if !n.alive(ctx, e) && ctx.Err() == nil {
-			giveUp(errSilent)
+			abandon(errSilent)
 			return
 		}
 		select {
@@ -256,9 +256,9 @@ func (n *Nodes) watch(ctx context.Context, e *endpoint, giveUp context.CancelCau
 	}
 }
 
-// send performs one HTTP request, addressed to the cluster meant if that is not empty. All traffic to a
+// send performs one HTTP request, addressed to cluster if that is not empty. All traffic to a
 // coordinator goes through it. begun is called when the response headers arrive.
-func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, meant string, begun func()) (*Answer, error) {
+func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, cluster string, begun func()) (*Answer, error) {
 	req, err := http.NewRequestWithContext(ctx, r.Method, e.base+r.Path, bytes.NewReader(r.Body))
 	if err != nil {
 		return nil, err
@@ -278,8 +278,8 @@ func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, meant string,
 	if token := n.login.token.Get(); token != "" && !r.anonymous {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	if meant != "" {
-		req.Header.Set(clusterHeader, meant)
+	if cluster != "" {
+		req.Header.Set(clusterHeader, cluster)
 	}
 	wait := r.Wait
 	if wait <= 0 {
@@ -297,28 +297,28 @@ func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, meant string,
 	}
 	defer func() { _ = resp.Body.Close() }() // the body was read or is not needed
 	begun()
-	answer := &Answer{Status: resp.StatusCode, Header: resp.Header, Node: e.shown}
-	if r.To != nil && answer.Status == http.StatusOK {
-		if !answer.from(meant) {
-			return answer, nil // the response is from the wrong cluster
+	response := &Answer{Status: resp.StatusCode, Header: resp.Header, Node: e.redacted}
+	if r.To != nil && response.Status == http.StatusOK {
+		if !response.from(cluster) {
+			return response, nil // the response is from the wrong cluster
 		}
 		if got, err := io.Copy(r.To, resp.Body); err != nil {
 			return nil, fmt.Errorf("%w after %d bytes: %w", ErrCutOff, got, err)
 		}
-		return answer, nil
+		return response, nil
 	}
 	limit := r.MaxBytes
 	if limit <= 0 {
 		limit = defaultMaxBytes
 	}
-	answer.Body, err = io.ReadAll(io.LimitReader(resp.Body, limit+1))
+	response.Body, err = io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	switch {
 	case err != nil:
 		return nil, err
-	case int64(len(answer.Body)) > limit:
+	case int64(len(response.Body)) > limit:
 		return nil, fmt.Errorf("%w of %d bytes", ErrTooLarge, limit)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // minWait is the shortest Assent-Timeout that the API accepts.

@@ -87,11 +87,11 @@ func exposed(u *url.URL) bool {
 	return u.Scheme == "http" && !strings.EqualFold(u.Hostname(), "localhost") && !net.ParseIP(u.Hostname()).IsLoopback()
 }
 
-// reachLocked returns the URL to use for one that a node advertises, or nil if there is none. A discovered
+// usableURLLocked returns the URL to use for one that a node advertises, or nil if there is none. A discovered
 // URL is never less secure than the configured ones. A node that is upgrading to TLS accepts both TLS and
 // plain requests on its port, whichever it advertises. Plain requests are for clients that do not have
 // its CA yet.
-func (n *Nodes) reachLocked(advertised *url.URL, upgrading bool) *url.URL {
+func (n *Nodes) usableURLLocked(advertised *url.URL, upgrading bool) *url.URL {
 	plain := *advertised
 	plain.Scheme = "http"
 	allowed := slices.ContainsFunc(n.seeds, func(e *endpoint) bool { return strings.HasPrefix(e.base, "http:") }) &&

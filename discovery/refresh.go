@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// errLeftBehind means that the node belongs to an incarnation from before a restore of the cluster.
-var errLeftBehind = errors.New("it belongs to an incarnation from before a restore")
+// errOldIncarnation means that the node belongs to an incarnation from before a restore of the cluster.
+var errOldIncarnation = errors.New("it belongs to an incarnation from before a restore")
 
 const (
-	learnTimeout    = 2 * time.Second // per node
-	checkTimeout    = time.Second
-	maxAskedNodes   = 8 // per round
+	refreshTimeout  = 2 * time.Second // per node
+	probeTimeout    = time.Second
+	maxQueriedNodes = 8 // per round
 	maxClusterBytes = 8 << 20
 	maxShards       = 4096
 	maxMembers      = 1024
@@ -51,16 +51,16 @@ func (v *view) check() error {
 	return nil
 }
 
-// learnLocked starts a background refresh of the members and leaders, unless one is running.
-func (n *Nodes) learnLocked() {
-	if n.learning || !n.goLocked(n.learn) {
+// startRefreshLocked starts a background refresh of the members and leaders, unless one is running.
+func (n *Nodes) startRefreshLocked() {
+	if n.refreshing || !n.goLocked(n.refresh) {
 		return
 	}
-	n.learning, n.stale, n.learned = true, false, time.Now()
+	n.refreshing, n.stale, n.refreshedAt = true, false, time.Now()
 }
 
-// learn queries one node after another until one returns a usable view of the cluster.
-func (n *Nodes) learn() {
+// refresh queries one node after another until one returns a usable view of the cluster.
+func (n *Nodes) refresh() {
 	n.mu.Lock()
 	reseed := n.reseed
 	n.mu.Unlock()
@@ -69,9 +69,9 @@ func (n *Nodes) learn() {
 			n.log.Debug("assent: the configured nodes are not known", "error", err)
 		}
 	}
-	told := n.cfg.Static
-	for _, e := range n.informants() {
-		if told || n.ctx.Err() != nil {
+	refreshed := n.cfg.Static
+	for _, e := range n.refreshCandidates() {
+		if refreshed || n.ctx.Err() != nil {
 			break
 		}
 		n.mu.Lock()
@@ -81,20 +81,20 @@ func (n *Nodes) learn() {
 			return
 		}
 		<-q.done
-		told = q.err == nil && q.taken
+		refreshed = q.err == nil && q.sufficient
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.learning = false
-	n.stale = n.stale || !told
+	n.refreshing = false
+	n.stale = n.stale || !refreshed
 	now := time.Now()
 	for _, e := range n.known { // in any order; also probes failed nodes that no request needs
-		n.wellLocked(e, now)
+		n.healthyLocked(e, now)
 	}
 }
 
-// informants returns the nodes to query, healthy ones first.
-func (n *Nodes) informants() []*endpoint {
+// refreshCandidates returns the nodes to query, healthy ones first.
+func (n *Nodes) refreshCandidates() []*endpoint {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var list []*endpoint
@@ -109,27 +109,27 @@ func (n *Nodes) informants() []*endpoint {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b *endpoint) int { return cmp.Compare(a.failures, b.failures) })
-	return list[:min(len(list), maxAskedNodes)]
+	return list[:min(len(list), maxQueriedNodes)]
 }
 
-// takeLocked adopts the view of a node of our cluster. If views conflict, the leader with the higher term
+// adoptViewLocked adopts the view of a node of our cluster. If views conflict, the leader with the higher term
 // wins, and the members are those of the latest view.
-func (n *Nodes) takeLocked(from *endpoint, v *view) error {
-	if v.Incarnation < n.restored {
-		return n.leaveLocked(from, errLeftBehind)
+func (n *Nodes) adoptViewLocked(from *endpoint, v *view) error {
+	if v.Incarnation < n.incarnation {
+		return n.excludeLocked(from, errOldIncarnation)
 	}
-	same := n.restored == v.Incarnation && len(n.leaders) == v.Shards
+	same := n.incarnation == v.Incarnation && len(n.leaders) == v.Shards
 	byID := map[string]*endpoint{}
 	var members, others []*endpoint
-	half := false
+	incomplete := false
 	for i := range v.Nodes {
 		m := &v.Nodes[i]
 		u, err := parse(m.HTTP)
 		if err != nil {
-			half = true
+			incomplete = true
 			continue // it has not advertised its client address yet
 		}
-		if u = n.reachLocked(u, m.Protection == "upgrading"); u == nil {
+		if u = n.usableURLLocked(u, m.Protection == "upgrading"); u == nil {
 			continue
 		}
 		e := n.endpointLocked(u, "")
@@ -162,7 +162,7 @@ func (n *Nodes) takeLocked(from *endpoint, v *view) error {
 			}
 		}
 	}
-	n.restored, n.leaders, n.former, n.half = v.Incarnation, leaders, former, half
+	n.incarnation, n.leaders, n.former, n.incomplete = v.Incarnation, leaders, former, incomplete
 	n.members = append(members, others...)
 	if slices.Contains(others, n.current) {
 		n.current = nil // it is draining or down
@@ -176,9 +176,9 @@ func (n *Nodes) takeLocked(from *endpoint, v *view) error {
 	return nil
 }
 
-// hinted handles a leader hint that the node from returned. It returns the hinted node's key for pick, or
+// followHint handles a leader hint that the node from returned. It returns the hinted node's key for pick, or
 // "" if the hint is unusable. That node gets a request only if both nodes belong to the same cluster.
-func (n *Nodes) hinted(ctx context.Context, from *endpoint, base string) string {
+func (n *Nodes) followHint(ctx context.Context, from *endpoint, base string) string {
 	u, err := parse(base)
 	if err != nil {
 		return ""
@@ -186,7 +186,7 @@ func (n *Nodes) hinted(ctx context.Context, from *endpoint, base string) string 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stale = true
-	if n.reachLocked(u, false) == nil {
+	if n.usableURLLocked(u, false) == nil {
 		return ""
 	}
 	if n.cluster == "" && n.identifyLocked(ctx, from, time.Now()) != nil {
@@ -204,47 +204,47 @@ type check struct {
 	alive bool          // the node responded; read only after done is closed
 }
 
-// checkLocked starts a probe of a node, or returns the one in flight. It returns nil after Close.
-func (n *Nodes) checkLocked(e *endpoint) *check {
-	if e.check == nil {
+// probeLocked starts a probe of a node, or returns the one in flight. It returns nil after Close.
+func (n *Nodes) probeLocked(e *endpoint) *check {
+	if e.probe == nil {
 		c := &check{done: make(chan struct{})}
-		if !n.goLocked(func() { n.look(e, c) }) {
+		if !n.goLocked(func() { n.runProbe(e, c) }) {
 			return nil
 		}
-		e.check, e.looked = c, time.Now()
+		e.probe, e.probedAt = c, time.Now()
 	}
-	return e.check
+	return e.probe
 }
 
-func (n *Nodes) look(e *endpoint, c *check) {
-	ctx, cancel := context.WithTimeout(n.ctx, checkTimeout)
+func (n *Nodes) runProbe(e *endpoint, c *check) {
+	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
 	defer cancel()
 	n.mu.Lock()
 	failures := e.failures
 	n.mu.Unlock()
-	answer, err := n.send(ctx, e, &Request{Method: http.MethodGet, Path: "/readyz", MaxBytes: maxClusterBytes, anonymous: true}, "", func() {})
+	response, err := n.send(ctx, e, &Request{Method: http.MethodGet, Path: "/readyz", MaxBytes: maxClusterBytes, anonymous: true}, "", func() {})
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case n.ctx.Err() != nil:
 	case err != nil:
-		n.failedLocked(e, err)
-	case answer.Status == http.StatusServiceUnavailable || answer.Status == http.StatusBadGateway:
+		n.markFailedLocked(e, err)
+	case response.Status == http.StatusServiceUnavailable || response.Status == http.StatusBadGateway:
 		if e.failures > 0 { // a probe alone does not mark a healthy node as failed
-			n.failedLocked(e, errUnready)
+			n.markFailedLocked(e, errUnready)
 		}
 	case e.failures == failures: // otherwise it has failed since the probe began
-		n.workedLocked(e)
+		n.markHealthyLocked(e)
 	}
 	c.alive = err == nil
-	e.check = nil
+	e.probe = nil
 	close(c.done)
 }
 
 // alive reports whether a node responds at all.
 func (n *Nodes) alive(ctx context.Context, e *endpoint) bool {
 	n.mu.Lock()
-	c := n.checkLocked(e)
+	c := n.probeLocked(e)
 	n.mu.Unlock()
 	if c == nil {
 		return true // closed, so there is no way to find out

@@ -29,31 +29,31 @@ var (
 	// configured nodes.
 	ErrOtherCluster = errors.New("it is about another cluster")
 
-	errNameless = errors.New("it does not report which cluster it belongs to")
-	errForeign  = errors.New("it belongs to a different cluster")
+	errNoClusterID = errors.New("it does not report which cluster it belongs to")
+	errForeign     = errors.New("it belongs to a different cluster")
 )
 
 const (
-	// sureFor is how long a node's reported cluster is trusted if its responses do not confirm it.
-	sureFor = 30 * time.Second
+	// identityTTL is how long a node's reported cluster is trusted if its responses do not confirm it.
+	identityTTL = 30 * time.Second
 	// surveyGrace is how long the other seeds get to contradict the first one that responds.
 	surveyGrace = 200 * time.Millisecond
-	// missedFor is how long a cluster must be silent before requests follow its former seeds to another
+	// clusterGoneAfter is how long a cluster must be silent before requests follow its former seeds to another
 	// cluster.
-	missedFor = 5 * time.Second
+	clusterGoneAfter = 5 * time.Second
 )
 
 // inquiry is a GET /v1/cluster that identifies a node's cluster and members.
 type inquiry struct {
-	done  chan struct{} // closed when the inquiry ends
-	ended time.Time     // guarded by Nodes.mu; zero while in flight
-	err   error         // read only after done is closed: there was no usable response
-	named bool          // likewise: the node named its cluster
-	taken bool          // likewise: no other node needs to be queried
+	done       chan struct{} // closed when the inquiry ends
+	ended      time.Time     // guarded by Nodes.mu; zero while in flight
+	err        error         // read only after done is closed: there was no usable response
+	named      bool          // likewise: the node named its cluster
+	sufficient bool          // likewise: no other node needs to be queried
 }
 
 // unreadyError means that a node responded, but is not ready.
-type unreadyError struct{ answer *Answer }
+type unreadyError struct{ response *Answer }
 
 func (*unreadyError) Error() string { return errUnready.Error() }
 
@@ -70,36 +70,36 @@ func (n *Nodes) inquireLocked(e *endpoint) *inquiry {
 }
 
 func (n *Nodes) inquire(e *endpoint, q *inquiry) {
-	ctx, cancel := context.WithTimeout(n.ctx, learnTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, refreshTimeout)
 	defer cancel()
-	answer, err := n.askWho(ctx, e)
+	response, err := n.queryCluster(ctx, e)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	defer close(q.done)
 	q.ended = time.Now()
 	named := ""
 	if err == nil {
-		named = answer.Header.Get(clusterHeader)
-		switch answer.Status {
+		named = response.Header.Get(clusterHeader)
+		switch response.Status {
 		case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			if named == "" && e.seed && e.cluster == "" {
 				return // its response to the actual request will reveal more
 			}
 			if named == "" {
-				err = &unreadyError{answer}
+				err = &unreadyError{response}
 			}
 		}
 	}
 	if err != nil {
 		if q.err = err; n.ctx.Err() == nil {
-			n.failedLocked(e, err)
+			n.markFailedLocked(e, err)
 		}
 		return
 	}
 	e.view = nil
-	if answer.Status == http.StatusOK {
+	if response.Status == http.StatusOK {
 		v := &view{}
-		if err = json.Unmarshal(answer.Body, v); err == nil {
+		if err = json.Unmarshal(response.Body, v); err == nil {
 			named = cmp.Or(named, v.Cluster)
 			err = v.check()
 		}
@@ -109,32 +109,32 @@ func (n *Nodes) inquire(e *endpoint, q *inquiry) {
 			n.log.Debug("assent: unusable response from /v1/cluster", "node", e.name, "error", err)
 		}
 	}
-	e.told = q.ended
+	e.identifiedAt = q.ended
 	if named != "" {
-		n.namedLocked(e, named)
+		n.recordClusterLocked(e, named)
 	}
-	q.named, q.taken = named != "", err == nil && (named == "" || answer.Status != http.StatusUnauthorized)
+	q.named, q.sufficient = named != "", err == nil && (named == "" || response.Status != http.StatusUnauthorized)
 	if n.cluster != "" { // otherwise the waiter decides, once other seeds have responded too
-		told := e.view != nil
-		q.taken = n.believeLocked(e) == nil && told
+		hasView := e.view != nil
+		q.sufficient = n.verifyClusterLocked(e) == nil && hasView
 	}
 }
 
-// askWho sends the inquiry without the token, because the address is not verified yet. A node that
-// requires authentication then reveals only its cluster. If that is ours, askWho repeats the inquiry with
+// queryCluster sends the inquiry without the token, because the address is not verified yet. A node that
+// requires authentication then reveals only its cluster. If that is ours, queryCluster repeats the inquiry with
 // the token.
-func (n *Nodes) askWho(ctx context.Context, e *endpoint) (*Answer, error) {
+func (n *Nodes) queryCluster(ctx context.Context, e *endpoint) (*Answer, error) {
 	r := &Request{Method: http.MethodGet, Path: "/v1/cluster", MaxBytes: maxClusterBytes, anonymous: true}
-	answer, err := n.send(ctx, e, r, "", func() {})
+	response, err := n.send(ctx, e, r, "", func() {})
 	if err != nil || !n.cfg.Credentials.hasToken() {
-		return answer, err
+		return response, err
 	}
 	var v view
-	_ = json.Unmarshal(answer.Body, &v) // on error v stays empty
-	named := cmp.Or(answer.Header.Get(clusterHeader), v.Cluster)
+	_ = json.Unmarshal(response.Body, &v) // on error v stays empty
+	named := cmp.Or(response.Header.Get(clusterHeader), v.Cluster)
 	n.mu.Lock()
 	ours := named != "" && (named == n.cluster || n.cluster == "" && n.onlyLocked() == e)
-	gateway := named == "" && e.seed && answer.Status == http.StatusUnauthorized
+	gateway := named == "" && e.seed && response.Status == http.StatusUnauthorized
 	n.mu.Unlock()
 	if gateway || ours && len(v.Nodes) == 0 && !n.cfg.Static {
 		r.anonymous = false
@@ -142,13 +142,13 @@ func (n *Nodes) askWho(ctx context.Context, e *endpoint) (*Answer, error) {
 			return full, nil
 		}
 	}
-	return answer, nil
+	return response, nil
 }
 
-// namedLocked records the cluster that a node has reported.
-func (n *Nodes) namedLocked(e *endpoint, cluster string) {
-	e.left = n.cluster != "" && cluster != n.cluster && (e.left || e.cluster == n.cluster)
-	e.cluster, e.told, e.heard = cluster, time.Now(), time.Now()
+// recordClusterLocked records the cluster that a node has reported.
+func (n *Nodes) recordClusterLocked(e *endpoint, cluster string) {
+	e.wasOurs = n.cluster != "" && cluster != n.cluster && (e.wasOurs || e.cluster == n.cluster)
+	e.cluster, e.identifiedAt, e.respondedAt = cluster, time.Now(), time.Now()
 }
 
 // survey queries the seeds, to detect a mix of clusters before any request is sent. It returns when all
@@ -159,28 +159,28 @@ func (n *Nodes) survey(ctx context.Context) error {
 		n.mu.Unlock()
 		return nil // a single seed defines the cluster
 	}
-	heard, asked := make(chan *inquiry, maxAskedNodes), 0
-	for _, e := range n.seeds[:min(len(n.seeds), maxAskedNodes)] {
-		if n.cluster != "" || !e.told.IsZero() || e.failures > 0 {
+	finished, pending := make(chan *inquiry, maxQueriedNodes), 0
+	for _, e := range n.seeds[:min(len(n.seeds), maxQueriedNodes)] {
+		if n.cluster != "" || !e.identifiedAt.IsZero() || e.failures > 0 {
 			continue
 		}
-		if q := n.inquireLocked(e); q != nil && n.goLocked(func() { <-q.done; heard <- q }) {
-			asked++
+		if q := n.inquireLocked(e); q != nil && n.goLocked(func() { <-q.done; finished <- q }) {
+			pending++
 		}
 	}
 	n.mu.Unlock()
-	if asked == 0 {
+	if pending == 0 {
 		return nil
 	}
 	var enough <-chan time.Time
 	var last error
-	for range asked {
+	for range pending {
 		select {
-		case q := <-heard:
+		case q := <-finished:
 			if q.err != nil {
 				last = q.err
 			}
-			if (q.taken || q.named) && enough == nil {
+			if (q.sufficient || q.named) && enough == nil {
 				timer := time.NewTimer(surveyGrace)
 				defer timer.Stop()
 				enough = timer.C
@@ -195,25 +195,25 @@ func (n *Nodes) survey(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range n.seeds {
-		if e.told.IsZero() || n.cluster != "" { // or another goroutine has already decided
+		if e.identifiedAt.IsZero() || n.cluster != "" { // or another goroutine has already decided
 			continue
 		}
 		if n.current == nil {
 			n.current = e
 		}
-		if e.inquiry != nil && e.inquiry.taken {
-			n.stale, n.learned = false, e.told
+		if e.inquiry != nil && e.inquiry.sufficient {
+			n.stale, n.refreshedAt = false, e.identifiedAt
 		}
 		if e.cluster != "" {
-			return n.believeLocked(e)
+			return n.verifyClusterLocked(e)
 		}
 	}
 	return nil
 }
 
-// whose returns the cluster id to send with a request to e. It queries e first if its cluster is
+// targetCluster returns the cluster id to send with a request to e. It queries e first if its cluster is
 // uncertain. An inquiry that ended after the request began is recent enough.
-func (n *Nodes) whose(ctx context.Context, e *endpoint, r *Request, began time.Time) (string, error) {
+func (n *Nodes) targetCluster(ctx context.Context, e *endpoint, r *Request, began time.Time) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.cfg.Static && n.cluster == "" && r.Cluster == "" && n.onlyLocked() == e {
@@ -224,11 +224,11 @@ func (n *Nodes) whose(ctx context.Context, e *endpoint, r *Request, began time.T
 	}
 	switch {
 	case r.Cluster == "":
-		if ms, ok := madeAt(r.Key); ok && ms <= n.replaced {
+		if ms, ok := idTimeMs(r.Key); ok && ms <= n.replacedUntilMs {
 			return "", fmt.Errorf("%w: transaction %s may have begun before the endpoints led to %s, which cannot report its outcome", ErrOtherCluster, r.Key, n.cluster)
 		}
 	case e.cluster == "":
-		return "", fmt.Errorf("%s: %w, and only %s may respond", e.name, errNameless, r.Cluster)
+		return "", fmt.Errorf("%s: %w, and only %s may respond", e.name, errNoClusterID, r.Cluster)
 	case e.cluster != r.Cluster:
 		return "", fmt.Errorf("%w: only %s may respond, but %s belongs to %s", ErrOtherCluster, r.Cluster, e.name, e.cluster)
 	}
@@ -238,7 +238,7 @@ func (n *Nodes) whose(ctx context.Context, e *endpoint, r *Request, began time.T
 // identifyLocked returns an error unless a node belongs to our cluster. It queries the node if that is
 // uncertain, and releases n.mu while it waits.
 func (n *Nodes) identifyLocked(ctx context.Context, e *endpoint, began time.Time) error {
-	if time.Since(e.told) >= sureFor {
+	if time.Since(e.identifiedAt) >= identityTTL {
 		q := e.inquiry
 		if q == nil || q.ended.Before(began) { // or it is still in flight
 			q = n.inquireLocked(e)
@@ -259,43 +259,43 @@ func (n *Nodes) identifyLocked(ctx context.Context, e *endpoint, began time.Time
 			return q.err
 		}
 	}
-	return n.believeLocked(e)
+	return n.verifyClusterLocked(e)
 }
 
-// believeLocked accepts a node's reported cluster and view, if it belongs to the cluster of the seeds.
-func (n *Nodes) believeLocked(e *endpoint) error {
+// verifyClusterLocked accepts a node's reported cluster and view, if it belongs to the cluster of the seeds.
+func (n *Nodes) verifyClusterLocked(e *endpoint) error {
 	switch {
 	case e.cluster == "" && !e.seed:
-		return n.leaveLocked(e, errNameless)
+		return n.excludeLocked(e, errNoClusterID)
 	case e.cluster == "": // an older coordinator, or one behind a gateway; trusted because it is a seed
 		return nil
 	case n.cluster == "":
 		for _, other := range n.seeds {
-			if other.cluster != "" && other.cluster != e.cluster && !other.told.IsZero() {
+			if other.cluster != "" && other.cluster != e.cluster && !other.identifiedAt.IsZero() {
 				return n.mixedLocked(e, other)
 			}
 		}
 		if !e.seed {
-			return n.leaveLocked(e, errNameless)
+			return n.excludeLocked(e, errNoClusterID)
 		}
 		n.cluster = e.cluster
-	case e.cluster != n.cluster && e.seed && n.missedLocked(e):
+	case e.cluster != n.cluster && e.seed && n.clusterGoneLocked(e):
 		n.log.Warn("assent: the endpoints now lead to a different cluster: new transactions go there", "node", e.name, "cluster", e.cluster, "before", n.cluster)
-		n.cluster, n.replaced = e.cluster, n.busy
-		n.restored, n.leaders, n.members, n.former, n.current, n.stale = 0, nil, nil, nil, nil, true
+		n.cluster, n.replacedUntilMs = e.cluster, n.lastAcceptedMs
+		n.incarnation, n.leaders, n.members, n.former, n.current, n.stale = 0, nil, nil, nil, nil, true
 		n.forgetLocked()
 	case e.cluster != n.cluster && e.seed:
 		why := fmt.Errorf("%w (%s) than the other endpoints, which lead to %s: specify endpoints of only one cluster", errForeign, e.cluster, n.cluster)
 		if e.failures == 0 {
 			n.log.Warn("assent: ignoring an endpoint", "node", e.name, "error", why)
 		}
-		return n.leaveLocked(e, why)
+		return n.excludeLocked(e, why)
 	case e.cluster != n.cluster:
-		return n.leaveLocked(e, errForeign)
+		return n.excludeLocked(e, errForeign)
 	}
 	if v := e.view; v != nil {
 		if e.view = nil; !n.cfg.Static {
-			return n.takeLocked(e, v)
+			return n.adoptViewLocked(e, v)
 		}
 	}
 	return nil
@@ -307,27 +307,27 @@ func (n *Nodes) mixedLocked(a, b *endpoint) error {
 	err := fmt.Errorf("%w: %s belongs to %s, %s belongs to %s; specify endpoints of only one cluster", ErrMixed, a.name, a.cluster, b.name, b.cluster)
 	n.log.Warn("assent: not sending any requests", "error", err)
 	for _, e := range n.seeds {
-		e.told = time.Time{}
+		e.identifiedAt = time.Time{}
 	}
 	n.mixed, n.reseed = true, true
 	return err
 }
 
-// missedLocked reports whether our cluster is gone, given that the seed e reports another one, for example
+// clusterGoneLocked reports whether our cluster is gone, given that the seed e reports another one, for example
 // after a reinstallation. It is not gone if one of its nodes responded recently. Nor is it gone if another
 // seed last reported it, unless e used to belong to it too.
-func (n *Nodes) missedLocked(e *endpoint) bool {
+func (n *Nodes) clusterGoneLocked(e *endpoint) bool {
 	for _, other := range n.known { // in any order
-		if other != e && other.cluster == n.cluster && (time.Since(other.heard) < missedFor || other.seed && !e.left) {
+		if other != e && other.cluster == n.cluster && (time.Since(other.respondedAt) < clusterGoneAfter || other.seed && !e.wasOurs) {
 			return false
 		}
 	}
 	return true
 }
 
-// leaveLocked stops using a node that is not ours, for now, and returns why.
-func (n *Nodes) leaveLocked(e *endpoint, why error) error {
-	n.failedLocked(e, why)
+// excludeLocked stops using a node that is not ours, for now, and returns why.
+func (n *Nodes) excludeLocked(e *endpoint, why error) error {
+	n.markFailedLocked(e, why)
 	is := func(other *endpoint) bool { return other == e }
 	n.members, n.former = slices.DeleteFunc(n.members, is), slices.DeleteFunc(n.former, is)
 	for i := range n.leaders {
@@ -339,50 +339,50 @@ func (n *Nodes) leaveLocked(e *endpoint, why error) error {
 	return fmt.Errorf("%s: %w", e.name, why)
 }
 
-// answered records which cluster sent a response, and reports whether that is the intended one. If not,
+// recordResponse records which cluster sent a response, and reports whether that is the intended one. If not,
 // the response is unusable, and only its status shows whether the node rejected the request.
-func (n *Nodes) answered(e *endpoint, r *Request, a *Answer, meant string) bool {
+func (n *Nodes) recordResponse(e *endpoint, r *Request, a *Answer, target string) bool {
 	named := a.Header.Get(clusterHeader)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if named == "" {
-		if e.cluster == meant {
-			e.heard = time.Now()
+		if e.cluster == target {
+			e.respondedAt = time.Now()
 		}
 	} else {
-		n.namedLocked(e, named)
-		if meant == "" {
-			_ = n.believeLocked(e) // the request has already been served
+		n.recordClusterLocked(e, named)
+		if target == "" {
+			_ = n.verifyClusterLocked(e) // the request has already been served
 		}
 	}
-	ours := a.from(meant)
+	ours := a.from(target)
 	if ours {
-		n.takenLocked(r, meant)
+		n.recordAcceptedLocked(r, target)
 	}
 	return ours
 }
 
 // from reports whether the response may come from the intended cluster.
-func (a *Answer) from(meant string) bool {
+func (a *Answer) from(target string) bool {
 	named := a.Header.Get(clusterHeader)
-	return meant == "" || named == "" || strings.EqualFold(named, meant)
+	return target == "" || named == "" || strings.EqualFold(named, target)
 }
 
-// lost records that a request may have taken effect although no response arrived.
-func (n *Nodes) lost(r *Request, meant string) {
+// recordLostResponse records that a request may have taken effect although no response arrived.
+func (n *Nodes) recordLostResponse(r *Request, target string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r.maybeTaken = true
-	n.takenLocked(r, meant)
+	n.recordAcceptedLocked(r, target)
 }
 
-// takenLocked records that a cluster may have accepted a request. If another cluster later replaces it,
+// recordAcceptedLocked records that a cluster may have accepted a request. If another cluster later replaces it,
 // transactions that are no younger than that request are not sent to the new one.
-func (n *Nodes) takenLocked(r *Request, meant string) {
-	if meant == "" || meant == n.cluster {
-		n.busy = time.Now().UnixMilli()
-	} else if ms, ok := madeAt(r.Key); ok { // the cluster was replaced while the request was in flight
-		n.replaced = max(n.replaced, ms)
+func (n *Nodes) recordAcceptedLocked(r *Request, target string) {
+	if target == "" || target == n.cluster {
+		n.lastAcceptedMs = time.Now().UnixMilli()
+	} else if ms, ok := idTimeMs(r.Key); ok { // the cluster was replaced while the request was in flight
+		n.replacedUntilMs = max(n.replacedUntilMs, ms)
 	}
 }
 
@@ -393,8 +393,8 @@ func (n *Nodes) Cluster() string {
 	return n.cluster
 }
 
-// madeAt returns the timestamp of a transaction id, a UUIDv7, in Unix milliseconds.
-func madeAt(id string) (int64, bool) {
+// idTimeMs returns the timestamp of a transaction id, a UUIDv7, in Unix milliseconds.
+func idTimeMs(id string) (int64, bool) {
 	if len(id) != 36 {
 		return 0, false
 	}
