@@ -16,17 +16,17 @@ import (
 	"github.com/assent-tx/assent/internal/txn"
 )
 
-// book is the address book of members. It combines the addresses that members have advertised since they
+// addressBook locates members. It combines the addresses that members have advertised since they
 // started, the replicated member table, and this node's flags. The table is also saved to a file for the
 // next start.
-type book struct {
-	mu     sync.Mutex
-	dir    string // empty means that nothing is persisted
-	kept   bool   // the files match the table
-	table  map[string]*txn.Member
-	static map[string]string // from flags, by node name
-	places map[string]place  // advertised addresses, by member id
-	found  map[string]string // where each member responded to a search, by member id
+type addressBook struct {
+	mu         sync.Mutex
+	dir        string // empty means that nothing is persisted
+	saved      bool   // the files match the table
+	table      map[string]*txn.Member
+	static     map[string]string          // from flags, by node name
+	advertised map[string]memberAddresses // advertised addresses, by member id
+	found      map[string]string          // where each member responded to a search, by member id
 }
 
 // MembersFile is the file in the data directory that holds the member table. It is only a hint: without
@@ -39,9 +39,9 @@ const (
 
 // OpenBook loads the member table saved by an earlier run. static maps node names to addresses.
 func (c *Cluster) OpenBook(dir string, static map[string]string) error {
-	c.book.mu.Lock()
-	defer c.book.mu.Unlock()
-	c.book.dir, c.book.static = dir, static
+	c.addresses.mu.Lock()
+	defer c.addresses.mu.Unlock()
+	c.addresses.dir, c.addresses.static = dir, static
 	for _, name := range []string{MembersFile, membersCopy} {
 		list, err := readMembers(filepath.Join(dir, name))
 		switch {
@@ -53,8 +53,8 @@ func (c *Cluster) OpenBook(dir string, static map[string]string) error {
 		case err != nil:
 			return fmt.Errorf("read the members: %w", err)
 		}
-		c.book.put(list)
-		c.book.kept = name == MembersFile
+		c.addresses.put(list)
+		c.addresses.saved = name == MembersFile
 		return nil
 	}
 	return nil
@@ -78,17 +78,17 @@ func readMembers(file string) ([]*txn.Member, error) {
 	return list, nil
 }
 
-func (b *book) put(list []*txn.Member) {
+func (b *addressBook) put(list []*txn.Member) {
 	b.table = map[string]*txn.Member{}
 	for _, m := range list {
 		b.table[m.ID] = m
 	}
 }
 
-// learn updates the table from list and saves it, if the book has a directory. whole means that list is at
+// update merges list into the table and saves it, if the book has a directory. whole means that list is at
 // least as recent as the table and replaces it. Otherwise no member is dropped, and the more recent entry
 // for each member wins.
-func (b *book) learn(list []*txn.Member, whole bool) error {
+func (b *addressBook) update(list []*txn.Member, whole bool) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	old := b.table
@@ -101,10 +101,10 @@ func (b *book) learn(list []*txn.Member, whole bool) error {
 		}
 	}
 	same := func(a, b *txn.Member) bool { return *a == *b }
-	if b.dir == "" || b.kept && maps.EqualFunc(old, b.table, same) {
+	if b.dir == "" || b.saved && maps.EqualFunc(old, b.table, same) {
 		return nil
 	}
-	b.kept = false
+	b.saved = false
 	content, err := json.MarshalIndent(b.sorted(), "", " ")
 	if err != nil {
 		return err
@@ -114,21 +114,21 @@ func (b *book) learn(list []*txn.Member, whole bool) error {
 			return err
 		}
 	}
-	b.kept = true
+	b.saved = true
 	return nil
 }
 
-func (b *book) sorted() []*txn.Member {
+func (b *addressBook) sorted() []*txn.Member {
 	return slices.SortedFunc(maps.Values(b.table), func(a, b *txn.Member) int { return strings.Compare(a.ID, b.ID) })
 }
 
-func (b *book) get(member string) *txn.Member {
+func (b *addressBook) get(member string) *txn.Member {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.table[member]
 }
 
-func (b *book) all() []*txn.Member {
+func (b *addressBook) all() []*txn.Member {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.sorted()
@@ -137,13 +137,13 @@ func (b *book) all() []*txn.Member {
 // Addresses returns the addresses where a member may be, most likely first. A wrong address is harmless,
 // because the node there identifies itself in the handshake.
 func (c *Cluster) Addresses(member string) []string {
-	c.book.mu.Lock()
-	defer c.book.mu.Unlock()
-	list := append(slices.Clone(c.book.places[member].At), c.book.found[member])
-	if m := c.book.table[member]; m != nil {
+	c.addresses.mu.Lock()
+	defer c.addresses.mu.Unlock()
+	list := append(slices.Clone(c.addresses.advertised[member].At), c.addresses.found[member])
+	if m := c.addresses.table[member]; m != nil {
 		list = append(list, m.Peer)
 	}
-	list = append(list, c.book.static[nameOf(member)])
+	list = append(list, c.addresses.static[nameOf(member)])
 	if host, _, err := net.SplitHostPort(c.cfg.Hint); err == nil && net.ParseIP(host) == nil {
 		list = append(list, c.cfg.Hint) // a host name may resolve to all nodes
 	}

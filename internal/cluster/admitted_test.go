@@ -22,7 +22,7 @@ func TestOlderLeadersListIsFiltered(t *testing.T) {
 		return part, nil
 	}
 	for size, want := range map[int]int{1: 2, 4: 5, 100: 5} {
-		list, err := admitted(wire.ListQuery{Reason: "TIMEOUT", PageSize: size}, older)
+		list, err := filteredPage(wire.ListQuery{Reason: "TIMEOUT", PageSize: size}, older)
 		if err != nil || len(list) != want || list[want-1].ID != strconv.Itoa(1000*want) {
 			t.Errorf("pages of %d: %+v, %v", size, list, err)
 		}

@@ -35,11 +35,11 @@ const announcedFile = "announced.json"
 // such a change, unless the remembered address had another host than the listener.
 func PeerAddress(dir, member, named, founder, listen, derived string) (string, error) {
 	if named != "" {
-		return named, keepAnnouncement(dir, announcement{listen, named, founder})
+		return named, saveAnnouncement(dir, announcement{listen, named, founder})
 	}
 	old, err := lastAnnouncement(dir, member, listen)
 	if err == nil && founder != "" && (founder != old.Founder || !old.isListener()) {
-		return founder, keepAnnouncement(dir, announcement{listen, founder, founder})
+		return founder, saveAnnouncement(dir, announcement{listen, founder, founder})
 	}
 	if err != nil || old.Peer == "" {
 		return derived, err
@@ -48,7 +48,7 @@ func PeerAddress(dir, member, named, founder, listen, derived string) (string, e
 	if now == derived {
 		return now, nil // not persisted: the next start may use the previous flags again
 	}
-	return now, keepAnnouncement(dir, announcement{listen, now, old.Founder})
+	return now, saveAnnouncement(dir, announcement{listen, now, old.Founder})
 }
 
 func lastAnnouncement(dir, member, listen string) (announcement, error) {
@@ -106,7 +106,7 @@ func (a announcement) follow(listen, derived string) string {
 	return net.JoinHostPort(host, port)
 }
 
-func keepAnnouncement(dir string, a announcement) error {
+func saveAnnouncement(dir string, a announcement) error {
 	content, err := json.Marshal(a)
 	if err != nil {
 		return err

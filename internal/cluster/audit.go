@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// auditWithin is the timeout for recording an action that has already happened.
-const auditWithin = 5 * time.Second
+// auditTimeout is the timeout for recording an action that has already happened.
+const auditTimeout = 5 * time.Second
 
 // AuditAt implements driver.Parts.
 func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
@@ -29,7 +29,7 @@ func doTransferred(ctx context.Context, n *driver.Node, q transferred) (bool, er
 // auditTransfer adds a leadership transfer to the audit trail, even if the caller has disconnected. A
 // transfer writes no log record of its own that could carry the entry.
 func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, to string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
 	q := transferred{shard, fmt.Sprintf("after term %d", term)}
 	if to != "" {
@@ -41,7 +41,7 @@ func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, 
 	}
 }
 
-func (q *treatment) deed() txn.Deed {
+func (q *memberFlags) deed() txn.Deed {
 	switch {
 	case q.Leaving != nil && *q.Leaving:
 		return txn.DeedRemove

@@ -21,16 +21,16 @@ import (
 // that received the request fetches the snapshots in chunks.
 
 const (
-	// backupPieceBytes is the chunk size of one call. JSON encoding adds a third.
-	backupPieceBytes = 4 << 20
-	// backupKept is how long a leader keeps a captured snapshot after the last request for it.
-	backupKept = time.Minute
-	// backupReleased is the timeout for notifying members that they can discard their snapshots.
-	backupReleased = 2 * time.Second
+	// backupChunkBytes is the chunk size of one call. JSON encoding adds a third.
+	backupChunkBytes = 4 << 20
+	// backupRetention is how long a leader keeps a captured snapshot after the last request for it.
+	backupRetention = time.Minute
+	// backupDropTimeout is the timeout for notifying members that they can discard their snapshots.
+	backupDropTimeout = 2 * time.Second
 )
 
-// captured holds the shard snapshots that this node has captured, for one backup at a time.
-type captured struct {
+// snapshotStore holds the shard snapshots that this node has captured, for one backup at a time.
+type snapshotStore struct {
 	mu    sync.Mutex
 	id    string
 	used  time.Time
@@ -38,19 +38,19 @@ type captured struct {
 	timer *time.Timer
 }
 
-// nameOfAsker returns the member that started the backup with the given id. A node runs one backup at a
+// backupInitiator returns the member that started the backup with the given id. A node runs one backup at a
 // time, so its new backup replaces any leftovers of its previous one.
-func nameOfAsker(id string) string {
-	asker, _, _ := strings.Cut(id, "/")
-	return asker
+func backupInitiator(id string) string {
+	member, _, _ := strings.Cut(id, "/")
+	return member
 }
 
 // claim reserves k for the given backup. It fails while another node's backup is active.
-func (k *captured) claim(id string) error {
+func (k *snapshotStore) claim(id string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if nameOfAsker(k.id) != nameOfAsker(id) && k.id != "" && time.Since(k.used) < backupKept {
-		return backupUnderWay()
+	if backupInitiator(k.id) != backupInitiator(id) && k.id != "" && time.Since(k.used) < backupRetention {
+		return backupInProgress()
 	}
 	if k.id != id {
 		k.id, k.parts = id, map[uint32][]byte{}
@@ -59,30 +59,30 @@ func (k *captured) claim(id string) error {
 	return nil
 }
 
-func backupUnderWay() *reason.Error {
-	e := reason.New(reason.Overloaded, "run one backup at a time; an abandoned backup expires after "+backupKept.String(), "another backup is in progress")
+func backupInProgress() *reason.Error {
+	e := reason.New(reason.Overloaded, "run one backup at a time; an abandoned backup expires after "+backupRetention.String(), "another backup is in progress")
 	e.RetryAfterMs = 5000
 	return e
 }
 
-func (k *captured) touch() {
+func (k *snapshotStore) touch() {
 	k.used = time.Now()
 	if k.timer == nil {
-		k.timer = time.AfterFunc(backupKept, k.expire)
+		k.timer = time.AfterFunc(backupRetention, k.expire)
 	} else {
-		k.timer.Reset(backupKept)
+		k.timer.Reset(backupRetention)
 	}
 }
 
-func (k *captured) expire() {
+func (k *snapshotStore) expire() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if time.Since(k.used) >= backupKept {
+	if time.Since(k.used) >= backupRetention {
 		k.id, k.parts = "", nil
 	}
 }
 
-func (k *captured) keep(id string, shard uint32, data []byte) {
+func (k *snapshotStore) put(id string, shard uint32, data []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id == id {
@@ -92,7 +92,7 @@ func (k *captured) keep(id string, shard uint32, data []byte) {
 }
 
 // part returns the captured snapshot of a shard.
-func (k *captured) part(id string, shard uint32) (data []byte, ok bool) {
+func (k *snapshotStore) part(id string, shard uint32) (data []byte, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id == id {
@@ -101,8 +101,8 @@ func (k *captured) part(id string, shard uint32) (data []byte, ok bool) {
 	return data, ok
 }
 
-// handed records that a chunk was read. If last is true, it discards the shard's snapshot.
-func (k *captured) handed(id string, shard uint32, last bool) {
+// markRead records that a chunk was read. If last is true, it discards the shard's snapshot.
+func (k *snapshotStore) markRead(id string, shard uint32, last bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id != id {
@@ -118,7 +118,7 @@ func (k *captured) handed(id string, shard uint32, last bool) {
 	}
 }
 
-func (k *captured) drop(id string) {
+func (k *snapshotStore) drop(id string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id == id {
@@ -127,7 +127,7 @@ func (k *captured) drop(id string) {
 	}
 }
 
-func (k *captured) close() {
+func (k *snapshotStore) close() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.timer != nil {
@@ -135,35 +135,35 @@ func (k *captured) close() {
 	}
 }
 
-func (c *Cluster) doBackup(ctx context.Context, n *driver.Node, q backupAsk) (backupTold, error) {
+func (c *Cluster) doBackup(ctx context.Context, n *driver.Node, q backupRequest) (backupResponse, error) {
 	if q.Drop {
-		c.captured.drop(q.ID)
-		return backupTold{}, nil
+		c.snapshots.drop(q.ID)
+		return backupResponse{}, nil
 	}
-	data, ok := c.captured.part(q.ID, q.Shard)
+	data, ok := c.snapshots.part(q.ID, q.Shard)
 	switch {
 	case !q.Read && !ok:
-		if err := c.captured.claim(q.ID); err != nil {
-			return backupTold{}, err
+		if err := c.snapshots.claim(q.ID); err != nil {
+			return backupResponse{}, err
 		}
 		data, err := n.BackupAt(ctx, q.Shard)
 		if err != nil {
-			return backupTold{}, err
+			return backupResponse{}, err
 		}
-		c.captured.keep(q.ID, q.Shard, data)
-		return backupTold{Size: int64(len(data))}, nil
+		c.snapshots.put(q.ID, q.Shard, data)
+		return backupResponse{Size: int64(len(data))}, nil
 	case !ok:
-		return backupTold{}, reason.New(reason.NotFound, "restart the backup", "the captured state of shard %d is gone: its leader changed, or the backup took too long", q.Shard)
+		return backupResponse{}, reason.New(reason.NotFound, "restart the backup", "the captured state of shard %d is gone: its leader changed, or the backup took too long", q.Shard)
 	case !q.Read:
-		return backupTold{Size: int64(len(data))}, nil
+		return backupResponse{Size: int64(len(data))}, nil
 	case q.Offset < 0 || q.Offset > int64(len(data)):
-		return backupTold{}, reason.New(reason.InvalidField, "", "offset %d of %d bytes", q.Offset, len(data))
+		return backupResponse{}, reason.New(reason.InvalidField, "", "offset %d of %d bytes", q.Offset, len(data))
 	}
-	piece := data[q.Offset:min(q.Offset+backupPieceBytes, int64(len(data)))]
+	chunk := data[q.Offset:min(q.Offset+backupChunkBytes, int64(len(data)))]
 	// Discard the snapshot only when the empty chunk after its end is requested, because a chunk whose
 	// response was lost is requested again.
-	c.captured.handed(q.ID, q.Shard, len(piece) == 0)
-	return backupTold{Size: int64(len(data)), Piece: piece}, nil
+	c.snapshots.markRead(q.ID, q.Shard, len(chunk) == 0)
+	return backupResponse{Size: int64(len(data)), Piece: chunk}, nil
 }
 
 // Backup captures the state of every shard.
@@ -173,7 +173,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 		return nil, notStarted()
 	}
 	if !c.backingUp.CompareAndSwap(false, true) {
-		return nil, backupUnderWay()
+		return nil, backupInProgress()
 	}
 	random := make([]byte, 16)
 	_, _ = rand.Read(random) // never returns an error; a failure crashes the process
@@ -187,9 +187,9 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	var all sync.WaitGroup
 	for i := range b.Sizes {
 		all.Go(func() {
-			var told backupTold
-			told, errs[i] = at(ctx, c, uint32(i), "backup", backupAsk{ID: id, Shard: uint32(i)}, c.doBackup)
-			b.Sizes[i] = told.Size
+			var response backupResponse
+			response, errs[i] = at(ctx, c, uint32(i), "backup", backupRequest{ID: id, Shard: uint32(i)}, c.doBackup)
+			b.Sizes[i] = response.Size
 		})
 	}
 	all.Wait()
@@ -201,22 +201,22 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	var read atomic.Uint32 // number of parts read completely
 	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
 		for offset := int64(0); ; {
-			told, err := at(ctx, c, shard, "backup", backupAsk{ID: id, Shard: shard, Read: true, Offset: offset}, c.doBackup)
+			response, err := at(ctx, c, shard, "backup", backupRequest{ID: id, Shard: shard, Read: true, Offset: offset}, c.doBackup)
 			switch {
 			case err != nil:
 				return err
-			case told.Size != b.Sizes[shard]:
-				return fmt.Errorf("shard %d was captured again: %d bytes, not %d", shard, told.Size, b.Sizes[shard])
-			case len(told.Piece) == 0:
+			case response.Size != b.Sizes[shard]:
+				return fmt.Errorf("shard %d was captured again: %d bytes, not %d", shard, response.Size, b.Sizes[shard])
+			case len(response.Piece) == 0:
 				if read.Add(1) == r.node.Shards() {
-					c.note(r, notes{Backup: taken})
+					c.mergeNotes(r, notes{Backup: taken})
 				}
 				return nil
 			}
-			if err := put(told.Piece); err != nil {
+			if err := put(response.Piece); err != nil {
 				return err
 			}
-			offset += int64(len(told.Piece))
+			offset += int64(len(response.Piece))
 		}
 	}
 	return b, nil
@@ -225,16 +225,16 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 // dropBackup notifies every member to discard its snapshots. Notifying the current leaders would not be
 // enough, because leadership may have moved since the capture.
 func (c *Cluster) dropBackup(r *running, id string) {
-	c.captured.drop(id)
+	c.snapshots.drop(id)
 	if c.cfg.Port == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, backupReleased)
+	ctx, cancel := context.WithTimeout(c.ctx, backupDropTimeout)
 	defer cancel()
 	var all sync.WaitGroup
 	for _, m := range c.others(r) {
 		all.Go(func() {
-			if _, err := call[backupAsk, backupTold](ctx, c, m, "backup", 0, backupAsk{ID: id, Drop: true}); err != nil {
+			if _, err := call[backupRequest, backupResponse](ctx, c, m, "backup", 0, backupRequest{ID: id, Drop: true}); err != nil {
 				c.log.Debug("a member did not release its part of a backup, and keeps it until it expires", "member", m, "error", err)
 			}
 		})

@@ -48,12 +48,12 @@ func (w *world) backUp(m *machine) (b *wire.Backup, parts [][]byte) {
 // leads says who leads each shard, and in which term: a lead may move and come back.
 func (w *world) leads() string {
 	w.t.Helper()
-	said := ""
+	helloResult := ""
 	for shard := range w.shards {
 		m := w.leader(shard)
-		said += fmt.Sprint(m.name, " in ", m.Node.Shard(shard).Term, "; ")
+		helloResult += fmt.Sprint(m.name, " in ", m.Node.Shard(shard).Term, "; ")
 	}
-	return said
+	return helloResult
 }
 
 // isGone waits for the leader to say that what it, or the one before, had captured is let go.

@@ -45,7 +45,7 @@ func (c *Cluster) balance() {
 				c.log.Debug("a balancing step failed", "step", fmt.Sprintf("%+v", s), "error", err)
 			}
 		}
-		c.forgetLeft(r, v)
+		c.dropDepartedMembers(r, v)
 	}
 }
 
@@ -130,7 +130,7 @@ func (c *Cluster) step(s placement.Step) error {
 	var err error
 	switch s := s.(type) {
 	case placement.Place:
-		_, err = at(ctx, c, 0, "place", placing{s.Shard, s.Voters}, c.doPlace)
+		_, err = at(ctx, c, 0, "place", placementRequest{s.Shard, s.Voters}, c.doPlace)
 	case placement.AddLearner:
 		err = c.change(ctx, change{s.Shard, "learn", s.Member})
 	case placement.Promote:
@@ -153,8 +153,8 @@ func (c *Cluster) change(ctx context.Context, q change) error {
 	return err
 }
 
-// forgetLeft deletes leaving members from the table once they have no replicas, actual or planned.
-func (c *Cluster) forgetLeft(r *running, v placement.View) {
+// dropDepartedMembers deletes leaving members from the table once they have no replicas, actual or planned.
+func (c *Cluster) dropDepartedMembers(r *running, v placement.View) {
 	members, _ := r.node.Members()
 	for _, m := range members {
 		if !m.Leaving || slices.ContainsFunc(v.Shards, func(s placement.Shard) bool {
@@ -187,27 +187,27 @@ func (c *Cluster) find(name string) (*txn.Member, error) {
 	return nil, reason.New(reason.UnknownMember, "see assent cluster status", "the cluster has no node %q", name)
 }
 
-// treat changes a member's draining or leaving state.
-func (c *Cluster) treat(ctx context.Context, name string, q treatment) (wire.Cluster, error) {
+// setMemberFlags changes a member's draining or leaving state.
+func (c *Cluster) setMemberFlags(ctx context.Context, name string, q memberFlags) (wire.Cluster, error) {
 	m, err := c.find(name)
 	if err != nil {
 		return wire.Cluster{}, err
 	}
 	q.Member = m.ID
-	if _, err := at(ctx, c, 0, "treat-member", q, c.doTreat); err != nil {
+	if _, err := at(ctx, c, 0, "treat-member", q, c.doSetMemberFlags); err != nil {
 		return wire.Cluster{}, err
 	}
 	out, err := c.Cluster(ctx)
 	for i := range out.Members { // the local copy of the table may lag briefly
 		if v := &out.Members[i]; v.ID == m.ID {
-			c.showTreated(v, &q)
+			c.applyFlags(v, &q)
 		}
 	}
 	return out, err
 }
 
-// showTreated updates v to reflect the change q.
-func (c *Cluster) showTreated(v *wire.Member, q *treatment) {
+// applyFlags updates v to reflect the change q.
+func (c *Cluster) applyFlags(v *wire.Member, q *memberFlags) {
 	if q.Draining != nil {
 		v.Draining = *q.Draining
 	}
@@ -227,19 +227,19 @@ func (c *Cluster) showTreated(v *wire.Member, q *treatment) {
 // cancels the drain, and also any removal still in progress.
 func (c *Cluster) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {
 	if draining {
-		return c.treat(ctx, name, treatment{Draining: new(true)})
+		return c.setMemberFlags(ctx, name, memberFlags{Draining: new(true)})
 	}
-	return c.treat(ctx, name, treatment{Draining: new(false), Leaving: new(false)})
+	return c.setMemberFlags(ctx, name, memberFlags{Draining: new(false), Leaving: new(false)})
 }
 
 // RemoveMember starts moving a member's replicas to other members. Afterwards, the member is deleted from
 // the table.
 func (c *Cluster) RemoveMember(ctx context.Context, name string) (wire.Cluster, error) {
-	return c.treat(ctx, name, treatment{Leaving: new(true)})
+	return c.setMemberFlags(ctx, name, memberFlags{Leaving: new(true)})
 }
 
 // TransferShard transfers leadership of a shard to the voter to, or to any other voter if to is empty. It
-// returns once this node learns of the new leader, or after waiting for transferTold.
+// returns once this node learns of the new leader, or after waiting for transferWait.
 func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error) {
 	r := c.running.Load()
 	if r == nil {
@@ -259,21 +259,21 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 	if to != "" && before == to {
 		return c.Cluster(ctx)
 	}
-	_, term := c.heardLead(shard)
+	_, term := c.reportedLeaderAndTerm(shard)
 	term = max(term, r.node.Shard(shard).Term)
 	if err := c.change(ctx, change{shard, "transfer", to}); err != nil {
-		var refused *reason.Error
-		if errors.As(err, &refused) && refused.Code != reason.Internal {
-			return wire.Cluster{}, refused
+		var rejection *reason.Error
+		if errors.As(err, &rejection) && rejection.Code != reason.Internal {
+			return wire.Cluster{}, rejection
 		}
 		return wire.Cluster{}, reason.New(reason.NotReady, "see assent cluster status: the node must be up and a voter of the shard", "leadership of shard %d was not transferred: %v", shard, err)
 	}
 	c.auditTransfer(ctx, shard, term, to)
-	told := time.NewTimer(transferTold)
-	defer told.Stop()
+	timeout := time.NewTimer(transferWait)
+	defer timeout.Stop()
 	for {
 		changed := c.changes()
-		now := c.heardLeader(shard)
+		now := c.reportedLeader(shard)
 		if r.node.Shard(shard).Leading {
 			now = c.self.Member
 		}
@@ -283,7 +283,7 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 		select {
 		case <-changed:
 		case <-time.After(20 * time.Millisecond): // poll, since this node may itself be the new leader
-		case <-told.C:
+		case <-timeout.C:
 			return c.Cluster(ctx)
 		case <-ctx.Done():
 			return c.Cluster(ctx)
@@ -291,5 +291,5 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 	}
 }
 
-// transferTold is how long TransferShard waits to learn of the new leader.
-const transferTold = 2 * time.Second
+// transferWait is how long TransferShard waits to learn of the new leader.
+const transferWait = 2 * time.Second

@@ -11,13 +11,13 @@ import (
 func TestHostOfEarlierVersion(t *testing.T) {
 	c := New(Config{})
 	defer c.Close()
-	c.book.put([]*txn.Member{{ID: "n2@2", Name: "n2", Peer: "10.0.0.2:7072"}})
+	c.addresses.put([]*txn.Member{{ID: "n2@2", Name: "n2", Peer: "10.0.0.2:7072"}})
 	for _, host := range []string{"", "10.0.0.2"} {
-		if c.book.noteHost("n2@2", host); !slices.Equal(c.Addresses("n2@2"), []string{"10.0.0.2:7072"}) {
+		if c.addresses.addSourceHost("n2@2", host); !slices.Equal(c.Addresses("n2@2"), []string{"10.0.0.2:7072"}) {
 			t.Error(host, c.Addresses("n2@2"))
 		}
 	}
-	if c.book.noteHost("n2@2", "10.0.0.5"); !slices.Equal(c.Addresses("n2@2"), []string{"10.0.0.5:7072", "10.0.0.2:7072"}) {
+	if c.addresses.addSourceHost("n2@2", "10.0.0.5"); !slices.Equal(c.Addresses("n2@2"), []string{"10.0.0.5:7072", "10.0.0.2:7072"}) {
 		t.Error(c.Addresses("n2@2"))
 	}
 }

@@ -35,13 +35,13 @@ func (c *Cluster) Introduce(f Founding) {
 	c.founding = f
 }
 
-func (c *Cluster) takeHello(context.Context, peer.Caller, []byte) ([]byte, error) {
+func (c *Cluster) handleHello(context.Context, peer.Caller, []byte) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return encode(helloAnswer{c.self.Name, c.self.Member, c.founding}), nil
+	return encode(helloResponse{c.self.Name, c.self.Member, c.founding}), nil
 }
 
-const formEvery = 100 * time.Millisecond
+const bootstrapRetryInterval = 100 * time.Millisecond
 
 // ErrNotCountedIn means that the cluster already exists and this node is not part of it.
 var ErrNotCountedIn = errors.New("the cluster already exists, and this node is not a member")
@@ -55,16 +55,16 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	complained := time.Now()
+	loggedAt := time.Now()
 	for {
 		ids := map[string]string{c.self.Name: c.self.Member}
 		var silent []string
-		answers := c.hellos(ctx, names, founders)
+		results := c.hellos(ctx, names, founders)
 		for i, name := range names {
 			if name == c.self.Name {
 				continue
 			}
-			h, err := answers[i].helloAnswer, answers[i].err
+			h, err := results[i].helloResponse, results[i].err
 			switch {
 			case errors.Is(err, peer.ErrSelf):
 				return Founding{}, fmt.Errorf("the node at %s is %q, not %q: give every node its own address in --cluster", founders[name], c.self.Name, name)
@@ -92,11 +92,11 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 			}
 			return want, nil
 		}
-		if time.Since(complained) > 5*time.Second && len(silent) > 0 {
-			complained = time.Now()
+		if time.Since(loggedAt) > 5*time.Second && len(silent) > 0 {
+			loggedAt = time.Now()
 			c.log.Info("a new cluster is waiting for all of its nodes", "missing", silent)
 		}
-		if err := pause(ctx, formEvery); err != nil {
+		if err := pause(ctx, bootstrapRetryInterval); err != nil {
 			return Founding{}, fmt.Errorf("waiting for the nodes of a new cluster: %w; missing: %q", err, silent)
 		}
 	}
@@ -123,33 +123,33 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// said is the result of a hello call.
-type said struct {
-	helloAnswer
+// helloResult is the result of a hello call.
+type helloResult struct {
+	helloResponse
 	err error
 }
 
 // hellos sends hello to all other founders in parallel, because a call to one that is not up yet may be slow
 // to fail.
-func (c *Cluster) hellos(ctx context.Context, names []string, addresses map[string]string) []said {
-	answers := make([]said, len(names))
+func (c *Cluster) hellos(ctx context.Context, names []string, addresses map[string]string) []helloResult {
+	results := make([]helloResult, len(names))
 	var all sync.WaitGroup
 	for i, name := range names {
 		if name != c.self.Name {
-			all.Go(func() { answers[i].helloAnswer, answers[i].err = c.hello(ctx, addresses[name]) })
+			all.Go(func() { results[i].helloResponse, results[i].err = c.hello(ctx, addresses[name]) })
 		}
 	}
 	all.Wait()
-	return answers
+	return results
 }
 
-// helloWithin allows for four round trips between distant nodes, plus two for TLS.
-const helloWithin = 5 * time.Second
+// helloTimeout allows for four round trips between distant nodes, plus two for TLS.
+const helloTimeout = 5 * time.Second
 
-func (c *Cluster) hello(ctx context.Context, address string) (helloAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, helloWithin)
+func (c *Cluster) hello(ctx context.Context, address string) (helloResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
-	var h helloAnswer
+	var h helloResponse
 	body, err := c.cfg.Port.CallAddress(ctx, address, "hello", nil)
 	if err == nil {
 		err = decode(body, &h)
@@ -161,9 +161,9 @@ func (c *Cluster) hello(ctx context.Context, address string) (helloAnswer, error
 // permanently rejected, or ctx is done. The port must already be serving.
 func (c *Cluster) Join(ctx context.Context, address string) (Founding, error) {
 	own := txn.Member{ID: c.self.Member, Name: c.self.Name, Peer: c.self.Peer, HTTP: c.self.HTTP, GRPC: c.self.GRPC, Level: txn.Level}
-	complained := time.Now()
+	loggedAt := time.Now()
 	for {
-		var a envelope[Founding]
+		var a callResponse[Founding]
 		tried, cancel := context.WithTimeout(ctx, 10*time.Second)
 		body, err := c.cfg.Port.CallAddress(tried, address, "join", encode(own))
 		cancel()
@@ -178,52 +178,52 @@ func (c *Cluster) Join(ctx context.Context, address string) (Founding, error) {
 		}
 		if err == nil {
 			a.Answer.Join = true
-			return a.Answer, c.book.learn(a.Answer.Members, true)
+			return a.Answer, c.addresses.update(a.Answer.Members, true)
 		}
-		if time.Since(complained) > 5*time.Second {
-			complained = time.Now()
+		if time.Since(loggedAt) > 5*time.Second {
+			loggedAt = time.Now()
 			c.log.Info("not admitted to the cluster yet", "asked", address, "error", err)
 		}
-		if err := pause(ctx, formEvery); err != nil {
+		if err := pause(ctx, bootstrapRetryInterval); err != nil {
 			return Founding{}, fmt.Errorf("joining the cluster of %s: %w", address, cmp.Or(a.err(), err))
 		}
 	}
 }
 
-func (e *envelope[A]) err() error {
+func (e *callResponse[A]) err() error {
 	if e.Error == nil {
 		return nil
 	}
 	return e.Error
 }
 
-// takeJoin handles a node's request to join.
-func (c *Cluster) takeJoin(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
+// handleJoin handles a node's request to join.
+func (c *Cluster) handleJoin(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	var m txn.Member
 	if err := decode(body, &m); err != nil {
 		return nil, err
 	}
-	refuse := func(err *reason.Error) ([]byte, error) { return encode(envelope[Founding]{Error: err}), nil }
+	reject := func(err *reason.Error) ([]byte, error) { return encode(callResponse[Founding]{Error: err}), nil }
 	r := c.running.Load()
 	if r == nil {
-		return refuse(notStarted())
+		return reject(notStarted())
 	}
 	if m.ID != from.Member || nameOf(m.ID) != m.Name || m.Peer == "" {
-		return refuse(reason.New(reason.InvalidField, "", "the join request does not describe the node that sent it"))
+		return reject(reason.New(reason.InvalidField, "", "the join request does not describe the node that sent it"))
 	}
 	_, err := at(ctx, c, 0, "admit", m, c.doAdmit)
 	if err != nil {
-		var refused *reason.Error
-		if !errors.As(err, &refused) {
-			refused = notStarted()
+		var rejection *reason.Error
+		if !errors.As(err, &rejection) {
+			rejection = notStarted()
 		}
-		return refuse(refused)
+		return reject(rejection)
 	}
 	members, _ := r.node.Members()
 	if !slices.ContainsFunc(members, func(o *txn.Member) bool { return o.ID == m.ID }) {
 		members = append(members, &m)
 	}
-	return encode(envelope[Founding]{Answer: Founding{
+	return encode(callResponse[Founding]{Answer: Founding{
 		Cluster: r.identity.Cluster, Incarnation: r.identity.Incarnation, Shards: r.identity.Shards, Members: members,
 	}}), nil
 }

@@ -8,26 +8,26 @@
 // are idempotent: each names its subject (an id, a step, a service). A node's idea of the leader is only a
 // hint, and a node that is not the leader rejects the request.
 //
-//	wire.go     messages between nodes
-//	forming.go  bootstrapping a cluster, and joining one
-//	status.go   status exchange: which nodes are up and which shards they lead
-//	vitals.go   the health of each member
-//	notes.go    the time of the latest backup, and diverged members
-//	witness.go  detecting data directories that were reverted to an earlier state
-//	relay.go    reaching a node through a third node
-//	route.go    routing requests to leaders, with retries
-//	forward.go  the forwarded requests
-//	messages.go messages between shard leaders
-//	member.go   the member table, stored in shard 0
-//	book.go     the address book, persisted across restarts
-//	announce.go the address that this node advertises
-//	search.go   finding members whose addresses have changed
-//	replicas.go the number of voters per shard
-//	backup.go   collecting a snapshot of every shard
-//	hold.go     releasing a restored cluster from its hold
-//	sweep.go    requests of the sweep for orphaned branches
-//	audit.go    the audit trail of operator actions
-//	balance.go  moving replicas and leaders, one step at a time
+//	wire.go      messages between nodes
+//	bootstrap.go bootstrapping a cluster, and joining one
+//	status.go    status exchange: which nodes are up and which shards they lead
+//	vitals.go    the health of each member
+//	notes.go     the time of the latest backup, and diverged members
+//	witness.go   detecting data directories that were reverted to an earlier state
+//	relay.go     reaching a node through a third node
+//	route.go     routing requests to leaders, with retries
+//	forward.go   the forwarded requests
+//	messages.go  messages between shard leaders
+//	member.go    the member table, stored in shard 0
+//	addresses.go the address book, persisted across restarts
+//	announce.go  the address that this node advertises
+//	search.go    finding members whose addresses have changed
+//	replicas.go  the number of voters per shard
+//	backup.go    collecting a snapshot of every shard
+//	hold.go      releasing a restored cluster from its hold
+//	sweep.go     requests of the sweep for orphaned branches
+//	audit.go     the audit trail of operator actions
+//	balance.go   moving replicas and leaders, one step at a time
 package cluster
 
 import (
@@ -99,29 +99,29 @@ type Cluster struct {
 	self Self
 	log  *slog.Logger
 
-	running  atomic.Pointer[running]
-	closing  atomic.Bool
-	removed  atomic.Bool // this node was removed from shard 0
-	released atomic.Bool // it was removed from every other shard too, so it may be stopped
-	unheard  atomic.Bool // too few peers have confirmed that the data directory is current
-	book     book
+	running     atomic.Pointer[running]
+	closing     atomic.Bool
+	removed     atomic.Bool // this node was removed from shard 0
+	released    atomic.Bool // it was removed from every other shard too, so it may be stopped
+	unconfirmed atomic.Bool // too few peers have confirmed that the data directory is current
+	addresses   addressBook
 
-	notebook notebook
+	gossip noteStore
 
-	table     sync.Mutex  // serializes read-modify-write of the member table by the leader of shard 0
-	captured  captured    // for backups
-	backingUp atomic.Bool // this node is collecting a backup
+	table     sync.Mutex    // serializes read-modify-write of the member table by the leader of shard 0
+	snapshots snapshotStore // for backups
+	backingUp atomic.Bool   // this node is collecting a backup
 
-	mu           sync.Mutex
-	heard        map[string]*heard // by member
-	forwards     map[*forward]struct{}
-	led          map[uint32]string // last known leader, by shard
-	outboxes     map[string]chan *shard.Message
-	changed      chan struct{}   // closed and replaced when a leadership change is observed
-	founding     Founding        // returned in response to hello
-	gone         map[string]bool // members that an operator has declared permanently lost
-	saidReplicas int             // cluster's number of voters at the last warning about --replicas
-	hintError    error           // why no node of this cluster responds at Config.Hint; nil if one does
+	mu             sync.Mutex
+	peers          map[string]*peerState // by member
+	forwards       map[*forward]struct{}
+	lastLeaders    map[uint32]string // last known leader, by shard
+	outboxes       map[string]chan *shard.Message
+	changed        chan struct{}   // closed and replaced when a leadership change is observed
+	founding       Founding        // returned in response to hello
+	gone           map[string]bool // members that an operator has declared permanently lost
+	warnedReplicas int             // cluster's number of voters at the last warning about --replicas
+	hintError      error           // why no node of this cluster responds at Config.Hint; nil if one does
 
 	ctx  context.Context //nolint:containedctx // canceled by Close to stop background work
 	stop context.CancelFunc
@@ -141,8 +141,8 @@ type running struct {
 // New returns a Cluster for a node that has not started yet.
 func New(cfg Config) *Cluster {
 	for _, d := range []struct {
-		field  *time.Duration
-		preset time.Duration
+		field    *time.Duration
+		fallback time.Duration
 	}{
 		{&cfg.LeaderPatience, 3 * time.Second},
 		{&cfg.StatusEvery, 300 * time.Millisecond},
@@ -150,7 +150,7 @@ func New(cfg Config) *Cluster {
 		{&cfg.BalanceEvery, time.Second},
 	} {
 		if *d.field == 0 {
-			*d.field = d.preset
+			*d.field = d.fallback
 		}
 	}
 	if cfg.Forwarded == nil {
@@ -163,9 +163,9 @@ func New(cfg Config) *Cluster {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	c := &Cluster{
-		cfg: cfg, self: cfg.Self, log: cfg.Logger, heard: map[string]*heard{}, forwards: map[*forward]struct{}{}, led: map[uint32]string{},
+		cfg: cfg, self: cfg.Self, log: cfg.Logger, peers: map[string]*peerState{}, forwards: map[*forward]struct{}{}, lastLeaders: map[uint32]string{},
 		outboxes: map[string]chan *shard.Message{}, changed: make(chan struct{}), gone: map[string]bool{},
-		book: book{places: map[string]place{}, found: map[string]string{}},
+		addresses: addressBook{advertised: map[string]memberAddresses{}, found: map[string]string{}},
 	}
 	c.Lists = driver.Lists{Parts: c}
 	c.ctx, c.stop = context.WithCancel(context.Background())
@@ -184,9 +184,9 @@ func (c *Cluster) Start(n *driver.Node, log *replog.Log) {
 	c.running.Store(r)
 	if c.cfg.Port != nil {
 		c.wg.Go(c.testify)
-		c.wg.Go(c.tellStatus)
+		c.wg.Go(c.broadcastStatus)
 		c.wg.Go(c.search)
-		c.wg.Go(c.keepMember)
+		c.wg.Go(c.syncMembership)
 		c.wg.Go(c.balance)
 	}
 }
@@ -208,7 +208,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 				continue // not the leader, or no other voter could take over
 			}
 			left++
-			if _, err := c.handOver(i, ""); err != nil {
+			if _, err := c.transferLeadership(i, ""); err != nil {
 				c.log.Debug("leadership was not transferred", "shard", i, "error", err)
 			}
 		}
@@ -227,7 +227,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 func (c *Cluster) Close() {
 	c.closing.Store(true)
 	c.stop()
-	c.captured.close()
+	c.snapshots.close()
 	c.wg.Wait()
 }
 
@@ -281,7 +281,7 @@ func (c *Cluster) Health() wire.Health {
 	for i := range h.Shards {
 		if h.Shards[i].Leader == "" {
 			h.Ready, h.Message = false, "a shard has no leader known to this node"
-			if c.unheard.Load() {
+			if c.unconfirmed.Load() {
 				h.Message += "; this node does not participate until enough other nodes have reported what they know about its data directory"
 			}
 		}
@@ -307,4 +307,4 @@ func encode(v any) []byte {
 	return b
 }
 
-var errNotAnswer = errors.New("the response cannot be read")
+var errBadResponse = errors.New("the response cannot be read")

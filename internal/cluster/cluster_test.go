@@ -613,8 +613,8 @@ func TestRemovedNode(t *testing.T) {
 	if _, err := at.RemoveMember(t.Context(), "n3"); err != nil {
 		t.Fatal(err)
 	}
-	said := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
-	w.await("it says that it was removed", said)
+	helloResult := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
+	w.await("it says that it was removed", helloResult)
 	// Whoever waits for the removal may be asking this very node.
 	if v, err := gone.Cluster(t.Context()); err != nil || slices.ContainsFunc(v.Members, func(m wire.Member) bool { return m.Name == "n3" }) {
 		t.Errorf("it still lists itself: %+v, %v", v.Members, err)
@@ -623,7 +623,7 @@ func TestRemovedNode(t *testing.T) {
 	if err := gone.start(1, nil, ""); err != nil {
 		t.Fatal(err)
 	}
-	w.await("it says so again", said)
+	w.await("it says so again", helloResult)
 }
 
 // TestTreatment: what is asked at different nodes at once is decided in one order, not all

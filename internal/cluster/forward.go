@@ -95,11 +95,11 @@ func doDeadlocks(ctx context.Context, n *driver.Node, shard uint32) ([]wire.Dead
 
 func doOpen(ctx context.Context, n *driver.Node, q openAt) ([]wire.Use, error) {
 	uses, err := n.OpenAt(ctx, q.Shard, q.Services)
-	return q.tell(uses), err
+	return q.forCaller(uses), err
 }
 
-// tell omits the health fields for older callers.
-func (q openAt) tell(uses []wire.Use) []wire.Use {
+// forCaller omits the health fields for older callers.
+func (q openAt) forCaller(uses []wire.Use) []wire.Use {
 	if !q.Health { // older versions understand only the counts
 		for i := range uses {
 			uses[i] = wire.Use{Open: uses[i].Open}
@@ -117,10 +117,10 @@ func (c *Cluster) Handlers() map[string]peer.Handler {
 		"put-service": serve(c, doPutService), "delete-service": serve(c, doDeleteService), "registrations": serve(c, doRegistrations),
 		"services": serve(c, doServices), "transactions": serve(c, doTransactions), "locks": serve(c, doLocks),
 		"deadlocks": serve(c, doDeadlocks), "open": serve(c, doOpen), "audit": serve(c, doAudit), "transferred": serve(c, doTransferred), "backup": serve(c, c.doBackup),
-		"put-member": serve(c, c.doPutMember), "treat-member": serve(c, c.doTreat), "drop-member": serve(c, c.doDropMember), "change": serve(c, c.doChange), "place": serve(c, c.doPlace), "set-replicas": serve(c, c.doSetReplicas), "admit": serve(c, c.doAdmit),
+		"put-member": serve(c, c.doPutMember), "treat-member": serve(c, c.doSetMemberFlags), "drop-member": serve(c, c.doDropMember), "change": serve(c, c.doChange), "place": serve(c, c.doPlace), "set-replicas": serve(c, c.doSetReplicas), "admit": serve(c, c.doAdmit),
 		"end-orphan": serve(c, doEndOrphan), "sweep": serve(c, doSweep),
 		"retry-branch": serve(c, doRetryBranch), "release": serve(c, doRelease),
-		"messages": c.takeMessages, "status": c.takeStatus, "relay": c.takeRelay, "hello": c.takeHello, "join": c.takeJoin, "testify": c.takeTestimony,
+		"messages": c.handleMessages, "status": c.handleStatus, "relay": c.handleRelay, "hello": c.handleHello, "join": c.handleJoin, "testify": c.handleTestimony,
 	}
 	for _, name := range actingCalls {
 		handlers[name+withActions] = handlers[name]
@@ -181,20 +181,20 @@ func listCall(state string) string {
 
 var errUnverified = errors.New("this request is not allowed from a node that presented no certificate")
 
-// believes reports whether the calling node is trusted to state a request's caller, or that the request
+// trustsPeer reports whether the calling node is trusted to state a request's caller, or that the request
 // needs no authentication.
-func (c *Cluster) believes(ctx context.Context) bool {
+func (c *Cluster) trustsPeer(ctx context.Context) bool {
 	return !c.cfg.VerifiedPeers || peer.Authenticated(ctx)
 }
 
 // serve returns a handler that decodes a request and executes it locally with do.
 func serve[Q, A any](c *Cluster, do func(context.Context, *driver.Node, Q) (A, error)) peer.Handler {
 	return func(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
-		var q question[Q]
+		var q callRequest[Q]
 		if from.Stranger {
 			return nil, errors.New("this request is not allowed from a node of another cluster")
 		}
-		if !c.believes(ctx) {
+		if !c.trustsPeer(ctx) {
 			return nil, errUnverified
 		}
 		if err := decode(body, &q); err != nil {
@@ -202,13 +202,13 @@ func serve[Q, A any](c *Cluster, do func(context.Context, *driver.Node, Q) (A, e
 		}
 		r := c.running.Load()
 		if r == nil {
-			return encode(envelope[A]{Error: notStarted()}), nil
+			return encode(callResponse[A]{Error: notStarted()}), nil
 		}
 		if q.Caller != (wire.Caller{}) {
 			ctx = wire.WithCaller(ctx, q.Caller)
 		}
-		answer, err := do(ctx, r.node, q.Request)
-		out := envelope[A]{Answer: answer}
+		response, err := do(ctx, r.node, q.Request)
+		out := callResponse[A]{Answer: response}
 		if err != nil && !errors.As(err, &out.Error) {
 			out.Error = reason.New(reason.Internal, "", "%v", err)
 		}
@@ -271,8 +271,8 @@ func (c *Cluster) Resolve(ctx context.Context, id string, r wire.Resolution) (wi
 	return at(ctx, c, shard, callName("resolve", r.AfterCommit != ""), resolve{id, r}, doResolve)
 }
 
-// heldWithin is the timeout for looking up the keys that a settlement will release.
-const heldWithin = 2 * time.Second
+// heldTimeout is the timeout for looking up the keys that a settlement will release.
+const heldTimeout = 2 * time.Second
 
 // Settle ends one branch with the outcome that an operator found in the participant's data.
 func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
@@ -282,7 +282,7 @@ func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settleme
 	}
 	var held []string
 	if !s.DryRun { // look up the keys before they are released, but do not wait for an unavailable shard
-		soon, cancel := context.WithTimeout(ctx, heldWithin)
+		soon, cancel := context.WithTimeout(ctx, heldTimeout)
 		held, _ = c.Held(soon, id)
 		cancel()
 	}
@@ -364,12 +364,12 @@ func (c *Cluster) DeleteService(ctx context.Context, name string) (wire.Service,
 	return c.Whole(ctx, v, err)
 }
 
-// registrationsWithin is the timeout for Registrations.
-const registrationsWithin = 2 * time.Second
+// registrationsTimeout is the timeout for Registrations.
+const registrationsTimeout = 2 * time.Second
 
 // Registrations fetches a fingerprint of each service's registration from the leader of shard 0.
 func (c *Cluster) Registrations(ctx context.Context, services []string) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, registrationsWithin)
+	ctx, cancel := context.WithTimeout(ctx, registrationsTimeout)
 	defer cancel()
 	return at(ctx, c, 0, "registrations", services, doRegistrations)
 }
@@ -381,17 +381,17 @@ func (c *Cluster) ServicesAt(ctx context.Context, name string) ([]wire.Service, 
 
 // TransactionsAt implements driver.Parts.
 func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQuery) ([]wire.Transaction, error) {
-	return admitted(q, func(q wire.ListQuery) ([]wire.Transaction, error) {
+	return filteredPage(q, func(q wire.ListQuery) ([]wire.Transaction, error) {
 		return at(ctx, c, shard, listCall(q.State), listing{shard, q}, doTransactions)
 	})
 }
 
-// admitted returns one shard's part of a listing. It applies the filters of q again and fetches further
+// filteredPage returns one shard's part of a listing. It applies the filters of q again and fetches further
 // pages as needed, because an older leader ignores the age, reason and hazard filters.
-func admitted(q wire.ListQuery, ask func(wire.ListQuery) ([]wire.Transaction, error)) (list []wire.Transaction, _ error) {
+func filteredPage(q wire.ListQuery, fetch func(wire.ListQuery) ([]wire.Transaction, error)) (list []wire.Transaction, _ error) {
 	const largestPage = 1000
 	for size := q.PageSize; ; q.PageSize = min(2*q.PageSize, largestPage) {
-		part, err := ask(q)
+		part, err := fetch(q)
 		if err != nil {
 			return nil, err
 		}

@@ -12,7 +12,7 @@ func TestUnverifiedPeersAreNotBelieved(t *testing.T) {
 	for _, verified := range []bool{true, false} {
 		c := New(Config{VerifiedPeers: verified})
 		for _, name := range []string{"rollback", "rollback-as", "relay"} {
-			_, err := c.Handlers()[name](t.Context(), peer.Caller{Member: "n2@1"}, encode(question[string]{Caller: wire.Caller{Name: "ops"}}))
+			_, err := c.Handlers()[name](t.Context(), peer.Caller{Member: "n2@1"}, encode(callRequest[string]{Caller: wire.Caller{Name: "ops"}}))
 			if errors.Is(err, errUnverified) != verified {
 				t.Errorf("%s, certificates needed: %t: %v", name, verified, err)
 			}

@@ -25,24 +25,24 @@ func nameOf(member string) string {
 	return name
 }
 
-// memberEvery is how often a node checks its own entry in the member table.
-const memberEvery = 200 * time.Millisecond
+// memberSyncInterval is how often a node checks its own entry in the member table.
+const memberSyncInterval = 200 * time.Millisecond
 
-// keepMember copies changes of the replicated member table to the address book, and keeps this node's entry
+// syncMembership copies changes of the replicated member table to the address book, and keeps this node's entry
 // up to date. At each start, it registers this node's address without waiting for the local table to catch
 // up: if the leader has a stale address, this node receives no entries and would never catch up.
-func (c *Cluster) keepMember() {
+func (c *Cluster) syncMembership() {
 	r := c.running.Load()
-	tick := time.NewTicker(memberEvery)
+	tick := time.NewTicker(memberSyncInterval)
 	defer tick.Stop()
-	told, complaint := false, ""
+	registered, lastError := false, ""
 	for {
 		list, _ := r.node.Members()
 		current := c.isCaughtUp(r)
-		if err := c.book.learn(c.withReplicas(r, list), current && len(list) > 0); err == nil {
-			complaint = ""
-		} else if complaint != err.Error() { // avoid logging the same error five times a second
-			complaint = err.Error()
+		if err := c.addresses.update(c.withReplicas(r, list), current && len(list) > 0); err == nil {
+			lastError = ""
+		} else if lastError != err.Error() { // avoid logging the same error five times a second
+			lastError = err.Error()
 			c.log.Warn("failed to write the members file", "error", err)
 		}
 		out, known := c.isLeftOut()
@@ -50,25 +50,25 @@ func (c *Cluster) keepMember() {
 			c.removed.Store(false)
 			c.released.Store(false)
 		}
-		if !told || current && !c.isRight(list) || out && !c.removed.Load() {
+		if !registered || current && !c.isRegistered(list) || out && !c.removed.Load() {
 			ctx, cancel := context.WithTimeout(c.ctx, 2*time.Second)
 			_, err := at(ctx, c, 0, "put-member", c.own(list), c.doPutMember)
-			var refused *reason.Error
+			var rejection *reason.Error
 			switch {
 			case err == nil || c.ctx.Err() != nil:
-				told = true
-			case errors.As(err, &refused) && refused.Code == reason.UnknownMember:
-				told = true
+				registered = true
+			case errors.As(err, &rejection) && rejection.Code == reason.UnknownMember:
+				registered = true
 				c.removed.Store(true)
 			default:
 				c.log.Debug("this node could not announce its addresses", "error", err)
 			}
 			cancel()
 		}
-		if c.removed.Load() && !c.isStillCounted(r) && !c.released.Swap(true) {
+		if c.removed.Load() && !c.hasReplicas(r) && !c.released.Swap(true) {
 			c.log.Warn(removedText)
 		}
-		c.mindReplicas(r, current)
+		c.syncReplicas(r, current)
 		select {
 		case <-tick.C:
 		case <-c.ctx.Done():
@@ -83,15 +83,15 @@ const removedText = "this node was removed from the cluster: stop it; to rejoin,
 // known is false if there is no such report. The report may come from a deposed leader, so the caller must
 // confirm it with a request.
 func (c *Cluster) isLeftOut() (out, known bool) {
-	members := c.toldMembers(0)
+	members := c.reportedMembers(0)
 	return len(members) > 0 && !slices.ContainsFunc(members, func(m replog.Replica) bool { return m.Member == c.self.Member }), len(members) > 0
 }
 
-// isStillCounted reports whether this node is still a member of any shard other than shard 0. If no other
+// hasReplicas reports whether this node is still a member of any shard other than shard 0. If no other
 // node reports that it leads a shard, the local replica's configuration is used.
-func (c *Cluster) isStillCounted(r *running) bool {
+func (c *Cluster) hasReplicas(r *running) bool {
 	for of := uint32(1); of < r.node.Shards(); of++ {
-		members := c.toldMembers(of)
+		members := c.reportedMembers(of)
 		if members == nil {
 			members = r.log.Group(of).Members()
 		}
@@ -102,9 +102,9 @@ func (c *Cluster) isStillCounted(r *running) bool {
 	return false
 }
 
-// toldMembers returns a shard's members as reported by its leader, or nil if there is no such report.
-func (c *Cluster) toldMembers(of uint32) []replog.Replica {
-	s, _ := c.statusOf(c.heardLeader(of))
+// reportedMembers returns a shard's members as reported by its leader, or nil if there is no such report.
+func (c *Cluster) reportedMembers(of uint32) []replog.Replica {
+	s, _ := c.statusOf(c.reportedLeader(of))
 	for i := range s.Shards {
 		if o := &s.Shards[i]; o.Shard == of && o.Leading {
 			return o.Members
@@ -122,7 +122,7 @@ func (c *Cluster) own(list []*txn.Member) txn.Member {
 	return own
 }
 
-func (c *Cluster) isRight(list []*txn.Member) bool {
+func (c *Cluster) isRegistered(list []*txn.Member) bool {
 	return slices.ContainsFunc(list, func(m *txn.Member) bool { return m.ID == c.self.Member && *m == c.own(list) })
 }
 
@@ -139,9 +139,9 @@ func (c *Cluster) doPutMember(ctx context.Context, n *driver.Node, m txn.Member)
 	return c.putMember(ctx, n, m, 0)
 }
 
-// doTreat changes a member's draining or leaving flag. It runs on the leader of shard 0, which serializes
-// changes to the table.
-func (c *Cluster) doTreat(ctx context.Context, n *driver.Node, q treatment) (bool, error) {
+// doSetMemberFlags changes a member's draining or leaving flag. It runs on the leader of shard 0, which
+// serializes changes to the table.
+func (c *Cluster) doSetMemberFlags(ctx context.Context, n *driver.Node, q memberFlags) (bool, error) {
 	c.table.Lock()
 	defer c.table.Unlock()
 	var m *txn.Member
@@ -167,8 +167,8 @@ func (c *Cluster) doTreat(ctx context.Context, n *driver.Node, q treatment) (boo
 		m.Draining = *q.Draining
 	}
 	done, err := c.putMember(ctx, n, *m, q.deed())
-	var refused *reason.Error
-	if m.Leaving && !c.up(m.ID) && errors.As(err, &refused) && refused.Code == reason.UpgradePending {
+	var rejection *reason.Error
+	if m.Leaving && !c.up(m.ID) && errors.As(err, &rejection) && rejection.Code == reason.UpgradePending {
 		// This founder died before it reported its level. That keeps the log at the first level, which has no
 		// member records. Stop waiting for the founder, and have the request retried.
 		c.mu.Lock()
@@ -214,7 +214,7 @@ func (c *Cluster) doChange(_ context.Context, n *driver.Node, q change) (bool, e
 	case "remove":
 		err = g.Remove(q.Member)
 	case "transfer":
-		return c.handOver(q.Shard, q.Member)
+		return c.transferLeadership(q.Shard, q.Member)
 	default:
 		return false, reason.New(reason.InvalidField, "", "unknown change %q", q.Kind)
 	}
@@ -224,26 +224,26 @@ func (c *Cluster) doChange(_ context.Context, n *driver.Node, q change) (bool, e
 	return err == nil, err
 }
 
-// handOver transfers leadership of a shard that this node leads to the voter to. If to is empty, it tries
-// the eligible voters, most up to date first.
-func (c *Cluster) handOver(of uint32, to string) (bool, error) {
+// transferLeadership transfers leadership of a shard that this node leads to the voter to. If to is empty, it
+// tries the eligible voters, most up to date first.
+func (c *Cluster) transferLeadership(of uint32, to string) (bool, error) {
 	r := c.running.Load()
-	heirs := c.heirs(r, of)
+	targets := c.transferTargets(r, of)
 	if to == c.self.Member {
 		return true, nil
 	}
-	if to != "" && !slices.Contains(heirs, to) {
+	if to != "" && !slices.Contains(targets, to) {
 		return false, fmt.Errorf("%s is not a live, up-to-date voter of the shard", nameOf(to))
 	}
-	if len(heirs) == 0 {
+	if len(targets) == 0 {
 		return false, errors.New("the shard has no other live, up-to-date voter")
 	}
 	if to != "" {
-		heirs = []string{to}
+		targets = []string{to}
 	}
 	err := errors.New("no voter was tried")
-	for _, heir := range heirs {
-		err = r.log.Group(of).Transfer(heir)
+	for _, target := range targets {
+		err = r.log.Group(of).Transfer(target)
 		switch {
 		case err == nil:
 			return true, nil
@@ -254,9 +254,9 @@ func (c *Cluster) handOver(of uint32, to string) (bool, error) {
 	return false, err
 }
 
-// heirs returns the voters that can take over a shard that this node leads, most up to date first. It
+// transferTargets returns the voters that can take over a shard that this node leads, most up to date first. It
 // includes only live voters, because the Raft library rejects proposals while it waits for the target.
-func (c *Cluster) heirs(r *running, of uint32) []string {
+func (c *Cluster) transferTargets(r *running, of uint32) []string {
 	g := r.log.Group(of)
 	last := g.Stats().LastIndex
 	applied := map[string]uint64{}
@@ -267,7 +267,7 @@ func (c *Cluster) heirs(r *running, of uint32) []string {
 			continue
 		}
 		i := slices.IndexFunc(s.Shards, func(o shardStatus) bool { return o.Shard == of })
-		if i < 0 || s.Shards[i].Applied+heirEntries < last {
+		if i < 0 || s.Shards[i].Applied+maxTargetLag < last {
 			continue
 		}
 		applied[m.Member] = s.Shards[i].Applied
@@ -277,11 +277,11 @@ func (c *Cluster) heirs(r *running, of uint32) []string {
 	return list
 }
 
-// heirEntries is how many entries a voter may lag, as of its last status, and still be a transfer target.
+// maxTargetLag is how many entries a voter may lag, as of its last status, and still be a transfer target.
 // It receives the missing entries before the transfer.
-const heirEntries = 16 * caughtUpEntries
+const maxTargetLag = 16 * caughtUpEntries
 
-func (c *Cluster) doPlace(ctx context.Context, n *driver.Node, q placing) (bool, error) {
+func (c *Cluster) doPlace(ctx context.Context, n *driver.Node, q placementRequest) (bool, error) {
 	return true, n.Place(ctx, q.Shard, q.Voters)
 }
 
@@ -296,7 +296,7 @@ func (c *Cluster) withReplicas(r *running, table []*txn.Member) []*txn.Member {
 		m := c.own(nil)
 		if replica.Member != m.ID {
 			m = txn.Member{ID: replica.Member, Name: nameOf(replica.Member)}
-			if last := c.book.get(m.ID); last != nil {
+			if last := c.addresses.get(m.ID); last != nil {
 				m = *last
 			}
 			if at := c.Addresses(m.ID); len(at) > 0 {
@@ -323,7 +323,7 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 	}
 	out := wire.Cluster{ID: r.identity.Cluster, Incarnation: r.identity.Incarnation, Node: c.self.Name, Replicas: c.replicas(r)}
 	statuses := map[string]status{}
-	table := c.book.all()
+	table := c.addresses.all()
 	if c.isCaughtUp(r) { // the address book lags the table
 		table, _ = r.node.Members()
 	}
@@ -370,7 +370,7 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 			}
 		}
 		if s.Leader == "" { // a third node may have reported the leader
-			s.Leader, s.Term = c.heardLead(i)
+			s.Leader, s.Term = c.reportedLeaderAndTerm(i)
 		}
 		out.Shards, out.Held = append(out.Shards, s), out.Held || held
 	}

@@ -27,25 +27,25 @@ func (c *Cluster) Send(m *shard.Message) {
 		return // drop it; the shard resends it
 	}
 	c.mu.Lock()
-	box := c.outboxes[to]
-	if box == nil && c.ctx.Err() == nil {
-		box = make(chan *shard.Message, outboxMessages)
-		c.outboxes[to] = box
-		c.wg.Go(func() { c.post(to, box) })
+	queue := c.outboxes[to]
+	if queue == nil && c.ctx.Err() == nil {
+		queue = make(chan *shard.Message, outboxMessages)
+		c.outboxes[to] = queue
+		c.wg.Go(func() { c.sendBatches(to, queue) })
 	}
 	c.mu.Unlock()
 	copied := *m
 	select {
-	case box <- &copied:
+	case queue <- &copied:
 	default: // the queue is full; the shard resends it
 	}
 }
 
-func (c *Cluster) post(to string, box <-chan *shard.Message) {
+func (c *Cluster) sendBatches(to string, queue <-chan *shard.Message) {
 	for {
 		select {
-		case first := <-box:
-			body, n := gather(first, box)
+		case first := <-queue:
+			body, n := encodeBatch(first, queue)
 			ctx, cancel := context.WithTimeout(c.ctx, messagesTimeout+replog.LinkTime(len(body)))
 			if _, err := c.send(ctx, to, "messages", body); err != nil {
 				c.log.Debug("messages between shards were lost", "to", to, "messages", n, "error", err)
@@ -57,16 +57,16 @@ func (c *Cluster) post(to string, box <-chan *shard.Message) {
 	}
 }
 
-// gather encodes first and the messages queued after it as one batch.
-func gather(first *shard.Message, box <-chan *shard.Message) (body []byte, n int) {
+// encodeBatch encodes first and the messages queued after it as one batch.
+func encodeBatch(first *shard.Message, queue <-chan *shard.Message) (body []byte, n int) {
 	body = append([]byte{'['}, encode(first)...)
-	for n = 1; n < maxBatch && len(body) < maxBatchBytes && len(box) > 0; n++ {
-		body = append(append(body, ','), encode(<-box)...)
+	for n = 1; n < maxBatch && len(body) < maxBatchBytes && len(queue) > 0; n++ {
+		body = append(append(body, ','), encode(<-queue)...)
 	}
 	return append(body, ']'), n
 }
 
-func (c *Cluster) takeMessages(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
+func (c *Cluster) handleMessages(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
 	if r == nil || from.Stranger {
 		return nil, errNotStarted

@@ -31,7 +31,7 @@ func TestBatchOfLargeMessages(t *testing.T) {
 	}
 	next := uint32(0)
 	for len(box) > 0 {
-		body, n := gather(<-box, box)
+		body, n := encodeBatch(<-box, box)
 		if len(body) > maxBatchBytes+size+100 {
 			t.Fatalf("%d messages are %d bytes", n, len(body))
 		}
@@ -52,7 +52,7 @@ func TestBatchOfLargeMessages(t *testing.T) {
 	for i := range maxBatch { // small ones go together
 		box <- &shard.Message{Kind: shard.MessageInquire, Request: uint32(i)}
 	}
-	if _, n := gather(<-box, box); n != maxBatch {
+	if _, n := encodeBatch(<-box, box); n != maxBatch {
 		t.Errorf("%d small messages in a batch", n)
 	}
 }

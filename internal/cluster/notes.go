@@ -23,38 +23,38 @@ const (
 	// maxAhead is how far a backup's timestamp may be ahead of this node's clock. A later timestamp would
 	// hide the fact that backups have stopped.
 	maxAhead = time.Hour
-	// lastWordWithin is how long a halting node may spend reporting the cause.
-	lastWordWithin = 2 * time.Second
+	// haltReportTimeout is how long a halting node may spend reporting the cause.
+	haltReportTimeout = 2 * time.Second
 )
 
-// notebook holds this node's notes.
-type notebook struct {
+// noteStore holds this node's notes.
+type noteStore struct {
 	writing sync.Mutex // guards the file; acquired before mu, which is never held during I/O
 	mu      sync.Mutex
 	notes   notes
 }
 
-func (b *notebook) read() notes {
+func (b *noteStore) read() notes {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.notes
 }
 
-// merge merges told into the notes and reports whether they changed. Only current members are added to the
+// merge merges received into the notes and reports whether they changed. Only current members are added to the
 // diverged list, which bounds its length.
-func (b *notebook) merge(told notes, members []string, now time.Time) (news bool) {
+func (b *noteStore) merge(received notes, members []string, now time.Time) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n, limit := &b.notes, now.Add(maxAhead)
-	if told.Backup.Before(limit) && (told.Backup.After(n.Backup) || n.Backup.After(limit)) {
-		n.Backup, news = told.Backup, true
+	if received.Backup.Before(limit) && (received.Backup.After(n.Backup) || n.Backup.After(limit)) {
+		n.Backup, changed = received.Backup, true
 	}
-	for _, m := range told.Diverged {
+	for _, m := range received.Diverged {
 		if slices.Contains(members, m) && !slices.Contains(n.Diverged, m) {
-			n.Diverged, news = append(n.Diverged, m), true
+			n.Diverged, changed = append(n.Diverged, m), true
 		}
 	}
-	return news
+	return changed
 }
 
 // openNotes loads the notes saved by an earlier run.
@@ -68,17 +68,17 @@ func (c *Cluster) openNotes(r *running) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		c.log.Warn("cannot read the notes on backups and diverged nodes; they will be fetched from other nodes", "file", file, "error", err)
 	}
-	c.notebook.merge(kept, c.everybody(r), time.Now())
+	c.gossip.merge(kept, c.allMembers(r), time.Now())
 }
 
-// note merges notes from this node or a peer, and saves them if they changed.
-func (c *Cluster) note(r *running, told notes) {
-	if !c.notebook.merge(told, c.everybody(r), time.Now()) {
+// mergeNotes merges notes from this node or a peer, and saves them if they changed.
+func (c *Cluster) mergeNotes(r *running, received notes) {
+	if !c.gossip.merge(received, c.allMembers(r), time.Now()) {
 		return
 	}
-	c.notebook.writing.Lock()
-	defer c.notebook.writing.Unlock()
-	if err := replog.ReplaceFile(c.cfg.Dir, notesFile, encode(c.notebook.read())); err != nil {
+	c.gossip.writing.Lock()
+	defer c.gossip.writing.Unlock()
+	if err := replog.ReplaceFile(c.cfg.Dir, notesFile, encode(c.gossip.read())); err != nil {
 		c.log.Warn("cannot save the notes on backups and diverged nodes for the next start", "error", err)
 	}
 }
@@ -90,7 +90,7 @@ func (c *Cluster) Halting(why error) {
 	if r == nil || !errors.Is(why, txn.ErrDiverged) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, lastWordWithin)
+	ctx, cancel := context.WithTimeout(c.ctx, haltReportTimeout)
 	last := c.ownStatus(r)
 	last.Notes.Diverged = []string{c.self.Member}
 	go func() { // a hung disk must not keep the process alive
@@ -101,7 +101,7 @@ func (c *Cluster) Halting(why error) {
 				all.Go(func() { _, _ = c.cfg.Port.Call(ctx, m, "status", encode(last)) }) // any recipient passes it on
 			}
 		}
-		c.note(r, last.Notes)
+		c.mergeNotes(r, last.Notes)
 		all.Wait()
 	}()
 	<-ctx.Done()
@@ -110,8 +110,8 @@ func (c *Cluster) Halting(why error) {
 // DivergedNodes returns the sorted names of the members that have diverged.
 func (c *Cluster) DivergedNodes() (names []string) {
 	if r := c.running.Load(); r != nil {
-		for _, m := range c.everybody(r) {
-			if slices.Contains(c.notebook.read().Diverged, m) {
+		for _, m := range c.allMembers(r) {
+			if slices.Contains(c.gossip.read().Diverged, m) {
 				names = append(names, nameOf(m))
 			}
 		}

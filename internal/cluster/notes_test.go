@@ -6,7 +6,7 @@ import (
 )
 
 func TestNotesOfWrongClocksAndStrangers(t *testing.T) {
-	var b notebook
+	var b noteStore
 	now := time.Now()
 	ahead := now.AddDate(1, 0, 0)
 	if b.merge(notes{Backup: ahead, Diverged: []string{"stranger"}}, []string{"n1"}, now) {

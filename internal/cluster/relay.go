@@ -20,12 +20,12 @@ import (
 
 var errRelayedTwice = errors.New("a call can be relayed only once")
 
-// second returns the members that this node reaches and the shards that other members lead. Its status
+// relayInfo returns the members that this node reaches and the shards that other members lead. Its status
 // passes this on to nodes that cannot reach those members directly.
-func (c *Cluster) second() (reaches []string, leads []led) {
+func (c *Cluster) relayInfo() (reaches []string, leads []leaderReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for member, h := range c.heard {
+	for member, h := range c.peers {
 		if time.Since(h.reached) < c.cfg.DownAfter {
 			reaches = append(reaches, member)
 		}
@@ -34,7 +34,7 @@ func (c *Cluster) second() (reaches []string, leads []led) {
 		}
 		for i := range h.status.Shards {
 			if s := &h.status.Shards[i]; s.Leading {
-				leads = append(leads, led{s.Shard, member, s.Term})
+				leads = append(leads, leaderReport{s.Shard, member, s.Term})
 			}
 		}
 	}
@@ -47,11 +47,11 @@ func (c *Cluster) second() (reaches []string, leads []led) {
 func (c *Cluster) via(to string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h := c.heard[to]; h == nil || time.Since(h.reached) < c.cfg.DownAfter {
+	if h := c.peers[to]; h == nil || time.Since(h.reached) < c.cfg.DownAfter {
 		return ""
 	}
 	found := ""
-	for member, h := range c.heard { // pick the first by name
+	for member, h := range c.peers { // pick the first by name
 		if member != to && time.Since(h.reached) < c.cfg.DownAfter && slices.Contains(h.status.Reaches, to) && (found == "" || member < found) {
 			found = member
 		}
@@ -71,9 +71,9 @@ func (c *Cluster) send(ctx context.Context, to, name string, body []byte) ([]byt
 	return c.cfg.Port.Call(ctx, to, name, body)
 }
 
-// takeRelay relays a call to its destination.
-func (c *Cluster) takeRelay(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
-	if !c.believes(ctx) { // the relayed call would carry this node's certificate
+// handleRelay relays a call to its destination.
+func (c *Cluster) handleRelay(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
+	if !c.trustsPeer(ctx) { // the relayed call would carry this node's certificate
 		return nil, errUnverified
 	}
 	r := c.running.Load()

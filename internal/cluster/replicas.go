@@ -14,14 +14,14 @@ import (
 // bootstrap, or while some members do not support the record. The highest value wins, so that a node started
 // with a lower value, or with none, cannot shrink the shards.
 
-const presetReplicas = 3
+const defaultReplicas = 3
 
 // replicas returns the target number of voters per shard.
 func (c *Cluster) replicas(r *running) int {
 	if n := r.node.Replicas(); n > 0 {
 		return n
 	}
-	most := c.told(r)
+	most := c.configuredReplicas(r)
 	for _, m := range r.log.Group(0).Members() {
 		s, _ := c.statusOf(m.Member)
 		most = max(most, s.Replicas)
@@ -31,35 +31,37 @@ func (c *Cluster) replicas(r *running) int {
 			most = max(most, n-(n+1)%2) // round down to odd: an even count is transitional
 		}
 	}
-	return min(cmp.Or(most, presetReplicas), txn.MaxVoters)
+	return min(cmp.Or(most, defaultReplicas), txn.MaxVoters)
 }
 
-// told returns the number of voters that this node was started with, or else bootstrapped the cluster with.
-// 0 means unset.
-func (c *Cluster) told(r *running) int { return cmp.Or(c.cfg.Replicas, r.identity.Replicas) }
+// configuredReplicas returns the number of voters that this node was started with, or else bootstrapped the
+// cluster with. 0 means unset.
+func (c *Cluster) configuredReplicas(r *running) int {
+	return cmp.Or(c.cfg.Replicas, r.identity.Replicas)
+}
 
-// mindReplicas records the number of voters in the log if it is not there yet, and warns if this node's
+// syncReplicas records the number of voters in the log if it is not there yet, and warns if this node's
 // flag differs from it.
-func (c *Cluster) mindReplicas(r *running, current bool) {
+func (c *Cluster) syncReplicas(r *running, current bool) {
 	n := r.node.Replicas()
 	switch {
-	case n == 0 && r.node.Level() >= txn.LevelReplicas && r.node.Shard(0).Leading && c.haveAllTold(r):
+	case n == 0 && r.node.Level() >= txn.LevelReplicas && r.node.Shard(0).Leading && c.knowsAllReplicaFlags(r):
 		ctx, cancel := context.WithTimeout(c.ctx, c.cfg.LeaderPatience)
 		defer cancel()
 		if err := r.node.SetReplicas(ctx, uint32(c.replicas(r)), 0); err != nil {
 			c.log.Debug("the number of voters was not recorded", "error", err)
 		}
-	case n > 0 && current && c.cfg.Replicas > 0 && c.cfg.Replicas != n && c.saidReplicas != n:
-		c.saidReplicas = n
+	case n > 0 && current && c.cfg.Replicas > 0 && c.cfg.Replicas != n && c.warnedReplicas != n:
+		c.warnedReplicas = n
 		c.log.Warn("--replicas differs from the cluster's setting and is ignored", "flag", c.cfg.Replicas, "cluster", n,
 			"hint", "omit it; to change the number, run: assent cluster replicas N")
 	}
 }
 
-// haveAllTold reports whether this node knows the number of voters that every member was started with.
-func (c *Cluster) haveAllTold(r *running) bool {
+// knowsAllReplicaFlags reports whether this node knows the number of voters that every member was started with.
+func (c *Cluster) knowsAllReplicaFlags(r *running) bool {
 	for _, m := range r.log.Group(0).Members() {
-		if m.Member != c.self.Member && !c.everHeard(m.Member) && !c.isGone(m.Member) {
+		if m.Member != c.self.Member && !c.everSeen(m.Member) && !c.isGone(m.Member) {
 			return false
 		}
 	}

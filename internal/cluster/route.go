@@ -30,7 +30,7 @@ func (c *Cluster) leader(shard uint32) string {
 	if m := r.log.Group(shard).Leader(); m != "" && m != c.self.Member && c.reachable(m) {
 		return m
 	}
-	return c.heardLeader(shard)
+	return c.reportedLeader(shard)
 }
 
 // forward is a request in flight to another node. It is canceled when that node loses leadership, because
@@ -45,30 +45,30 @@ type forward struct {
 // The timeout of a request without a deadline, and the bounds of the backoff between attempts.
 const (
 	maxTime    = 10 * time.Minute
-	firstPause = 5 * time.Millisecond
-	maxPause   = 200 * time.Millisecond
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
 )
 
 // at executes a request on the leader of a shard: through the handler called name if the leader is remote,
 // or by calling local if it is this node. It retries as long as a retry may succeed. Requests are
 // idempotent, so each takes effect at most once.
 func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, request Q, local func(context.Context, *driver.Node, Q) (A, error)) (A, error) {
-	var answer A
+	var response A
 	r := c.running.Load()
 	if r == nil {
-		return answer, notStarted()
+		return response, notStarted()
 	}
 	if shard >= r.node.Shards() {
-		return answer, reason.New(reason.InvalidField, "", "there is no shard %d", shard)
+		return response, reason.New(reason.InvalidField, "", "there is no shard %d", shard)
 	}
 	if _, ok := ctx.Deadline(); !ok { // callers normally set one; never retry forever
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, maxTime)
 		defer cancel()
 	}
-	var patience time.Time // when to stop waiting for a leader
-	taken := false         // an attempt may have been executed
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+	var leaderDeadline time.Time // when to stop waiting for a leader
+	maybeExecuted := false       // an attempt may have been executed
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		changed := c.changes()
 		leader := c.leader(shard)
 		var err error
@@ -76,33 +76,33 @@ func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, re
 		case "":
 			err = c.noLeader(shard, leader)
 		case c.self.Member:
-			answer, err = local(ctx, r.node, request)
+			response, err = local(ctx, r.node, request)
 		default:
-			answer, err = remote[Q, A](ctx, c, shard, leader, name, request)
+			response, err = remote[Q, A](ctx, c, shard, leader, name, request)
 		}
-		again, unsure := mayHelp(err)
-		if !again && taken {
-			err = afterLostTry(name, err)
+		retry, unsure := retryable(err)
+		if !retry && maybeExecuted {
+			err = afterLostAttempt(name, err)
 		}
-		if !again {
+		if !retry {
 			if leader != c.self.Member {
 				wire.NoteForwarding(ctx, nameOf(leader))
 			}
-			return answer, err
+			return response, err
 		}
-		taken = taken || unsure
+		maybeExecuted = maybeExecuted || unsure
 		now := time.Now()
-		if leader != "" && leader != c.self.Member || patience.IsZero() {
-			patience = now.Add(c.cfg.LeaderPatience)
+		if leader != "" && leader != c.self.Member || leaderDeadline.IsZero() {
+			leaderDeadline = now.Add(c.cfg.LeaderPatience)
 		}
-		if ctx.Err() != nil || now.After(patience) || c.ctx.Err() != nil || c.cfg.Port == nil && r.node.Stopping() {
-			return answer, c.gaveUp(shard, leader, taken, err)
+		if ctx.Err() != nil || now.After(leaderDeadline) || c.ctx.Err() != nil || c.cfg.Port == nil && r.node.Stopping() {
+			return response, c.finalError(shard, leader, maybeExecuted, err)
 		}
-		timer := time.NewTimer(pause/2 + rand.N(pause/2))
+		timer := time.NewTimer(backoff/2 + rand.N(backoff/2))
 		select {
 		case <-timer.C:
 		case <-changed:
-			pause = firstPause
+			backoff = minBackoff
 		case <-ctx.Done():
 		case <-c.ctx.Done():
 		}
@@ -110,12 +110,12 @@ func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, re
 	}
 }
 
-// afterLostTry returns the error to report for a rejection when an earlier attempt got no response. Clients
+// afterLostAttempt returns the error to report for a rejection when an earlier attempt got no response. Clients
 // take a rejection as proof that nothing changed. A rejection based on the transaction's record or id also
 // applies to the earlier attempt. Any other proves nothing about it, and becomes OutcomeUnknown.
-func afterLostTry(name string, err error) error {
-	var refused *reason.Error
-	if !errors.As(err, &refused) {
+func afterLostAttempt(name string, err error) error {
+	var rejection *reason.Error
+	if !errors.As(err, &rejection) {
 		return err
 	}
 	switch strings.TrimSuffix(strings.TrimSuffix(name, withActions), withLevel8) {
@@ -123,38 +123,38 @@ func afterLostTry(name string, err error) error {
 	default: // it is read-only, or part of a larger request that checks the current state
 		return err
 	}
-	switch refused.Code {
+	switch rejection.Code {
 	case reason.InvalidID, reason.NotOwner, reason.IDConflict, reason.StepConflict, reason.NotInteractive, reason.CommitAsked, reason.AlreadyCommitted, reason.OnePhasePending:
 		return err
 	}
-	unknown := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "%s; an earlier attempt of the request got no response", refused.Message)
+	unknown := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "%s; an earlier attempt of the request got no response", rejection.Message)
 	unknown.RetryAfterMs = 200
 	return unknown
 }
 
-// mayHelp reports whether a request that returned err is worth retrying, and whether it may have been
+// retryable reports whether a request that returned err is worth retrying, and whether it may have been
 // executed.
-func mayHelp(err error) (again, taken bool) {
-	var refused *reason.Error
+func retryable(err error) (retry, maybeExecuted bool) {
+	var rejection *reason.Error
 	switch {
 	case err == nil:
 		return false, false
 	case errors.Is(err, peer.ErrUnreachable):
 		return true, true // the outcome is unknown
-	case !errors.As(err, &refused):
+	case !errors.As(err, &rejection):
 		return false, false
 	}
-	return refused.Code == reason.OutcomeUnknown || refused.Code == reason.NotReady || refused.Code == reason.NotLeader, refused.Code == reason.OutcomeUnknown
+	return rejection.Code == reason.OutcomeUnknown || rejection.Code == reason.NotReady || rejection.Code == reason.NotLeader, rejection.Code == reason.OutcomeUnknown
 }
 
-// gaveUp returns the error for a request that is no longer retried.
-func (c *Cluster) gaveUp(shard uint32, leader string, taken bool, last error) error {
-	var refused *reason.Error
-	if errors.As(last, &refused) && refused.Code == reason.OutcomeUnknown {
-		return refused
+// finalError returns the error for a request that is no longer retried.
+func (c *Cluster) finalError(shard uint32, leader string, maybeExecuted bool, last error) error {
+	var rejection *reason.Error
+	if errors.As(last, &rejection) && rejection.Code == reason.OutcomeUnknown {
+		return rejection
 	}
 	e := c.noLeader(shard, leader)
-	if taken {
+	if maybeExecuted {
 		e.Code, e.Hint = reason.OutcomeUnknown, "retry the same request: it is executed only once"
 		e.Message = fmt.Sprintf("the leader of shard %d did not respond: %v", shard, last)
 	}
@@ -166,7 +166,7 @@ func (c *Cluster) noteLeaders(r *running) {
 	for i := range r.node.Shards() {
 		if leader := c.leader(i); leader != "" {
 			c.mu.Lock()
-			c.led[i] = leader
+			c.lastLeaders[i] = leader
 			c.mu.Unlock()
 		}
 	}
@@ -176,7 +176,7 @@ func (c *Cluster) noteLeaders(r *running) {
 func (c *Cluster) lastLeader(shard uint32) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.led[shard]
+	return c.lastLeaders[shard]
 }
 
 // noLeader returns the error for a shard without a reachable leader. It names the leader if one is known.
@@ -188,7 +188,7 @@ func (c *Cluster) noLeader(shard uint32, leader string) *reason.Error {
 	}
 	if leader != "" && leader != c.self.Member {
 		e.Details = map[string]string{"leader": nameOf(leader)}
-		if m := c.book.get(leader); m != nil && m.HTTP != "" {
+		if m := c.addresses.get(leader); m != nil && m.HTTP != "" {
 			e.Details["leader_http"] = m.HTTP
 		}
 	}
@@ -207,7 +207,7 @@ func remote[Q, A any](ctx context.Context, c *Cluster, shard uint32, to, name st
 		delete(c.forwards, f)
 		c.mu.Unlock()
 	}()
-	answer, err := call[Q, A](ctx, c, to, name, shard, request)
+	response, err := call[Q, A](ctx, c, to, name, shard, request)
 	switch {
 	case err == nil:
 		c.cfg.Forwarded("answered")
@@ -216,44 +216,44 @@ func remote[Q, A any](ctx context.Context, c *Cluster, shard uint32, to, name st
 	default:
 		c.cfg.Forwarded("refused")
 	}
-	return answer, err
+	return response, err
 }
 
 func call[Q, A any](ctx context.Context, c *Cluster, to, name string, shard uint32, request Q) (A, error) {
-	var answer envelope[A]
+	var response callResponse[A]
 	caller := wire.CallerOf(ctx)
 	if caller.Name != "" {
 		name = withLogin(name)
 	}
-	body, err := c.send(ctx, to, name, encode(question[Q]{shard, request, caller}))
+	body, err := c.send(ctx, to, name, encode(callRequest[Q]{shard, request, caller}))
 	if errors.Is(err, peer.ErrUnknownCall) { // nothing was executed, and retrying on that node cannot help
 		e := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
 			"node %s leads shard %d and runs a version that does not support this request", nameOf(to), shard)
 		e.RetryAfterMs = 1000
-		return answer.Answer, e
+		return response.Answer, e
 	}
 	if err != nil {
-		return answer.Answer, err
+		return response.Answer, err
 	}
-	if err := decode(body, &answer); err != nil {
-		return answer.Answer, fmt.Errorf("%w: %w: %w", peer.ErrUnreachable, errNotAnswer, err)
+	if err := decode(body, &response); err != nil {
+		return response.Answer, fmt.Errorf("%w: %w: %w", peer.ErrUnreachable, errBadResponse, err)
 	}
-	if answer.Error != nil {
-		return answer.Answer, answer.Error
+	if response.Error != nil {
+		return response.Answer, response.Error
 	}
-	return answer.Answer, nil
+	return response.Answer, nil
 }
 
-// giveUpForwards cancels requests in flight whose target has lost leadership or become unreachable, or
+// cancelStaleForwards cancels requests in flight whose target has lost leadership or become unreachable, or
 // whose route has changed.
-func (c *Cluster) giveUpForwards() {
+func (c *Cluster) cancelStaleForwards() {
 	c.mu.Lock()
-	var under []*forward
+	var inFlight []*forward
 	for f := range c.forwards {
-		under = append(under, f)
+		inFlight = append(inFlight, f)
 	}
 	c.mu.Unlock()
-	for _, f := range under {
+	for _, f := range inFlight {
 		if now := c.leader(f.shard); now != "" && now != f.to || !c.reachable(f.to) || c.via(f.to) != f.via {
 			f.cancel()
 		}

@@ -27,11 +27,11 @@ func TestAfterLostTry(t *testing.T) {
 		{"drop-member", reason.UnknownMember, reason.UnknownMember},
 	} {
 		var got *reason.Error
-		if err := afterLostTry(c.name, reason.New(c.told, "", "said")); !errors.As(err, &got) || got.Code != c.want {
+		if err := afterLostAttempt(c.name, reason.New(c.told, "", "said")); !errors.As(err, &got) || got.Code != c.want {
 			t.Errorf("%s refused with %s: told %v, want %s", c.name, c.told, err, c.want)
 		}
 	}
-	if err := afterLostTry("submit", nil); err != nil {
+	if err := afterLostAttempt("submit", nil); err != nil {
 		t.Errorf("what was done: %v", err)
 	}
 }

@@ -24,25 +24,26 @@ import (
 // An address is only a hint. The node there identifies itself, and only its member id counts.
 
 const (
-	maxPlaces    = 1024
-	maxAddresses = 4 // per member
+	maxAdvertised = 1024
+	maxAddresses  = 4 // per member
 	// The search backs off, since a returning node also searches on its own.
 	searchEvery, maxSearchEvery = time.Second, 10 * time.Second
-	// startPatience is how long after startup a member may stay unseen before a warning is logged.
-	startPatience  = 5 * time.Second
+	// startupGrace is how long after startup a member may stay unseen before a warning is logged.
+	startupGrace   = 5 * time.Second
 	maxMissingText = 5 // members named by missingText
 	searchHint     = "if nodes have moved, restart this node with the new address of one of them in --cluster or --join"
 )
 
-// places returns the addresses that this node advertises: its own, and those it knows for other members.
-func (c *Cluster) places(r *running) []place {
-	list := []place{{c.self.Member, r.log.Run(), []string{c.self.Peer}}}
+// advertisedAddresses returns the addresses that this node advertises: its own, and those it knows for other
+// members.
+func (c *Cluster) advertisedAddresses(r *running) []memberAddresses {
+	list := []memberAddresses{{c.self.Member, r.log.Run(), []string{c.self.Peer}}}
 	others := c.others(r)
-	c.book.mu.Lock()
-	defer c.book.mu.Unlock()
+	c.addresses.mu.Lock()
+	defer c.addresses.mu.Unlock()
 	for _, m := range others {
-		p := c.book.places[m]
-		p.Member, p.At = m, distinct(append(slices.Clone(p.At), c.book.found[m]))
+		p := c.addresses.advertised[m]
+		p.Member, p.At = m, distinct(append(slices.Clone(p.At), c.addresses.found[m]))
 		if len(p.At) > 0 {
 			list = append(list, p)
 		}
@@ -50,50 +51,50 @@ func (c *Cluster) places(r *running) []place {
 	return list
 }
 
-func (b *book) notePlaces(list []place) {
+func (b *addressBook) addAdvertised(list []memberAddresses) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, p := range list {
-		known := b.places[p.Member]
-		if p.Run < known.Run || known.Member == "" && len(b.places) >= maxPlaces {
+		known := b.advertised[p.Member]
+		if p.Run < known.Run || known.Member == "" && len(b.advertised) >= maxAdvertised {
 			continue
 		}
 		if p.Run > known.Run {
 			known.At = nil
 		}
 		at := distinct(append(slices.Clone(known.At), p.At...))
-		b.places[p.Member] = place{p.Member, p.Run, at[:min(len(at), maxAddresses)]}
+		b.advertised[p.Member] = memberAddresses{p.Member, p.Run, at[:min(len(at), maxAddresses)]}
 	}
 }
 
-// noteHost adds the source address of a member's connection if it differs from the advertised one. A member
+// addSourceHost adds the source address of a member's connection if it differs from the advertised one. A member
 // may not know its own address.
-func (b *book) noteHost(member, host string) {
+func (b *addressBook) addSourceHost(member, host string) {
 	b.mu.Lock()
-	p := b.places[member]
+	p := b.advertised[member]
 	if m := b.table[member]; len(p.At) == 0 && m != nil { // older versions do not advertise their address
-		p = place{Member: member, At: []string{m.Peer}}
+		p = memberAddresses{Member: member, At: []string{m.Peer}}
 	}
 	b.mu.Unlock()
 	if len(p.At) == 0 || host == "" {
 		return
 	}
-	if told, port, err := net.SplitHostPort(p.At[0]); err == nil && told != host {
+	if advertised, port, err := net.SplitHostPort(p.At[0]); err == nil && advertised != host {
 		p.At = []string{net.JoinHostPort(host, port)}
-		b.notePlaces([]place{p})
+		b.addAdvertised([]memberAddresses{p})
 	}
 }
 
-func (b *book) noteFound(member, address string) {
+func (b *addressBook) addFound(member, address string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.found[member] != "" || len(b.found) < maxPlaces {
+	if b.found[member] != "" || len(b.found) < maxAdvertised {
 		b.found[member] = address
 	}
 }
 
-// everywhere returns all known addresses of all members.
-func (b *book) everywhere() []string {
+// allAddresses returns all known addresses of all members.
+func (b *addressBook) allAddresses() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var list []string
@@ -103,7 +104,7 @@ func (b *book) everywhere() []string {
 	for _, a := range b.static {
 		list = append(list, a)
 	}
-	for _, p := range b.places {
+	for _, p := range b.advertised {
 		list = append(list, p.At...)
 	}
 	return list
@@ -116,9 +117,9 @@ func (c *Cluster) search() {
 	for begin := true; ; begin = false {
 		if begin || len(c.missing(r)) > 0 {
 			var all sync.WaitGroup
-			for _, a := range distinct(append(c.book.everywhere(), c.cfg.Hint)) {
+			for _, a := range distinct(append(c.addresses.allAddresses(), c.cfg.Hint)) {
 				if a != c.self.Peer {
-					all.Go(func() { c.askWhoIsAt(r, a) })
+					all.Go(func() { c.probeAddress(r, a) })
 				}
 			}
 			all.Wait()
@@ -132,7 +133,7 @@ func (c *Cluster) search() {
 	}
 }
 
-func (c *Cluster) askWhoIsAt(r *running, address string) {
+func (c *Cluster) probeAddress(r *running, address string) {
 	h, err := c.hello(c.ctx, address)
 	switch {
 	case errors.Is(err, peer.ErrSelf): // all nodes may share the same flags
@@ -141,7 +142,7 @@ func (c *Cluster) askWhoIsAt(r *running, address string) {
 	case h.Founding.Cluster != r.identity.Cluster:
 		err = errors.New("the node there is not part of a cluster yet")
 	default:
-		c.book.noteFound(h.Member, address)
+		c.addresses.addFound(h.Member, address)
 	}
 	if address != c.cfg.Hint || c.ctx.Err() != nil {
 		return
@@ -161,7 +162,7 @@ func (c *Cluster) missing(r *running) []string {
 	others := c.others(r)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.DeleteFunc(others, func(m string) bool { return !c.heard[m].silent(c.cfg.DownAfter) })
+	return slices.DeleteFunc(others, func(m string) bool { return !c.peers[m].silent(c.cfg.DownAfter) })
 }
 
 // missingText describes the missing members and their addresses for /readyz. It returns "" if there are
@@ -185,44 +186,44 @@ func (c *Cluster) missingText(r *running) string {
 	return strings.Join(list, ", ")
 }
 
-// sayWhoIsMissing logs when a member goes missing or returns. said holds the last warning for each member.
-func (c *Cluster) sayWhoIsMissing(r *running, said map[string]string) {
+// logMissing logs when a member goes missing or returns. logged holds the last warning for each member.
+func (c *Cluster) logMissing(r *running, logged map[string]string) {
 	missing := c.missing(r)
 	for _, m := range c.others(r) {
 		text := ""
 		switch {
 		case !slices.Contains(missing, m):
-		case said[m] != "":
-			text = said[m] // warn only once, until it responds again
+		case logged[m] != "":
+			text = logged[m] // warn only once, until it responds again
 		case c.up(m):
 			text = "a cluster node sends messages, but does not respond at its address"
-		case c.everHeard(m):
+		case c.everSeen(m):
 			text = "lost contact with a cluster node"
-		case time.Since(r.begun) >= startPatience:
+		case time.Since(r.begun) >= startupGrace:
 			text = "no contact with a cluster node since this node started"
 		}
 		switch {
-		case text == said[m]:
+		case text == logged[m]:
 		case text == "":
 			c.log.Info("a cluster node is responding again", "member", m)
 		default:
-			c.log.Warn(text, "member", m, "addresses", c.Addresses(m), "error", c.whyMissing(m), "hint", searchHint)
+			c.log.Warn(text, "member", m, "addresses", c.Addresses(m), "error", c.missingCause(m), "hint", searchHint)
 		}
-		said[m] = text
+		logged[m] = text
 	}
 }
 
-// whyMissing returns why a member is missing. It returns a cause even if the connection was established.
-func (c *Cluster) whyMissing(member string) error {
+// missingCause returns why a member is missing. It returns a cause even if the connection was established.
+func (c *Cluster) missingCause(member string) error {
 	err := c.cfg.Port.DialError(member)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return cmp.Or(err, c.heard[member].failure, fmt.Errorf("no response within %v", c.cfg.DownAfter))
+	return cmp.Or(err, c.peers[member].failure, fmt.Errorf("no response within %v", c.cfg.DownAfter))
 }
 
-func (c *Cluster) everHeard(member string) bool {
+func (c *Cluster) everSeen(member string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h := c.heard[member]
+	h := c.peers[member]
 	return h != nil && !h.at.IsZero()
 }

@@ -10,29 +10,29 @@ import (
 	"github.com/assent-tx/assent/internal/txn"
 )
 
-// heard holds the latest status received from another node.
-type heard struct {
-	status  status
-	at      time.Time // when its status last arrived, in a request or a response
-	reached time.Time // when it last responded to this node
-	asking  bool
+// peerState holds the latest status received from another node.
+type peerState struct {
+	status   status
+	at       time.Time // when its status last arrived, in a request or a response
+	reached  time.Time // when it last responded to this node
+	inFlight bool
 
-	firstAsked time.Time
-	failure    error // the error from the latest completed status request
+	firstPolled time.Time
+	failure     error // the error from the latest completed status request
 }
 
 // silent reports whether status requests to the node have had no response for at least long. h may be nil.
-func (h *heard) silent(long time.Duration) bool {
-	return h != nil && !h.firstAsked.IsZero() && time.Since(h.firstAsked) >= long && time.Since(h.reached) >= long
+func (h *peerState) silent(long time.Duration) bool {
+	return h != nil && !h.firstPolled.IsZero() && time.Since(h.firstPolled) >= long && time.Since(h.reached) >= long
 }
 
-// kickEvery is how often this node checks for leadership changes, which it announces immediately.
-const kickEvery = 20 * time.Millisecond
+// leadershipPollInterval is how often this node checks for leadership changes, which it announces immediately.
+const leadershipPollInterval = 20 * time.Millisecond
 
 func (c *Cluster) ownStatus(r *running) status {
-	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.node.LowSpace(), Replicas: c.told(r), Protection: c.self.Protection}
-	s.Reaches, s.Led = c.second()
-	s.Places, s.Notes = c.places(r), c.notebook.read()
+	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.node.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
+	s.Reaches, s.Led = c.relayInfo()
+	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
 	for i := range r.node.Shards() {
 		g, h := r.log.Group(i), r.node.Shard(i)
 		members := g.Members()
@@ -58,32 +58,32 @@ func (c *Cluster) leads(r *running) []uint64 {
 	return terms
 }
 
-// tellStatus exchanges status with every other member, periodically and whenever this node gains or loses
+// broadcastStatus exchanges status with every other member, periodically and whenever this node gains or loses
 // leadership.
-func (c *Cluster) tellStatus() {
+func (c *Cluster) broadcastStatus() {
 	r := c.running.Load()
-	tick := time.NewTicker(kickEvery)
+	tick := time.NewTicker(leadershipPollInterval)
 	defer tick.Stop()
-	var told []uint64
+	var announced []uint64
 	var next time.Time
 	missing := map[string]string{} // the last warning logged for each member
 	for {
 		leads := c.leads(r)
-		news := !slices.Equal(leads, told)
-		if news {
-			told = leads
-			c.somethingChanged()
+		changed := !slices.Equal(leads, announced)
+		if changed {
+			announced = leads
+			c.notifyChange()
 		}
-		if now := time.Now(); news || !now.Before(next) {
+		if now := time.Now(); changed || !now.Before(next) {
 			next = now.Add(c.cfg.StatusEvery)
 			own := encode(c.ownStatus(r))
 			for _, m := range c.others(r) {
 				c.exchange(m, own)
 			}
-			c.giveUpForwards()
+			c.cancelStaleForwards()
 			c.noteLeaders(r)
 			c.agreeOnLevel(r)
-			c.sayWhoIsMissing(r, missing)
+			c.logMissing(r, missing)
 		}
 		select {
 		case <-tick.C:
@@ -102,7 +102,7 @@ func (c *Cluster) others(r *running) []string {
 			list = append(list, m.Member)
 		}
 	}
-	for _, m := range c.book.all() {
+	for _, m := range c.addresses.all() {
 		if m.ID != c.self.Member && !slices.Contains(list, m.ID) {
 			list = append(list, m.ID)
 		}
@@ -110,25 +110,25 @@ func (c *Cluster) others(r *running) []string {
 	return list
 }
 
-// everybody returns the sorted ids of all members, including this node.
-func (c *Cluster) everybody(r *running) []string {
+// allMembers returns the sorted ids of all members, including this node.
+func (c *Cluster) allMembers(r *running) []string {
 	return slices.Sorted(slices.Values(append(c.others(r), c.self.Member)))
 }
 
 func (c *Cluster) exchange(member string, own []byte) {
 	c.mu.Lock()
-	h := c.heard[member]
+	h := c.peers[member]
 	if h == nil {
-		h = &heard{}
-		c.heard[member] = h
+		h = &peerState{}
+		c.peers[member] = h
 	}
-	if h.asking {
+	if h.inFlight {
 		c.mu.Unlock()
 		return
 	}
-	h.asking = true
-	if h.firstAsked.IsZero() {
-		h.firstAsked = time.Now()
+	h.inFlight = true
+	if h.firstPolled.IsZero() {
+		h.firstPolled = time.Now()
 	}
 	c.mu.Unlock()
 	c.wg.Go(func() {
@@ -141,23 +141,23 @@ func (c *Cluster) exchange(member string, own []byte) {
 		}
 		known := err == nil && s.Member == member
 		if known {
-			c.hear(s)
-			c.book.notePlaces(s.Places)
+			c.recordStatus(s)
+			c.addresses.addAdvertised(s.Places)
 		}
 		c.mu.Lock()
-		h.asking, h.failure = false, err
+		h.inFlight, h.failure = false, err
 		if known {
 			h.reached = time.Now()
 		}
 		c.mu.Unlock()
 		if known {
-			c.note(c.running.Load(), s.Notes)
+			c.mergeNotes(c.running.Load(), s.Notes)
 		}
 	})
 }
 
-// takeStatus records a peer's status and responds with this node's.
-func (c *Cluster) takeStatus(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
+// handleStatus records a peer's status and responds with this node's.
+func (c *Cluster) handleStatus(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
 	if r == nil || from.Stranger {
 		return nil, errNotStarted
@@ -167,25 +167,25 @@ func (c *Cluster) takeStatus(_ context.Context, from peer.Caller, body []byte) (
 		return nil, err
 	}
 	if s.Member == from.Member {
-		c.hear(s)
-		c.book.notePlaces(s.Places)
-		c.book.noteHost(s.Member, from.Host)
-		c.note(r, s.Notes)
+		c.recordStatus(s)
+		c.addresses.addAdvertised(s.Places)
+		c.addresses.addSourceHost(s.Member, from.Host)
+		c.mergeNotes(r, s.Notes)
 	}
 	return encode(c.ownStatus(r)), nil
 }
 
-func (c *Cluster) hear(s status) {
+func (c *Cluster) recordStatus(s status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h := c.heard[s.Member]
+	h := c.peers[s.Member]
 	if h == nil {
-		h = &heard{}
-		c.heard[s.Member] = h
+		h = &peerState{}
+		c.peers[s.Member] = h
 	}
-	news := !slices.EqualFunc(h.status.Shards, s.Shards, func(a, b shardStatus) bool { return a.Shard == b.Shard && a.Leading == b.Leading && a.Term == b.Term })
+	changed := !slices.EqualFunc(h.status.Shards, s.Shards, func(a, b shardStatus) bool { return a.Shard == b.Shard && a.Leading == b.Leading && a.Term == b.Term })
 	h.status, h.at = s, time.Now()
-	if news {
+	if changed {
 		c.changedLocked()
 	}
 }
@@ -195,7 +195,7 @@ func (c *Cluster) changedLocked() {
 	c.changed = make(chan struct{})
 }
 
-func (c *Cluster) somethingChanged() {
+func (c *Cluster) notifyChange() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.changedLocked()
@@ -215,7 +215,7 @@ func (c *Cluster) up(member string) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h := c.heard[member]
+	h := c.peers[member]
 	return h != nil && time.Since(h.at) < c.cfg.DownAfter
 }
 
@@ -236,18 +236,18 @@ func (c *Cluster) CountMembers() (up, down int) {
 	return up, down
 }
 
-// heardLeader returns the member that claims to lead a shard in the highest term, whether it reported that
+// reportedLeader returns the member that claims to lead a shard in the highest term, whether it reported that
 // directly or through a third node.
-func (c *Cluster) heardLeader(shard uint32) string {
-	leader, _ := c.heardLead(shard)
+func (c *Cluster) reportedLeader(shard uint32) string {
+	leader, _ := c.reportedLeaderAndTerm(shard)
 	return leader
 }
 
-// heardLead is like heardLeader, but also returns the term.
-func (c *Cluster) heardLead(shard uint32) (leader string, term uint64) {
+// reportedLeaderAndTerm is like reportedLeader, but also returns the term.
+func (c *Cluster) reportedLeaderAndTerm(shard uint32) (leader string, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for member, h := range c.heard { // order does not matter: a term has one leader
+	for member, h := range c.peers { // order does not matter: a term has one leader
 		if time.Since(h.at) >= c.cfg.DownAfter {
 			continue
 		}
@@ -269,7 +269,7 @@ func (c *Cluster) heardLead(shard uint32) (leader string, term uint64) {
 func (c *Cluster) statusOf(member string) (status, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h := c.heard[member]
+	h := c.peers[member]
 	if h == nil {
 		return status{}, false
 	}
@@ -286,7 +286,7 @@ func (c *Cluster) isCaughtUp(r *running) bool {
 		r.caughtUp.Store(true)
 		return true
 	}
-	leader := c.heardLeader(0)
+	leader := c.reportedLeader(0)
 	if leader == "" {
 		return false
 	}

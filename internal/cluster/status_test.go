@@ -10,15 +10,15 @@ func TestSilent(t *testing.T) {
 	now := time.Now()
 	long := now.Add(-2 * time.Hour)
 	for name, c := range map[string]struct {
-		h    *heard
+		h    *peerState
 		want bool
 	}{
 		"unknown":          {nil, false},
-		"not asked yet":    {&heard{at: now}, false},
-		"just asked":       {&heard{at: now, firstAsked: now}, false},
-		"answers":          {&heard{firstAsked: long, reached: now}, false},
-		"never answered":   {&heard{at: now, firstAsked: long}, true},
-		"answered earlier": {&heard{firstAsked: long, reached: long}, true},
+		"not asked yet":    {&peerState{at: now}, false},
+		"just asked":       {&peerState{at: now, firstPolled: now}, false},
+		"answers":          {&peerState{firstPolled: long, reached: now}, false},
+		"never answered":   {&peerState{at: now, firstPolled: long}, true},
+		"answered earlier": {&peerState{firstPolled: long, reached: long}, true},
 	} {
 		if got := c.h.silent(time.Hour); got != c.want {
 			t.Errorf("%s: %v", name, got)

@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// vitalsWithin limits the wait for a member that hangs but does not count as down yet.
-const vitalsWithin = 700 * time.Millisecond
+// vitalsTimeout limits the wait for a member that hangs but does not count as down yet.
+const vitalsTimeout = 700 * time.Millisecond
 
 // Vitals returns the health of every member, sorted by id. It works without a leader.
 func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
@@ -20,10 +20,10 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, vitalsWithin)
+	ctx, cancel := context.WithTimeout(ctx, vitalsTimeout)
 	defer cancel()
 	r := c.running.Load()
-	members := c.everybody(r)
+	members := c.allMembers(r)
 	list := make([]wire.Vitals, len(members))
 	var all sync.WaitGroup
 	for i, m := range members {
@@ -31,7 +31,7 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 			list[i] = own
 			continue
 		}
-		if list[i] = c.heardVitals(r, m); c.reachable(m) {
+		if list[i] = c.vitalsFromStatus(r, m); c.reachable(m) {
 			all.Go(func() {
 				if v, err := call[bool, wire.Vitals](ctx, c, m, "vitals", 0, true); err == nil {
 					list[i] = v
@@ -53,7 +53,7 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	if r == nil {
 		return wire.Vitals{}, notStarted()
 	}
-	v := c.heardVitals(r, c.self.Member)
+	v := c.vitalsFromStatus(r, c.self.Member)
 	v.Answered = true
 	r.node.AddVitals(&v)
 	v.Disk.Size, v.Disk.Free, v.Disk.MinFree = r.log.Space()
@@ -74,18 +74,18 @@ func failingFiles(checks map[string]func() error) (files []wire.UnusableFile) {
 	return files
 }
 
-// heardVitals returns the vitals that can be derived from a member's latest status.
-func (c *Cluster) heardVitals(r *running, member string) wire.Vitals {
-	var last heard
+// vitalsFromStatus returns the vitals that can be derived from a member's latest status.
+func (c *Cluster) vitalsFromStatus(r *running, member string) wire.Vitals {
+	var last peerState
 	c.mu.Lock()
-	if h := c.heard[member]; h != nil {
+	if h := c.peers[member]; h != nil {
 		last = *h
 	}
 	c.mu.Unlock()
 	if member == c.self.Member {
-		last = heard{status: c.ownStatus(r), at: time.Now()}
+		last = peerState{status: c.ownStatus(r), at: time.Now()}
 	}
-	noted := c.notebook.read()
+	noted := c.gossip.read()
 	v := wire.Vitals{Member: member, Name: nameOf(member), Heard: last.at, DiskLow: last.status.Low, Backup: noted.Backup, Diverged: slices.Contains(noted.Diverged, member)}
 	for _, s := range last.status.Shards {
 		v.Shards = append(v.Shards, wire.ReplicaVitals{Shard: s.Shard, Leading: s.Leading && c.up(member), Applied: s.Applied})

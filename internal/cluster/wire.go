@@ -10,19 +10,19 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// This file defines the messages between nodes. A request is wrapped in a question and its response in an
-// envelope. The payload is a type from this file or from internal/wire, whose package comment states the
+// This file defines the messages between nodes. A request is wrapped in a callRequest and its response in a
+// callResponse. The payload is a type from this file or from internal/wire, whose package comment states the
 // rules for all of them.
 
-// question is a request between nodes.
-type question[Q any] struct {
+// callRequest is a request between nodes.
+type callRequest[Q any] struct {
 	Shard   uint32      `json:"shard"`
 	Request Q           `json:"request"`
 	Caller  wire.Caller `json:"caller,omitzero"`
 }
 
-// envelope is a response between nodes.
-type envelope[A any] struct {
+// callResponse is a response between nodes.
+type callResponse[A any] struct {
 	Error  *reason.Error `json:"error,omitempty"`
 	Answer A             `json:"answer"`
 }
@@ -82,8 +82,8 @@ type (
 	}
 )
 
-// treatment changes a member's draining and leaving flags. A nil field leaves its flag unchanged.
-type treatment struct {
+// memberFlags changes a member's draining and leaving flags. A nil field leaves its flag unchanged.
+type memberFlags struct {
 	Member   string `json:"member"`
 	Draining *bool  `json:"draining,omitempty"`
 	Leaving  *bool  `json:"leaving,omitempty"`
@@ -96,15 +96,15 @@ type change struct {
 	Member string `json:"member"`
 }
 
-// placing assigns the desired voters of a shard.
-type placing struct {
+// placementRequest assigns the desired voters of a shard.
+type placementRequest struct {
 	Shard  uint32   `json:"shard"`
 	Voters []string `json:"voters"`
 }
 
-// backupAsk is a request to capture a shard's snapshot, to read a chunk of it, or to discard it. If neither
+// backupRequest is a request to capture a shard's snapshot, to read a chunk of it, or to discard it. If neither
 // Read nor Drop is set, it requests the capture.
-type backupAsk struct {
+type backupRequest struct {
 	ID     string `json:"id"`
 	Shard  uint32 `json:"shard"`
 	Read   bool   `json:"read,omitempty"` // read the chunk at Offset
@@ -112,8 +112,8 @@ type backupAsk struct {
 	Offset int64  `json:"offset,omitempty"`
 }
 
-// backupTold is the response to backupAsk: the snapshot's size and, for a read, one chunk.
-type backupTold struct {
+// backupResponse is the response to backupRequest: the snapshot's size and, for a read, one chunk.
+type backupResponse struct {
 	Size  int64  `json:"size"`
 	Piece []byte `json:"piece,omitempty"`
 }
@@ -124,12 +124,12 @@ type status struct {
 	Level   uint32 `json:"level"`
 	Closing bool   `json:"closing,omitempty"`
 	// Replicas is the number of voters that this node was started with, or bootstrapped the cluster with.
-	Replicas int           `json:"replicas,omitempty"`
-	Low      bool          `json:"low,omitempty"` // its disk is nearly full, so others should lead
-	Shards   []shardStatus `json:"shards"`
-	Reaches  []string      `json:"reaches,omitempty"` // members that responded to it recently
-	Led      []led         `json:"led,omitempty"`     // shards that other members lead
-	Places   []place       `json:"places,omitempty"`  // its own address, and those it knows for others
+	Replicas int               `json:"replicas,omitempty"`
+	Low      bool              `json:"low,omitempty"` // its disk is nearly full, so others should lead
+	Shards   []shardStatus     `json:"shards"`
+	Reaches  []string          `json:"reaches,omitempty"` // members that responded to it recently
+	Led      []leaderReport    `json:"led,omitempty"`     // shards that other members lead
+	Places   []memberAddresses `json:"places,omitempty"`  // its own address, and those it knows for others
 
 	Protection string `json:"protection,omitempty"`
 	Notes      notes  `json:"notes,omitzero"`
@@ -152,15 +152,15 @@ type shardStatus struct {
 	Held    bool             `json:"held,omitempty"`    // restored with --hold, and not released yet
 }
 
-// led names a shard's leader. The reporting node learned it directly from that leader.
-type led struct {
+// leaderReport names a shard's leader. The reporting node learned it directly from that leader.
+type leaderReport struct {
 	Shard  uint32 `json:"shard"`
 	Leader string `json:"leader"`
 	Term   uint64 `json:"term"`
 }
 
-// place lists a member's addresses, as reported by the member and by nodes that it has contacted.
-type place struct {
+// memberAddresses lists a member's addresses, as reported by the member and by nodes that it has contacted.
+type memberAddresses struct {
 	Member string   `json:"member"`
 	Run    uint64   `json:"run"` // the member's run number; the highest wins
 	At     []string `json:"at"`
@@ -184,8 +184,8 @@ type Founding struct {
 	Members     []*txn.Member `json:"Members"` // gives a joining node their addresses
 }
 
-// helloAnswer is the response to hello, which is sent to any caller.
-type helloAnswer struct {
+// helloResponse is the response to hello, which is sent to any caller.
+type helloResponse struct {
 	Name     string   `json:"name"`
 	Member   string   `json:"member"`
 	Founding Founding `json:"founding"` // Cluster is empty if the node has none yet

@@ -19,8 +19,8 @@ import (
 
 // executed adds what goes to and fro for a call that is served by do.
 func executed[Q, A any](messages map[string]any, call string, do func(context.Context, *driver.Node, Q) (A, error)) {
-	messages[call+".request"] = wiretest.Fill[question[Q]]()
-	messages[call+".answer"] = wiretest.Fill[envelope[A]]()
+	messages[call+".request"] = wiretest.Fill[callRequest[Q]]()
+	messages[call+".answer"] = wiretest.Fill[callResponse[A]]()
 }
 
 // wireMessages are all messages between nodes, by call.
@@ -29,8 +29,8 @@ func wireMessages() map[string]any {
 	m := map[string]any{
 		"status.request": wiretest.Fill[status](), "status.answer": wiretest.Fill[status](),
 		"relay.request": wiretest.Fill[relayed](), // its answer is that of the call within
-		"hello.answer":  wiretest.Fill[helloAnswer](),
-		"join.request":  wiretest.Fill[txn.Member](), "join.answer": wiretest.Fill[envelope[Founding]](),
+		"hello.answer":  wiretest.Fill[helloResponse](),
+		"join.request":  wiretest.Fill[txn.Member](), "join.answer": wiretest.Fill[callResponse[Founding]](),
 		"testify.request": wiretest.Fill[replog.Testimony](), "testify.answer": wiretest.Fill[replog.Testimony](),
 
 		// What a node keeps of it for its next start.
@@ -62,7 +62,7 @@ func wireMessages() map[string]any {
 	executed(m, "transferred", doTransferred)
 	executed(m, "backup", c.doBackup)
 	executed(m, "put-member", c.doPutMember)
-	executed(m, "treat-member", c.doTreat)
+	executed(m, "treat-member", c.doSetMemberFlags)
 	executed(m, "drop-member", c.doDropMember)
 	executed(m, "change", c.doChange)
 	executed(m, "place", c.doPlace)
@@ -73,8 +73,8 @@ func wireMessages() map[string]any {
 
 	// Who asks without Health is answered with numbers.
 	m["open.health.answer"] = m["open.answer"]
-	numbers := wiretest.Fill[envelope[[]int]]()
-	m["open.answer"] = envelope[[]wire.Use]{Error: numbers.Error, Answer: openAt{}.tell([]wire.Use{{Open: numbers.Answer[0], Health: wire.ServiceHealth{Failures: 1}}})}
+	numbers := wiretest.Fill[callResponse[[]int]]()
+	m["open.answer"] = callResponse[[]wire.Use]{Error: numbers.Error, Answer: openAt{}.forCaller([]wire.Use{{Open: numbers.Answer[0], Health: wire.ServiceHealth{Failures: 1}}})}
 
 	for kind := shard.MessageAsk; kind.Valid(); kind++ {
 		message := wiretest.Fill[shard.Message]()
@@ -121,7 +121,7 @@ func TestBatchIsAList(t *testing.T) {
 	one, two := wiretest.Fill[shard.Message](), shard.Message{Kind: shard.MessageDrain}
 	box := make(chan *shard.Message, 1)
 	box <- &two
-	body, n := gather(&one, box)
+	body, n := encodeBatch(&one, box)
 	want, err := json.Marshal([]*shard.Message{&one, &two})
 	if err != nil || n != 2 || string(body) != string(want) {
 		t.Errorf("%d messages: %s\nnot %s (%v)", n, body, want, err)

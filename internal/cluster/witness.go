@@ -13,24 +13,24 @@ import (
 // Nodes report to each other how far their data directories have advanced, so that a node whose directory
 // was reverted to an earlier state finds out before it votes (see replog.Testimony). A starting node contacts
 // all others in parallel. A live node completes the exchange in two round trips. The starting node waits at
-// most witnessPatience for the rest, unless it needs them for a quorum.
+// most witnessWait for the rest, unless it needs them for a quorum.
 
 const (
-	witnessEvery    = time.Second
-	witnessSoon     = 50 * time.Millisecond // used until this node participates in every shard
-	witnessPatience = 300 * time.Millisecond
+	witnessInterval        = time.Second
+	witnessStartupInterval = 50 * time.Millisecond // used until this node participates in every shard
+	witnessWait            = 300 * time.Millisecond
 )
 
 // testify exchanges testimony with the other members for as long as this node runs.
 func (c *Cluster) testify() {
 	r := c.running.Load()
-	c.unheard.Store(true)
-	var asking sync.Map // members with a call in flight
+	c.unconfirmed.Store(true)
+	var inFlight sync.Map // members with a call in flight
 	begun, next := time.Now(), time.Time{}
 	for {
 		due, waiting := !time.Now().Before(next), false
 		if due {
-			next = time.Now().Add(witnessEvery)
+			next = time.Now().Add(witnessInterval)
 		}
 		for _, m := range c.others(r) {
 			known := r.log.KnownTo(m)
@@ -38,21 +38,21 @@ func (c *Cluster) testify() {
 			if known && !due {
 				continue
 			}
-			if _, busy := asking.LoadOrStore(m, true); busy {
+			if _, busy := inFlight.LoadOrStore(m, true); busy {
 				continue
 			}
 			c.wg.Go(func() {
-				defer asking.Delete(m)
+				defer inFlight.Delete(m)
 				if err := c.exchangeTestimony(r, m); err != nil {
 					c.log.Debug("failed to report this node's data directory to another node", "to", m, "error", err)
 				}
 			})
 		}
-		every := witnessEvery
-		if c.unheard.Load() {
-			every = witnessSoon
-			if !waiting || time.Since(begun) > witnessPatience {
-				c.unheard.Store(!c.takePart(r))
+		every := witnessInterval
+		if c.unconfirmed.Load() {
+			every = witnessStartupInterval
+			if !waiting || time.Since(begun) > witnessWait {
+				c.unconfirmed.Store(!c.enableShards(r))
 			}
 		}
 		if pause(c.ctx, every) != nil {
@@ -61,11 +61,11 @@ func (c *Cluster) testify() {
 	}
 }
 
-// takePart enables each shard that has a quorum of witnesses, and reports whether all shards are enabled. It
+// enableShards enables each shard that has a quorum of witnesses, and reports whether all shards are enabled. It
 // also tries the membership reported by each shard's leader, which is the most current.
-func (c *Cluster) takePart(r *running) bool {
+func (c *Cluster) enableShards(r *running) bool {
 	for i := range r.node.Shards() {
-		if members := c.toldMembers(i); len(members) > 0 {
+		if members := c.reportedMembers(i); len(members) > 0 {
 			r.log.TakePartAmong(i, members)
 		}
 	}
@@ -96,7 +96,7 @@ func (c *Cluster) exchangeTestimony(r *running, member string) error {
 	return nil
 }
 
-func (c *Cluster) takeTestimony(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
+func (c *Cluster) handleTestimony(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
 	if r == nil || from.Stranger {
 		return nil, errNotStarted

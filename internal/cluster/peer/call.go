@@ -163,7 +163,7 @@ func (p *Port) client(member string) (*grpc.ClientConn, error) {
 		return c, nil
 	}
 	c, err := p.newClient(func(ctx context.Context) (net.Conn, error) {
-		return p.reach(ctx, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, To: member, Kind: kindCall})
+		return p.dialMember(ctx, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, To: member, Kind: kindCall})
 	})
 	if err == nil {
 		p.clients[member] = c

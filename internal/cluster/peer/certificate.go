@@ -16,15 +16,15 @@ import (
 // the warnings are rate-limited.
 
 const (
-	sayAgain = time.Minute // minimum interval between identical warnings
-	maxSaid  = 256         // warnings remembered; at this limit, all are forgotten
+	warnInterval = time.Minute // minimum interval between identical warnings
+	maxWarnings  = 256         // warnings remembered; at this limit, all are forgotten
 )
 
-// complain logs why a TLS connection failed, if the cause is a missing or bad certificate. who names the
-// remote end.
-func (p *Port) complain(who string, err error) {
+// warnTLS logs why a TLS connection failed, if the cause is a missing or bad certificate. remote names the
+// other end.
+func (p *Port) warnTLS(remote string, err error) {
 	var bad *tls.CertificateVerificationError
-	var told *net.OpError
+	var alert *net.OpError
 	var text, hint string
 	switch {
 	case errors.Is(err, errPlain):
@@ -34,7 +34,7 @@ func (p *Port) complain(who string, err error) {
 		if reason := validity(bad.UnverifiedCertificates, time.Now()); reason != "" {
 			err = errors.New(reason)
 		}
-	case errors.As(err, &told) && told.Op == "remote error" && strings.Contains(told.Err.Error(), "certificate"): // TLS alerts have no exported type
+	case errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate"): // TLS alerts have no exported type
 		text, hint = "another node rejected this node's certificate", "see that node's log; a renewed certificate is reloaded on the next connection"
 		if own := p.ownCertificate(); own != nil {
 			if reason := validity([]*x509.Certificate{own}, time.Now()); reason != "" {
@@ -44,26 +44,26 @@ func (p *Port) complain(who string, err error) {
 	default:
 		return
 	}
-	if p.saidLately(text+who+err.Error(), time.Now()) {
+	if p.warnedRecently(text+remote+err.Error(), time.Now()) {
 		return
 	}
-	p.cfg.Logger.Warn(text, "node", who, "error", err, "hint", hint)
+	p.cfg.Logger.Warn(text, "node", remote, "error", err, "hint", hint)
 }
 
 // validity describes the first certificate in chain that has expired or is not valid yet. It returns "" if
 // there is none.
 func validity(chain []*x509.Certificate, now time.Time) string {
 	for _, c := range chain {
-		whose := strings.Join(c.DNSNames, ", ")
+		subject := strings.Join(c.DNSNames, ", ")
 		for _, ip := range c.IPAddresses {
-			whose = strings.TrimPrefix(whose+", "+ip.String(), ", ")
+			subject = strings.TrimPrefix(subject+", "+ip.String(), ", ")
 		}
-		whose = fmt.Sprintf("the certificate for %s", cmp.Or(whose, c.Subject.String()))
+		subject = fmt.Sprintf("the certificate for %s", cmp.Or(subject, c.Subject.String()))
 		switch {
 		case now.After(c.NotAfter):
-			return fmt.Sprintf("%s expired at %s", whose, c.NotAfter.UTC().Format(time.RFC3339))
+			return fmt.Sprintf("%s expired at %s", subject, c.NotAfter.UTC().Format(time.RFC3339))
 		case now.Before(c.NotBefore):
-			return fmt.Sprintf("%s is not valid before %s", whose, c.NotBefore.UTC().Format(time.RFC3339))
+			return fmt.Sprintf("%s is not valid before %s", subject, c.NotBefore.UTC().Format(time.RFC3339))
 		}
 	}
 	return ""
@@ -92,18 +92,18 @@ func (p *Port) ownCertificate() *x509.Certificate {
 	return leaf
 }
 
-// saidLately reports whether the same warning was logged within sayAgain. If not, it records the warning
+// warnedRecently reports whether the same warning was logged within warnInterval. If not, it records the warning
 // as logged now.
-func (p *Port) saidLately(what string, now time.Time) bool {
+func (p *Port) warnedRecently(what string, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if at, ok := p.said[what]; ok && now.Sub(at) < sayAgain {
+	if at, ok := p.warnedAt[what]; ok && now.Sub(at) < warnInterval {
 		return true
 	}
-	if len(p.said) >= maxSaid {
-		clear(p.said)
+	if len(p.warnedAt) >= maxWarnings {
+		clear(p.warnedAt)
 	}
-	p.said[what] = now
+	p.warnedAt[what] = now
 	return false
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// nextAddress is how long a dial may be pending before the next address is dialed in parallel.
-const nextAddress = 300 * time.Millisecond
+// dialStagger is how long a dial may be pending before the next address is dialed in parallel.
+const dialStagger = 300 * time.Millisecond
 
 // dialled records the outcome of the latest attempt to connect to a member.
 type dialled struct {
@@ -24,9 +24,9 @@ func (p *Port) DialError(member string) error {
 	return p.dialled[member].err
 }
 
-// reach connects to a member at one of its addresses. It starts with the address that worked last, if that
+// dialMember connects to a member at one of its addresses. It starts with the address that worked last, if that
 // is still listed.
-func (p *Port) reach(ctx context.Context, h hello) (net.Conn, error) {
+func (p *Port) dialMember(ctx context.Context, h hello) (net.Conn, error) {
 	addresses := slices.Clone(p.cfg.Addresses(h.To))
 	p.mu.Lock()
 	last := p.dialled[h.To]
@@ -34,7 +34,7 @@ func (p *Port) reach(ctx context.Context, h hello) (net.Conn, error) {
 	if i := slices.Index(addresses, last.at); i > 0 {
 		addresses = slices.Insert(slices.Delete(addresses, i, i+1), 0, last.at)
 	}
-	c, err := p.first(ctx, addresses, h)
+	c, err := p.dialFirst(ctx, addresses, h)
 	if err == nil {
 		last.at = c.address
 	}
@@ -48,9 +48,9 @@ func (p *Port) reach(ctx context.Context, h hello) (net.Conn, error) {
 	return c, nil
 }
 
-// first returns the first connection established to any of the addresses. Each address is tried when the
-// previous one fails or takes longer than nextAddress, because a dial to a dead machine only times out.
-func (p *Port) first(ctx context.Context, addresses []string, h hello) (*conn, error) {
+// dialFirst returns the first connection established to any of the addresses. Each address is tried when the
+// previous one fails or takes longer than dialStagger, because a dial to a dead machine only times out.
+func (p *Port) dialFirst(ctx context.Context, addresses []string, h hello) (*conn, error) {
 	if len(addresses) == 0 {
 		return nil, fmt.Errorf("%w: %s", ErrUnknownMember, h.To)
 	}
@@ -77,7 +77,7 @@ func (p *Port) first(ctx context.Context, addresses []string, h hello) (*conn, e
 				c, err := p.connect(ctx, to, h)
 				results <- result{c, err}
 			}()
-			next.Reset(nextAddress)
+			next.Reset(dialStagger)
 		case r := <-results:
 			ended++
 			switch {

@@ -19,31 +19,31 @@ const (
 	pingCall = "ping" // older versions reject it as unknown, which also proves that they are alive
 	// A member is pinged after one second of silence, and its connections are closed after two more.
 	pingEvery, pingTimeout = time.Second, 2 * time.Second
-	listenEvery            = pingEvery / 4
+	idleCheckInterval      = pingEvery / 4
 )
 
-func (p *Port) listenForSilence() {
-	tick := time.NewTicker(listenEvery)
+func (p *Port) watchIdleConns() {
+	tick := time.NewTicker(idleCheckInterval)
 	defer tick.Stop()
-	asked := map[*conn]bool{}
-	answered := make(chan *conn)
+	pinging := map[*conn]bool{}
+	pinged := make(chan *conn)
 	for {
 		select {
 		case <-tick.C:
 			for c, client := range p.silent() {
-				if !asked[c] {
-					asked[c] = true
+				if !pinging[c] {
+					pinging[c] = true
 					p.wg.Go(func() {
-						p.ask(c, client)
+						p.ping(c, client)
 						select {
-						case answered <- c:
+						case pinged <- c:
 						case <-p.ctx.Done():
 						}
 					})
 				}
 			}
-		case c := <-answered:
-			delete(asked, c)
+		case c := <-pinged:
+			delete(pinging, c)
 		case <-p.ctx.Done():
 			return
 		}
@@ -57,7 +57,7 @@ func (p *Port) silent() map[*conn]*grpc.ClientConn {
 	found := map[*conn]*grpc.ClientConn{}
 	now := time.Since(p.begun)
 	for c := range p.conns {
-		if !c.calls || now-time.Duration(c.heard.Load()) < pingEvery {
+		if !c.calls || now-time.Duration(c.lastRead.Load()) < pingEvery {
 			continue
 		}
 		if client := p.clients[c.member]; client != nil {
@@ -67,21 +67,21 @@ func (p *Port) silent() map[*conn]*grpc.ClientConn {
 	return found
 }
 
-// ask pings the member behind c. If nothing arrives in time, it closes c and the other silent connections
+// ping pings the member behind c. If nothing arrives in time, it closes c and the other silent connections
 // to the same member and address.
-func (p *Port) ask(c *conn, client *grpc.ClientConn) {
+func (p *Port) ping(c *conn, client *grpc.ClientConn) {
 	ctx, cancel := context.WithTimeout(p.ctx, pingTimeout)
 	defer cancel()
 	begun := int64(time.Since(p.begun))
 	_, _ = invoke(ctx, client, pingCall, nil) // any received data counts, even an error
-	if c.heard.Load() >= begun || p.ctx.Err() != nil {
+	if c.lastRead.Load() >= begun || p.ctx.Err() != nil {
 		return
 	}
 	var dead []*conn
 	p.mu.Lock()
 	for o := range p.conns {
 		// Accepted connections have no address, so they never match.
-		if o.address == c.address && o.member == c.member && o.heard.Load() < begun && (o == c || !o.limited()) {
+		if o.address == c.address && o.member == c.member && o.lastRead.Load() < begun && (o == c || !o.limited()) {
 			dead = append(dead, o)
 		}
 	}

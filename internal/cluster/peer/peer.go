@@ -2,7 +2,7 @@
 // a handshake that names the sender, the recipient, the cluster and the connection's purpose: either one
 // shard's Raft messages, or calls.
 //
-//	dial -> TLS, if configured -> hello {cluster, from, to, kind, shard} -> answer -> raw bytes
+//	dial -> TLS, if configured -> hello {cluster, from, to, kind, shard} -> response -> raw bytes
 //	                                kind raft: passed to the shard's listener
 //	                                kind call: gRPC, one connection for all calls to a member
 //
@@ -11,8 +11,8 @@
 // member, so an address is only ever a hint.
 //
 //	call.go         requests and responses over gRPC
-//	reach.go        dialing a member that may be at any of several addresses
-//	silence.go      detecting members whose connections are open but unresponsive
+//	dial.go         dialing a member that may be at any of several addresses
+//	keepalive.go    detecting members whose connections are open but unresponsive
 //	tls.go          TLS, and nodes that do not use it yet
 //	certificate.go  warnings about certificates
 package peer
@@ -87,13 +87,13 @@ type Port struct {
 	names    *discovery.Names
 	begun    time.Time
 
-	mu      sync.Mutex
-	shards  map[uint32]*queue
-	clients map[string]*grpc.ClientConn
-	conns   map[*conn]struct{}   // both accepted and dialed
-	said    map[string]time.Time // when each certificate warning was last logged
-	dialled map[string]dialled   // by member
-	closed  bool
+	mu       sync.Mutex
+	shards   map[uint32]*queue
+	clients  map[string]*grpc.ClientConn
+	conns    map[*conn]struct{}   // both accepted and dialed
+	warnedAt map[string]time.Time // when each certificate warning was last logged
+	dialled  map[string]dialled   // by member
+	closed   bool
 
 	ctx  context.Context //nolint:containedctx // canceled by Close to stop work in flight
 	stop context.CancelFunc
@@ -111,7 +111,7 @@ type hello struct {
 	Fallback bool `json:"fallback,omitempty"`
 }
 
-type answer struct {
+type helloResponse struct {
 	Error   string `json:"error,omitempty"`
 	Cluster string `json:"cluster"`
 	Member  string `json:"member"`
@@ -129,7 +129,7 @@ func New(listener net.Listener, cfg Config) *Port {
 	}
 	p := &Port{
 		cfg: cfg, listener: listener, shards: map[uint32]*queue{}, clients: map[string]*grpc.ClientConn{}, conns: map[*conn]struct{}{},
-		said: map[string]time.Time{}, dialled: map[string]dialled{}, begun: time.Now(),
+		warnedAt: map[string]time.Time{}, dialled: map[string]dialled{}, begun: time.Now(),
 	}
 	p.ctx, p.stop = context.WithCancel(context.Background())
 	p.names = discovery.NewNames(p.ctx, cfg.Lookup)
@@ -145,7 +145,7 @@ func (p *Port) Addr() net.Addr { return p.listener.Addr() }
 func (p *Port) Serve() {
 	p.wg.Go(func() { _ = p.server.Serve(p.calls) }) // returns when the queue closes
 	p.wg.Go(p.accept)
-	p.wg.Go(p.listenForSilence)
+	p.wg.Go(p.watchIdleConns)
 }
 
 // Close closes every connection and waits for the port's goroutines to exit.
@@ -172,7 +172,7 @@ func (p *Port) Close() {
 }
 
 func (p *Port) accept() {
-	places := make(chan struct{}, maxConnections)
+	slots := make(chan struct{}, maxConnections)
 	for {
 		c, err := p.listener.Accept()
 		if err != nil {
@@ -184,30 +184,30 @@ func (p *Port) accept() {
 			}
 		}
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 		default:
 			_ = c.Close()
 			continue
 		}
 		p.wg.Go(func() {
-			if err := p.welcome(c, func() { <-places }); err != nil {
-				p.complain(hostOf(c.RemoteAddr()), err)
+			if err := p.serveConn(c, func() { <-slots }); err != nil {
+				p.warnTLS(hostOf(c.RemoteAddr()), err)
 				p.cfg.Logger.Debug("rejected a peer connection", "from", c.RemoteAddr().String(), "error", err)
 			}
 		})
 	}
 }
 
-// welcome performs the handshake on an accepted connection and passes the connection to its listener.
-// left is called when the connection is closed.
-func (p *Port) welcome(raw net.Conn, left func()) (err error) {
-	c, err := p.answerTLS(raw)
+// serveConn performs the handshake on an accepted connection and passes the connection to its listener.
+// onClose is called when the connection is closed.
+func (p *Port) serveConn(raw net.Conn, onClose func()) (err error) {
+	c, err := p.acceptTLS(raw)
 	if err != nil {
 		_ = raw.Close()
-		left()
+		onClose()
 		return err
 	}
-	t := p.newConn(c, left)
+	t := p.newConn(c, onClose)
 	defer func() {
 		if err != nil {
 			_ = t.Close()
@@ -228,7 +228,7 @@ func (p *Port) welcome(raw net.Conn, left func()) (err error) {
 		t.authenticated = len(secured.ConnectionState().VerifiedChains) > 0
 	}
 	to, refusal := p.route(&h)
-	if err := writeFrame(c, answer{Error: refusal, Cluster: p.cfg.Cluster(), Member: p.cfg.Self}); err != nil {
+	if err := writeFrame(c, helloResponse{Error: refusal, Cluster: p.cfg.Cluster(), Member: p.cfg.Self}); err != nil {
 		return err
 	}
 	if refusal != "" {
@@ -278,11 +278,11 @@ func (p *Port) stranger(cluster string) bool { return cluster == "" || cluster !
 // them except this node itself.
 func (p *Port) connect(ctx context.Context, address string, h hello) (*conn, error) {
 	c, err := p.names.Connect(ctx, "tcp", address, func(ctx context.Context, to string) (net.Conn, error) {
-		c, err := p.greet(ctx, address, to, h)
+		c, err := p.handshake(ctx, address, to, h)
 		if p.cfg.AcceptPlain && hungUp(err) {
 			plain := h
 			plain.Fallback = true
-			c, err = p.greet(ctx, address, to, plain)
+			c, err = p.handshake(ctx, address, to, plain)
 		}
 		if err != nil {
 			return nil, err // avoid a typed nil in the interface
@@ -295,8 +295,8 @@ func (p *Port) connect(ctx context.Context, address string, h hello) (*conn, err
 	return c.(*conn), nil //nolint:forcetypeassert // greet returns a *conn
 }
 
-// greet dials to, which is one of the resolved addresses of address, and performs the handshake.
-func (p *Port) greet(ctx context.Context, address, to string, h hello) (*conn, error) {
+// handshake dials to, which is one of the resolved addresses of address, and performs the handshake.
+func (p *Port) handshake(ctx context.Context, address, to string, h hello) (*conn, error) {
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", to)
 	if err != nil {
 		return nil, err
@@ -319,7 +319,7 @@ func (p *Port) greet(ctx context.Context, address, to string, h hello) (*conn, e
 	if limit := time.Now().Add(handshakeTimeout); !ok || limit.Before(deadline) {
 		deadline = limit
 	}
-	var a answer
+	var a helloResponse
 	err = c.SetDeadline(deadline)
 	given := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })
 	if err == nil {
@@ -342,7 +342,7 @@ func (p *Port) greet(ctx context.Context, address, to string, h hello) (*conn, e
 	}
 	if err != nil {
 		_ = t.Close()
-		p.complain(strings.TrimPrefix(h.To+" at "+address, " at "), err)
+		p.warnTLS(strings.TrimPrefix(h.To+" at "+address, " at "), err)
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
 	return t, nil
@@ -372,7 +372,7 @@ func (p *Port) Listener(shard uint32) net.Listener {
 func (p *Port) Dial(member string, shard uint32, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, timeout)
 	defer cancel()
-	return p.reach(ctx, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, To: member, Kind: kindRaft, Shard: shard})
+	return p.dialMember(ctx, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, To: member, Kind: kindRaft, Shard: shard})
 }
 
 // Caller identifies the node that made a call.
@@ -393,24 +393,24 @@ type conn struct {
 
 	authenticated bool // accepted connections only: the peer presented a verified certificate
 
-	member  string       // the peer's id, as stated in the handshake
-	cluster string       // accepted connections only: the cluster that the peer stated
-	address string       // dialed connections only: the address dialed
-	calls   bool         // dialed connections only: whether it carries calls
-	heard   atomic.Int64 // when data last arrived, as a duration since Port.begun
-	limit   atomic.Int64 // the read deadline, as a duration since Port.begun
+	member   string       // the peer's id, as stated in the handshake
+	cluster  string       // accepted connections only: the cluster that the peer stated
+	address  string       // dialed connections only: the address dialed
+	calls    bool         // dialed connections only: whether it carries calls
+	lastRead atomic.Int64 // when data last arrived, as a duration since Port.begun
+	limit    atomic.Int64 // the read deadline, as a duration since Port.begun
 }
 
 func (p *Port) newConn(c net.Conn, left func()) *conn {
 	t := &conn{Conn: c, port: p, left: left}
-	t.heard.Store(int64(time.Since(p.begun)))
+	t.lastRead.Store(int64(time.Since(p.begun)))
 	return t
 }
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.heard.Store(int64(time.Since(c.port.begun)))
+		c.lastRead.Store(int64(time.Since(c.port.begun)))
 	}
 	return n, err
 }

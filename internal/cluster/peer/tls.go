@@ -25,8 +25,8 @@ func (p *Port) tlsConfig() *tls.Config {
 	return config
 }
 
-// answerTLS wraps an accepted connection in TLS if the port has TLS and the peer starts a TLS handshake.
-func (p *Port) answerTLS(raw net.Conn) (net.Conn, error) {
+// acceptTLS wraps an accepted connection in TLS if the port has TLS and the peer starts a TLS handshake.
+func (p *Port) acceptTLS(raw net.Conn) (net.Conn, error) {
 	if p.cfg.TLS == nil {
 		return raw, nil
 	}
