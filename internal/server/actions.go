@@ -106,9 +106,9 @@ func afterBody(list *structpb.ListValue, i int) ([]string, error) {
 	return names, nil
 }
 
-// checkBack validates a transaction's check: the action that the coordinator calls, while the client is
+// validateCheck validates a transaction's check: the action that the coordinator calls, while the client is
 // silent, to learn whether to commit.
-func checkBack(b *rest.CheckBody) (*wire.Check, error) {
+func validateCheck(b *rest.CheckBody) (*wire.Check, error) {
 	if err := wire.CheckServiceName(b.Service); err != nil {
 		return nil, reason.InField(err, "check.service")
 	}

@@ -19,12 +19,12 @@ func TestLargeResultsOfActions(t *testing.T) {
 	message := transactionProto(&saga)
 	fit(message)
 	first, last := message.GetBranches()[0], message.GetBranches()[4]
-	if proto.Size(message) > maxAnswerBytes || len(first.GetResult()) != len(result) || first.GetResultsOmitted() || !last.GetResultsOmitted() {
+	if proto.Size(message) > maxMessageBytes || len(first.GetResult()) != len(result) || first.GetResultsOmitted() || !last.GetResultsOmitted() {
 		t.Errorf("%d bytes, %d of the first result", proto.Size(message), len(first.GetResult()))
 	}
 	answer := transactionJSON(&saga, maxDepth)
 	whole := sizeOf(&answer)
-	if omitResults(&answer); whole < 5<<20 || sizeOf(&answer) > largeAnswerBytes || !answer.Branches[0].ResultsOmitted {
+	if omitResults(&answer); whole < 5<<20 || sizeOf(&answer) > largeResponseBytes || !answer.Branches[0].ResultsOmitted {
 		t.Errorf("%d bytes, and %d without results", whole, sizeOf(&answer))
 	}
 }
@@ -33,7 +33,7 @@ func TestLargeResultsOfActions(t *testing.T) {
 func TestLargePayloadsOverGRPC(t *testing.T) {
 	small := [][]byte{[]byte("1")}
 	message := transactionProto(&wire.Transaction{Branches: []wire.Branch{
-		{Results: small, Payloads: [][]byte{make([]byte, maxAnswerBytes)}}, {Results: small, Payloads: small},
+		{Results: small, Payloads: [][]byte{make([]byte, maxMessageBytes)}}, {Results: small, Payloads: small},
 	}})
 	fit(message)
 	large, other := message.GetBranches()[0], message.GetBranches()[1]

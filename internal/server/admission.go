@@ -9,13 +9,13 @@ import (
 	"github.com/assent-tx/assent/internal/server/rest"
 )
 
-// work classifies a request for admission control.
-type work uint8
+// workClass classifies a request for admission control.
+type workClass uint8
 
 const (
-	query      work = iota // reads, and anything else that finishes or inspects existing work
-	submission             // new work, which is rejected first under load
-	step                   // a further step of an open transaction
+	query      workClass = iota // reads, and anything else that finishes or inspects existing work
+	submission                  // new work, which is rejected first under load
+	step                        // a further step of an open transaction
 )
 
 // smallBytes is the body size up to which a step is admitted however many bytes other requests hold,
@@ -31,16 +31,16 @@ type arrival struct {
 }
 
 // admit applies admission control to a request that has passed the gate, for both protocols. If the
-// request is admitted, the caller must call leave once the response is ready.
-func (s *Server) admit(m *method, a arrival) (leave func(), err error) {
-	if err := s.checkAddressee(a.header(rest.ClusterHeader)); err != nil {
+// request is admitted, the caller must call finish once the response is ready.
+func (s *Server) admit(m *method, a arrival) (finish func(), err error) {
+	if err := s.checkClusterID(a.header(rest.ClusterHeader)); err != nil {
 		return nil, err
 	}
-	release, err := s.admission.hold(m.work, a.connections)
+	release, err := s.admission.hold(m.workClass, a.connections)
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.admission.enter(m.work, a.bytes)
+	done, err := s.admission.enter(m.workClass, a.bytes)
 	if err != nil {
 		release()
 		return nil, err
@@ -63,7 +63,7 @@ type admission struct {
 }
 
 // enter reserves capacity for a request with a body of the given size. leave releases it.
-func (a *admission) enter(w work, bytes int64) (leave func(), err error) {
+func (a *admission) enter(w workClass, bytes int64) (leave func(), err error) {
 	requests, held := a.requests.Add(1), a.bytes.Add(bytes)
 	if w == submission {
 		a.submissions.Add(1)
@@ -99,7 +99,7 @@ func (a *admission) enter(w work, bytes int64) (leave func(), err error) {
 
 // hold counts a REST request's connection as busy while the request is in flight. New work may not use
 // the last eighth of the connections, which is kept for health checks, queries and commits.
-func (a *admission) hold(w work, connections int64) (leave func(), err error) {
+func (a *admission) hold(w workClass, connections int64) (leave func(), err error) {
 	held, limit := a.connections.Add(connections), int64(a.limits.MaxConnections)
 	leave = func() { a.connections.Add(-connections) }
 	if w == submission && connections > 0 && held > limit-limit/8 {
@@ -110,12 +110,12 @@ func (a *admission) hold(w work, connections int64) (leave func(), err error) {
 	return leave, nil
 }
 
-// deadline returns a context that expires slightly before the client's timeout, asked, so that a response
+// deadline returns a context that expires slightly before the client's timeout, so that a response
 // with the current state arrives in time. 0 means that the client set no timeout.
-func (l *Limits) deadline(ctx context.Context, asked time.Duration) (context.Context, context.CancelFunc) {
-	if asked <= 0 {
-		asked = l.RequestTimeout
+func (l *Limits) deadline(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout <= 0 {
+		timeout = l.RequestTimeout
 	}
-	asked = min(asked, l.MaxTimeout)
-	return context.WithTimeout(ctx, asked-min(asked/10, 250*time.Millisecond))
+	timeout = min(timeout, l.MaxTimeout)
+	return context.WithTimeout(ctx, timeout-min(timeout/10, 250*time.Millisecond))
 }

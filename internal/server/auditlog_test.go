@@ -15,7 +15,7 @@ import (
 
 func TestTrail(t *testing.T) {
 	s := newWithLogins(t, &fake{}, Logins{})
-	strangers := s.trail.refusals[reason.Unauthenticated]
+	strangers := s.audit.rejections[reason.Unauthenticated]
 	strangers.Limiter = rate.NewLimiter(0, 1)
 	for range 5 {
 		s.expect(t, 200, "operate", "GET /v1/locks", "")

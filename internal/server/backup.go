@@ -13,9 +13,9 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// cutOffError is an error that occurred after the response had begun, too late to set a status. The client
+// truncatedError is an error that occurred after the response had begun, too late to set a status. The client
 // receives fewer bytes than Content-Length announced, and so a truncated file.
-type cutOffError struct{ error }
+type truncatedError struct{ error }
 
 // backupPage serves a backup. The response is a file rather than a message, so there is no matching RPC.
 func backupPage(s *Server, m *method) http.Handler {
@@ -29,9 +29,9 @@ func backupPage(s *Server, m *method) http.Handler {
 		}
 		p := problemOf(err)
 		meter.done(begin, &p)
-		var cut cutOffError
+		var cut truncatedError
 		if !errors.As(err, &cut) {
-			s.refuse(w, r, &p)
+			s.writeError(w, r, &p)
 			return
 		}
 		s.log.Warn("a backup was interrupted", "error", err)
@@ -60,10 +60,10 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 		return err
 	}
 	defer b.Release()
-	head := backup.Header{
+	writeJSONHeader := backup.Header{
 		Cluster: b.Cluster, Incarnation: b.Incarnation, Shards: uint32(len(b.Sizes)), Version: s.version, TakenAt: time.Now().UTC().Truncate(time.Millisecond),
 	}
-	size, err := backup.Size(head, b.Sizes)
+	size, err := backup.Size(writeJSONHeader, b.Sizes)
 	if err != nil {
 		return err
 	}
@@ -72,15 +72,15 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 	h["X-Content-Type-Options"] = noSniff
 	h["Cache-Control"] = noStore
 	h["Content-Length"] = []string{strconv.FormatInt(size, 10)}
-	h["Content-Disposition"] = []string{fmt.Sprintf("attachment; filename=%q", "assent-"+head.TakenAt.Format("20060102T150405Z")+".backup")}
-	if err := writeBackup(ctx, &pacedWriter{w, s.limits.WriteTimeout}, head, b); err != nil {
-		return cutOffError{err}
+	h["Content-Disposition"] = []string{fmt.Sprintf("attachment; filename=%q", "assent-"+writeJSONHeader.TakenAt.Format("20060102T150405Z")+".backup")}
+	if err := writeBackup(ctx, &pacedWriter{w, s.limits.WriteTimeout}, writeJSONHeader, b); err != nil {
+		return truncatedError{err}
 	}
 	return nil
 }
 
-func writeBackup(ctx context.Context, to io.Writer, head backup.Header, b *wire.Backup) error {
-	w, err := backup.NewWriter(to, head)
+func writeBackup(ctx context.Context, to io.Writer, writeJSONHeader backup.Header, b *wire.Backup) error {
+	w, err := backup.NewWriter(to, writeJSONHeader)
 	if err != nil {
 		return err
 	}

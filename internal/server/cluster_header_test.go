@@ -31,7 +31,7 @@ func TestAnotherClustersRequests(t *testing.T) {
 			continue // for probes, which know no cluster
 		}
 		method, path := m.verb, strings.NewReplacer("{id}", someID, "{name}", "ledger-a", "{shard}", "0").Replace(m.pattern)
-		w := ask(t, s, method, path, `{}`, rest.ClusterHeader, otherCluster)
+		w := send(t, s, method, path, `{}`, rest.ClusterHeader, otherCluster)
 		if w.Code != http.StatusMisdirectedRequest {
 			t.Errorf("%s %s: %d %s", method, path, w.Code, w.Body)
 			continue
@@ -47,13 +47,13 @@ func TestAnotherClustersRequests(t *testing.T) {
 	c := dial(t, s)
 	away := metadata.AppendToOutgoingContext(testContext(t), rest.ClusterHeader, otherCluster)
 	for name := range calls() {
-		var head metadata.MD
-		err := c.Invoke(away, name, &emptypb.Empty{}, &emptypb.Empty{}, grpc.Header(&head))
+		var writeJSONHeader metadata.MD
+		err := c.Invoke(away, name, &emptypb.Empty{}, &emptypb.Empty{}, grpc.Header(&writeJSONHeader))
 		st := status.Convert(err)
 		if st.Code() != codes.FailedPrecondition || len(st.Details()) == 0 || st.Details()[0].(*errdetails.ErrorInfo).GetReason() != "WRONG_CLUSTER" {
 			t.Errorf("%s: %v", name, err)
 		}
-		if got := head.Get(rest.ClusterHeader); len(got) != 1 || got[0] != own {
+		if got := writeJSONHeader.Get(rest.ClusterHeader); len(got) != 1 || got[0] != own {
 			t.Errorf("%s: the refusal is of cluster %q", name, got)
 		}
 	}
@@ -70,19 +70,19 @@ func TestAddressee(t *testing.T) {
 	own := theCluster().ID
 	const path = "/v1/transactions/" + someID
 	for _, named := range []string{"", own, strings.ToUpper(own)} {
-		if w := ask(t, s, "GET", path, "", rest.ClusterHeader, named); w.Code != http.StatusOK || w.Header().Get(rest.ClusterHeader) != own {
+		if w := send(t, s, "GET", path, "", rest.ClusterHeader, named); w.Code != http.StatusOK || w.Header().Get(rest.ClusterHeader) != own {
 			t.Errorf("%q: %d, of cluster %q", named, w.Code, w.Header().Get(rest.ClusterHeader))
 		}
 	}
-	if w := ask(t, s, "GET", path, "", rest.ClusterHeader, "mine"); w.Code != http.StatusMisdirectedRequest {
+	if w := send(t, s, "GET", path, "", rest.ClusterHeader, "mine"); w.Code != http.StatusMisdirectedRequest {
 		t.Errorf("what is no id: %d", w.Code)
 	}
-	if w := ask(t, s, "GET", "/readyz", ""); w.Header().Get(rest.ClusterHeader) != own {
+	if w := send(t, s, "GET", "/readyz", ""); w.Header().Get(rest.ClusterHeader) != own {
 		t.Errorf("health is of cluster %q", w.Header().Get(rest.ClusterHeader))
 	}
 	f.unstarted = true
 	for _, named := range []string{own, otherCluster} {
-		w := ask(t, s, "POST", path+"/rollback", "", rest.ClusterHeader, named)
+		w := send(t, s, "POST", path+"/rollback", "", rest.ClusterHeader, named)
 		if e := readError(t, w); w.Code != http.StatusServiceUnavailable || e.Details[0].Reason != "NOT_READY" || len(w.Header()[rest.ClusterHeader]) != 0 {
 			t.Errorf("before it has started: %d %+v %v", w.Code, e, w.Header())
 		}
@@ -98,10 +98,10 @@ func (submits) Submit(context.Context, wire.Submission) (wire.Transaction, error
 
 func TestNoClusterToName(t *testing.T) {
 	s := newServer(t, submits{}, Limits{})
-	var head metadata.MD
+	var writeJSONHeader metadata.MD
 	_, err := assentv1.NewTransactionServiceClient(dial(t, s)).SubmitTransaction(testContext(t),
-		&assentv1.SubmitTransactionRequest{Id: someID, Operations: []*assentv1.Operation{{Service: "ledger-a", Payload: []byte("1")}}}, grpc.Header(&head))
-	if err != nil || head.Get(rest.ClusterHeader) != nil {
-		t.Errorf("%v, of cluster %q", err, head.Get(rest.ClusterHeader))
+		&assentv1.SubmitTransactionRequest{Id: someID, Operations: []*assentv1.Operation{{Service: "ledger-a", Payload: []byte("1")}}}, grpc.Header(&writeJSONHeader))
+	if err != nil || writeJSONHeader.Get(rest.ClusterHeader) != nil {
+		t.Errorf("%v, of cluster %q", err, writeJSONHeader.Get(rest.ClusterHeader))
 	}
 }

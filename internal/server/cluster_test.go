@@ -28,7 +28,7 @@ func TestMovesArePassedOn(t *testing.T) {
 		{"POST", "/v1/cluster/shards/7:transfer", ""},
 		{"PUT", "/v1/cluster/replicas", `{"replicas":5}`},
 	} {
-		if w := ask(t, s, r[0], r[1], r[2]); w.Code != 200 {
+		if w := send(t, s, r[0], r[1], r[2]); w.Code != 200 {
 			t.Fatalf("%s: got %d: %s", r[1], w.Code, w.Body)
 		}
 	}
@@ -81,9 +81,9 @@ func TestMovesArePassedOn(t *testing.T) {
 // A node that cannot serve a request says who could.
 func TestLeaderIsTold(t *testing.T) {
 	s := newServer(t, &fake{noLeader: true}, Limits{})
-	w := ask(t, s, "POST", "/v1/cluster/nodes/n2:drain", "")
-	told := readError(t, w).Details[0]
-	if w.Code != 503 || told.Reason != "NOT_READY" || told.Metadata["leader"] != "n2" || told.Metadata["leader_http"] != "http://127.0.0.1:7270" {
+	w := send(t, s, "POST", "/v1/cluster/nodes/n2:drain", "")
+	errorBody := readError(t, w).Details[0]
+	if w.Code != 503 || errorBody.Reason != "NOT_READY" || errorBody.Metadata["leader"] != "n2" || errorBody.Metadata["leader_http"] != "http://127.0.0.1:7270" {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 	if w.Header().Get("Retry-After") == "" {
@@ -97,7 +97,7 @@ func TestBackup(t *testing.T) {
 	s.version = "v9"
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
-	get := func(method string) (head http.Response, body []byte, err error) {
+	get := func(method string) (writeJSONHeader http.Response, body []byte, err error) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), method, server.URL+"/v1/backup", http.NoBody)
 		if err != nil {
@@ -105,7 +105,7 @@ func TestBackup(t *testing.T) {
 		}
 		resp, err := server.Client().Do(req)
 		if err != nil {
-			return head, nil, err
+			return writeJSONHeader, nil, err
 		}
 		defer func() { _ = resp.Body.Close() }()
 		body, err = io.ReadAll(resp.Body)
@@ -141,7 +141,7 @@ func TestBackup(t *testing.T) {
 	}
 
 	f.noLeader = true
-	if w := ask(t, s, "GET", "/v1/backup", ""); w.Code != 503 || readError(t, w).Details[0].Reason != "NOT_READY" {
+	if w := send(t, s, "GET", "/v1/backup", ""); w.Code != 503 || readError(t, w).Details[0].Reason != "NOT_READY" {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/assent-tx/assent/internal/listen"
 )
 
-// silentTime is how long a connection must be silent, before its first request or between requests, until
+// evictableAfter is how long a connection must be silent, before its first request or between requests, until
 // it may be closed to make room for another. It is short because health checks that are waiting for a
 // connection time out quickly.
-const silentTime = time.Second
+const evictableAfter = time.Second
 
 func newConnections(l *Limits, log *slog.Logger) *listen.Limit {
 	return listen.New(listen.Config{
-		Name: "clients", Max: l.MaxConnections, Unused: silentTime, Idle: silentTime, Logger: log,
+		Name: "clients", Max: l.MaxConnections, Unused: evictableAfter, Idle: evictableAfter, Logger: log,
 		Hint: "raise the open file limit (ulimit -n, LimitNOFILE) or --max-waiting-requests, whichever is lower; or have clients reuse their connections",
 	})
 }
 
-// followState marks a REST connection as busy while a request is in flight.
-func followState(conn net.Conn, state http.ConnState) {
+// trackConnState marks a REST connection as busy while a request is in flight.
+func trackConnState(conn net.Conn, state http.ConnState) {
 	c := listen.Of(conn.RemoteAddr())
 	if c == nil {
 		return

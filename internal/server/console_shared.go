@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	sharedFor      = time.Second
-	sharedPatience = 5 * time.Second
-	maxSharedReads = 256 // reads beyond this are not shared
+	sharedFor         = time.Second
+	sharedReadTimeout = 5 * time.Second
+	maxSharedReads    = 256 // reads beyond this are not shared
 )
 
 // sharedReads runs identical queries at most once a second, and shares the result among all open console
@@ -20,13 +20,13 @@ type sharedReads struct {
 	Coordinator
 
 	mu      sync.Mutex
-	answers map[any]func() (any, error) // keyed by query; each method has its own query type
+	results map[any]func() (any, error) // keyed by query; each method has its own query type
 }
 
 // sharing returns the guard for automatic page refreshes. A page that a user opens is not served through
 // it, so that it reflects the user's latest action.
 func (g guard) sharing() *guard {
-	g.next = &sharedReads{Coordinator: g.next, answers: map[any]func() (any, error){}}
+	g.next = &sharedReads{Coordinator: g.next, results: map[any]func() (any, error){}}
 	return &g
 }
 
@@ -35,27 +35,27 @@ func shareRead[Q comparable, A any](ctx context.Context, s *sharedReads, q Q, re
 		return read(ctx, q)
 	}
 	s.mu.Lock()
-	answer := s.answers[q]
-	if answer == nil && len(s.answers) < maxSharedReads {
-		answer = sync.OnceValues(func() (any, error) {
+	result := s.results[q]
+	if result == nil && len(s.results) < maxSharedReads {
+		result = sync.OnceValues(func() (any, error) {
 			defer time.AfterFunc(sharedFor, func() {
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				delete(s.answers, q)
+				delete(s.results, q)
 			})
 			// Detach from the first caller, so that its cancellation
 			// does not fail the others.
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sharedPatience)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sharedReadTimeout)
 			defer cancel()
 			return read(ctx, q)
 		})
-		s.answers[q] = answer
+		s.results[q] = result
 	}
 	s.mu.Unlock()
-	if answer == nil {
+	if result == nil {
 		return read(ctx, q)
 	}
-	a, err := answer()
+	a, err := result()
 	return a.(A), err
 }
 

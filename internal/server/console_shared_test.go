@@ -26,7 +26,7 @@ func TestViewersShareReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counted := &countedReads{}
 		shared := guard{next: counted}.sharing().next
-		ask := func(ctx context.Context, id string, others bool, want int64) {
+		send := func(ctx context.Context, id string, others bool, want int64) {
 			t.Helper()
 			var viewers sync.WaitGroup
 			for i := range 20 {
@@ -43,15 +43,15 @@ func TestViewersShareReads(t *testing.T) {
 		}
 		left, leave := context.WithCancel(t.Context())
 		leave()
-		ask(left, "a", true, 1)
-		ask(t.Context(), "a", true, 0)
-		ask(t.Context(), "a", false, 20)
+		send(left, "a", true, 1)
+		send(t.Context(), "a", true, 0)
+		send(t.Context(), "a", false, 20)
 		for i := range maxSharedReads - 1 {
-			ask(t.Context(), strconv.Itoa(i), true, 1)
+			send(t.Context(), strconv.Itoa(i), true, 1)
 		}
-		ask(t.Context(), "one too many", true, 20)
+		send(t.Context(), "one too many", true, 20)
 		time.Sleep(sharedFor)
 		synctest.Wait()
-		ask(t.Context(), "a", true, 1)
+		send(t.Context(), "a", true, 1)
 	})
 }

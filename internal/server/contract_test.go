@@ -20,8 +20,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the files in testdata")
 
-// ask sends one request to the REST side.
-func ask(t testing.TB, s *Server, method, target, body string, header ...string) *httptest.ResponseRecorder {
+// send sends one request to the REST side.
+func send(t testing.TB, s *Server, method, target, body string, header ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	for i := 0; i < len(header); i += 2 {
@@ -35,8 +35,8 @@ func ask(t testing.TB, s *Server, method, target, body string, header ...string)
 	return w
 }
 
-// told is an error as a client reads it.
-type told struct {
+// errorBody is an error as a client reads it.
+type errorBody struct {
 	Code    int    `json:"code"`
 	Message string `json:"message"`
 	Details []struct {
@@ -51,9 +51,9 @@ type told struct {
 	} `json:"details"`
 }
 
-func readError(t testing.TB, w *httptest.ResponseRecorder) told {
+func readError(t testing.TB, w *httptest.ResponseRecorder) errorBody {
 	t.Helper()
-	var e told
+	var e errorBody
 	if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil {
 		t.Fatalf("the error is not JSON: %v\n%s", err, w.Body)
 	}
@@ -248,7 +248,7 @@ func TestBadInput(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f := &fake{ready: true}
 			s := newServer(t, f, Limits{})
-			w := ask(t, s, c.method, c.path, c.body)
+			w := send(t, s, c.method, c.path, c.body)
 			e := readError(t, w)
 			info := e.Details[0]
 			if w.Code != c.status || info.Reason != c.reason || info.Metadata["field"] != c.field {
@@ -275,7 +275,7 @@ func TestBadURLs(t *testing.T) {
 		"fragment": "http://h/p#x", "empty fragment": "http://h/p#", "bad port": "http://h:99999/p", "port zero": "http://h:0/p",
 		"control character": "http://h/\\u0001", "space in host": "http://h h/p", "long": "http://h/" + strings.Repeat("x", 2048), "bad escape": "http://h/%zz",
 	} {
-		w := ask(t, s, "PUT", "/v1/services/a", `{"http":{"prepare":"`+url+`","commit":"http://h/c","rollback":"http://h/r"}}`)
+		w := send(t, s, "PUT", "/v1/services/a", `{"http":{"prepare":"`+url+`","commit":"http://h/c","rollback":"http://h/r"}}`)
 		if e := readError(t, w); w.Code != 400 || e.Details[0].Reason != "INVALID_URL" || e.Details[0].Metadata["field"] != "http.prepare" {
 			t.Errorf("%s: got %d %s", name, w.Code, w.Body)
 		}
@@ -308,11 +308,11 @@ func TestBodiesThatAreNotJSON(t *testing.T) {
 		{rest.TimeoutHeader, "0s", 400},
 		{rest.TimeoutHeader, "11m", 400},
 	} {
-		if w := ask(t, s, "POST", "/v1/transactions", good, c.header, c.value); w.Code != c.status {
+		if w := send(t, s, "POST", "/v1/transactions", good, c.header, c.value); w.Code != c.status {
 			t.Errorf("%s: %s: got %d, want %d: %s", c.header, c.value, w.Code, c.status, w.Body)
 		}
 	}
-	if w := ask(t, s, "POST", "/v1/transactions", good); w.Code != 200 {
+	if w := send(t, s, "POST", "/v1/transactions", good); w.Code != 200 {
 		t.Errorf("no Content-Type: got %d: %s", w.Code, w.Body)
 	}
 }
@@ -342,7 +342,7 @@ func TestSubmissionIsPassedOn(t *testing.T) {
 		{"service":"a","payload": { "n" : 12345678901234567890.10, "big":9007199254740993, "s":"\u00e9 <" } ,
 		 "locks":[{"key":"accounts/42","mode":"shared"},{"key":"accounts/43"},{"key":"x","mode":"exclusive"}]},
 		{"service":"b.c_d-9","payload":null}], "timeout":"1m30s", "wait":"completed"}`
-	if w := ask(t, s, "POST", "/v1/transactions", body, "Traceparent", trace); w.Code != 200 {
+	if w := send(t, s, "POST", "/v1/transactions", body, "Traceparent", trace); w.Code != 200 {
 		t.Fatalf("got %d: %s", w.Code, w.Body)
 	}
 	want := wire.Submission{
@@ -360,7 +360,7 @@ func TestSubmissionIsPassedOn(t *testing.T) {
 	}
 
 	f.submits = nil
-	if w := ask(t, s, "POST", "/v1/transactions", operations(`{"service":"a","payload":[]}`), "Traceparent", "nonsense"); w.Code != 200 {
+	if w := send(t, s, "POST", "/v1/transactions", operations(`{"service":"a","payload":[]}`), "Traceparent", "nonsense"); w.Code != 200 {
 		t.Fatalf("got %d: %s", w.Code, w.Body)
 	}
 	want = wire.Submission{Operations: []wire.Operation{{Service: "a", Payload: []byte(`[]`)}}}
@@ -375,10 +375,10 @@ func TestRegistrationIsPassedOn(t *testing.T) {
 	body := `{"http":{"prepare":"http://127.0.0.1:9001/p?x=1","commit":"https://[::1]:8443/c","rollback":"http://h/r","status":"http://h/s"},
 		"resources":["accounts"],"capabilities":["one_phase","read_only","tombstone"],"isolation":"participant","require_keys":true,
 		"identity":"3f9a","limits":{"max_in_flight":64,"prepare_timeout":"3s","finish_timeout":"250ms"}}`
-	if w := ask(t, s, "PUT", "/v1/services/ledger-a", body); w.Code != 200 {
+	if w := send(t, s, "PUT", "/v1/services/ledger-a", body); w.Code != 200 {
 		t.Fatalf("got %d: %s", w.Code, w.Body)
 	}
-	if w := ask(t, s, "PUT", "/v1/services/b", goodPut); w.Code != 200 {
+	if w := send(t, s, "PUT", "/v1/services/b", goodPut); w.Code != 200 {
 		t.Fatalf("got %d: %s", w.Code, w.Body)
 	}
 	want := []wire.ServiceSpec{
@@ -397,7 +397,7 @@ func TestRegistrationIsPassedOn(t *testing.T) {
 func TestListQueryIsPassedOn(t *testing.T) {
 	f := &fake{}
 	s := newServer(t, f, Limits{})
-	if w := ask(t, s, "GET", "/v1/transactions?state=in_doubt&service=a&page_size=7&page_token="+someID, ""); w.Code != 200 {
+	if w := send(t, s, "GET", "/v1/transactions?state=in_doubt&service=a&page_size=7&page_token="+someID, ""); w.Code != 200 {
 		t.Fatalf("got %d: %s", w.Code, w.Body)
 	}
 	want := []wire.ListQuery{{State: "in_doubt", Service: "a", PageSize: 7, PageToken: someID}}
@@ -421,11 +421,11 @@ func TestStepsArePassedOn(t *testing.T) {
 		{"/v1/transactions/" + someID + "/commit", `{"wait":"completed"}`},
 		{"/v1/transactions/" + someID + "/heartbeat", `{}`},
 	} {
-		if w := ask(t, s, "POST", r[0], r[1], "Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"); w.Code != 200 {
+		if w := send(t, s, "POST", r[0], r[1], "Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"); w.Code != 200 {
 			t.Fatalf("%s: got %d: %s", r[0], w.Code, w.Body)
 		}
 	}
-	if w := ask(t, s, "GET", "/v1/locks?service=a&key=k&waited=true&page_size=7&page_token=a/j+0", ""); w.Code != 200 {
+	if w := send(t, s, "GET", "/v1/locks?service=a&key=k&waited=true&page_size=7&page_token=a/j+0", ""); w.Code != 200 {
 		t.Fatalf("got %d: %s", w.Code, w.Body)
 	}
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -490,7 +490,7 @@ func TestAnswers(t *testing.T) {
 		{"healthz.json", "GET", "/healthz", "", 200},
 		{"readyz.json", "GET", "/readyz", "", 200},
 	} {
-		w := ask(t, s, c.method, c.path, c.body)
+		w := send(t, s, c.method, c.path, c.body)
 		if w.Code != c.status {
 			t.Errorf("%s: got %d: %s", c.file, w.Code, w.Body)
 			continue
@@ -518,25 +518,25 @@ func TestAnswers(t *testing.T) {
 
 func TestNotReady(t *testing.T) {
 	s := newServer(t, &fake{}, Limits{})
-	w := ask(t, s, "GET", "/readyz", "")
+	w := send(t, s, "GET", "/readyz", "")
 	if e := readError(t, w); w.Code != http.StatusServiceUnavailable || e.Details[0].Reason != "NOT_READY" || !strings.Contains(e.Message, "no leader") {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 	if w.Header().Get("Retry-After") != "1" {
 		t.Errorf("Retry-After %q", w.Header().Get("Retry-After"))
 	}
-	if w := ask(t, s, "GET", "/healthz", ""); w.Code != 200 {
+	if w := send(t, s, "GET", "/healthz", ""); w.Code != 200 {
 		t.Errorf("healthz: %d %s", w.Code, w.Body)
 	}
 }
 
 func TestReadyUntilDrained(t *testing.T) {
 	s := newServer(t, &fake{ready: true}, Limits{})
-	if w := ask(t, s, "GET", "/readyz", ""); w.Code != 200 {
+	if w := send(t, s, "GET", "/readyz", ""); w.Code != 200 {
 		t.Fatalf("got %d %s", w.Code, w.Body)
 	}
 	s.admission.draining.Store(true)
-	if w := ask(t, s, "GET", "/readyz", ""); w.Code != 503 || !strings.Contains(w.Body.String(), "shutting down") {
+	if w := send(t, s, "GET", "/readyz", ""); w.Code != 503 || !strings.Contains(w.Body.String(), "shutting down") {
 		t.Fatalf("got %d %s", w.Code, w.Body)
 	}
 }

@@ -27,12 +27,12 @@
 //   - grpc.go, proto.go: common handling of gRPC calls, and conversion of message values
 //   - gate.go, gate_grpc.go, rates.go: authentication, role checks and rate limits, before the body is read
 //   - guard.go, redact.go: which services a caller may name, and which data it may see
-//   - trail.go: the audit log
+//   - auditlog.go: the audit log
 //   - admission.go: limits on requests in flight, for both protocols. Pages may bypass them: see method
-//   - host.go, addressee.go: rejection of requests that are meant for another host or cluster
+//   - host.go, cluster_header.go: rejection of requests that are meant for another host or cluster
 //   - errors.go, errors_grpc.go: mapping of reasons to statuses, and encoding of errors
-//   - answers.go, answers_size.go, answers_fit.go: large responses
-//   - turns.go: the limit on concurrent list requests
+//   - responses.go, responses_size.go, responses_fit.go: large responses
+//   - list_limiter.go: the limit on concurrent list requests
 //   - limits.go, checks.go, connections.go, tls.go, values.go, metrics.go, trace.go
 //
 // The REST API is written manually rather than derived from gRPC with grpc-gateway. Its JSON is a separate

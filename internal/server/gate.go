@@ -31,17 +31,17 @@ type Logins struct {
 
 // rule specifies which callers may make a request. The zero rule denies all callers.
 type rule struct {
-	roles     access.Role // the caller needs one of these
-	strangers bool        // no credential is required, but one that is sent is checked
-	open      bool        // credentials are ignored
+	roles          access.Role // the caller needs one of these
+	allowAnonymous bool        // no credential is required, but one that is sent is checked
+	open           bool        // credentials are ignored
 }
 
 func needs(oneOf access.Role) rule { return rule{roles: oneOf} }
 
-// The anonymous identities. A stranger has no credential and no roles.
+// The unnamed identities. An anonymous caller has no credential and no roles.
 var (
 	unchecked = &access.Identity{Roles: access.All()} // used when authentication is not required
-	stranger  = &access.Identity{}
+	anonymous = &access.Identity{}
 )
 
 // caller describes the sender of a request.
@@ -54,16 +54,16 @@ type caller struct {
 
 type callerKey struct{}
 
-// callerOf returns the caller of a request, or a stranger if the request has not passed the gate.
+// callerOf returns the caller of a request, or an anonymous one if the request has not passed the gate.
 func callerOf(ctx context.Context) *caller {
 	if c, ok := ctx.Value(callerKey{}).(*caller); ok {
 		return c
 	}
-	return &caller{Identity: stranger}
+	return &caller{Identity: anonymous}
 }
 
-// visit is the protocol-independent information about a request's sender.
-type visit struct {
+// sender is the protocol-independent information about a request's sender.
+type sender struct {
 	header  func(name string) []string
 	tls     *tls.ConnectionState // nil for a plaintext connection
 	address string
@@ -71,28 +71,28 @@ type visit struct {
 
 // gate authenticates the caller, and checks its role and rate limit. Every route, page, RPC and stream
 // passes it before the body is read. The returned context carries the caller for the guard.
-func (s *Server) gate(ctx context.Context, m *method, v visit) (context.Context, error) {
+func (s *Server) gate(ctx context.Context, m *method, v sender) (context.Context, error) {
 	if m.rule.open {
 		return ctx, nil
 	}
-	c := &caller{Identity: stranger, method: m.name, address: v.address}
-	who, err := s.identify(ctx, v, m.rule)
+	c := &caller{Identity: anonymous, method: m.name, address: v.address}
+	identity, err := s.identify(ctx, v, m.rule)
 	if err == nil {
-		c.Identity = who
+		c.Identity = identity
 		// While authentication is optional, the audit log shows which clients still send no credential.
-		if who != stranger && s.logins.Identities != nil && (who != unchecked || !m.rule.strangers) {
-			s.trail.login(c)
+		if identity != anonymous && s.logins.Identities != nil && (identity != unchecked || !m.rule.allowAnonymous) {
+			s.audit.login(c)
 		}
-		err = m.rule.check(who, m.name)
+		err = m.rule.check(identity, m.name)
 	}
-	if err == nil && m.work == submission {
-		err = s.rates.take(who.Name, time.Now())
+	if err == nil && m.workClass == submission {
+		err = s.rates.take(identity.Name, time.Now())
 	}
 	if err != nil {
-		if lost := s.checkAddressee(v.header(rest.ClusterHeader)); lost != nil {
-			return nil, lost // the credential may be valid for the intended cluster
+		if wrongCluster := s.checkClusterID(v.header(rest.ClusterHeader)); wrongCluster != nil {
+			return nil, wrongCluster // the credential may be valid for the intended cluster
 		}
-		return nil, s.trail.refusal(c, err)
+		return nil, s.audit.rejection(c, err)
 	}
 	if c.reason, err = operatorReason(v.header(rest.ReasonHeader)); err != nil {
 		return nil, err
@@ -102,14 +102,14 @@ func (s *Server) gate(ctx context.Context, m *method, v visit) (context.Context,
 
 // identify authenticates the sender. A token takes precedence over a client certificate: if the token is
 // invalid, the request fails even with a valid certificate.
-func (s *Server) identify(ctx context.Context, v visit, r rule) (*access.Identity, error) {
+func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identity, error) {
 	ids := s.logins.Identities
 	if ids == nil {
 		return unchecked, nil
 	}
-	if given := v.header("Authorization"); len(given) > 0 {
-		scheme, token, _ := strings.Cut(given[0], " ")
-		if token = strings.TrimSpace(token); len(given) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
+	if optional := v.header("Authorization"); len(optional) > 0 {
+		scheme, token, _ := strings.Cut(optional[0], " ")
+		if token = strings.TrimSpace(token); len(optional) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
 			return nil, reason.New(reason.Unauthenticated, "send it once, as Authorization: Bearer TOKEN", "the Authorization header is not a single bearer token")
 		}
 		return ids.Token(ctx, token)
@@ -119,36 +119,36 @@ func (s *Server) identify(ctx context.Context, v visit, r rule) (*access.Identit
 		if s.logins.Optional {
 			return unchecked, nil
 		}
-		return stranger, nil
+		return anonymous, nil
 	case len(v.tls.VerifiedChains) == 0:
 		return nil, ids.Untrusted(v.tls.PeerCertificates[0])
 	}
-	who, err := ids.Certificate(v.tls.PeerCertificates[0])
-	if err != nil && r.strangers {
-		return stranger, nil // a client withholds its token until it has identified the cluster
+	identity, err := ids.Certificate(v.tls.PeerCertificates[0])
+	if err != nil && r.allowAnonymous {
+		return anonymous, nil // a client withholds its token until it has identified the cluster
 	}
-	return who, err
+	return identity, err
 }
 
 const roleHint = "add the role to this identity in the identities file, or use another identity"
 
-func (r rule) check(who *access.Identity, request string) error {
+func (r rule) check(identity *access.Identity, request string) error {
 	switch {
-	case r.open, r.strangers, who.Has(r.roles):
+	case r.open, r.allowAnonymous, identity.Has(r.roles):
 		return nil
-	case who == stranger:
+	case identity == anonymous:
 		return reason.New(reason.Unauthenticated, "send Authorization: Bearer TOKEN (commands: --token-file or ASSENT_TOKEN_FILE), or a client certificate", "this coordinator requires authentication")
 	}
-	return reason.New(reason.PermissionDenied, roleHint, "%s needs the role %v, which %q does not have", request, r.roles, who.Name)
+	return reason.New(reason.PermissionDenied, roleHint, "%s needs the role %v, which %q does not have", request, r.roles, identity.Name)
 }
 
-func operatorReason(given []string) (string, error) {
-	if len(given) == 0 {
+func operatorReason(optional []string) (string, error) {
+	if len(optional) == 0 {
 		return "", nil
 	}
-	text, err := url.PathUnescape(given[0])
+	text, err := url.PathUnescape(optional[0])
 	hidden := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
-	if err != nil || len(given) > 1 || len(text) > wire.MaxReasonBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, hidden) {
+	if err != nil || len(optional) > 1 || len(text) > wire.MaxReasonBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, hidden) {
 		return "", reason.InField(reason.New(reason.InvalidField, "send it once, in percent-encoded UTF-8", "it is not valid text of at most %d bytes", wire.MaxReasonBytes), rest.ReasonHeader)
 	}
 	return text, nil
@@ -158,7 +158,7 @@ func operatorReason(given []string) (string, error) {
 func (s *Server) gated(m *method, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		begin := time.Now()
-		ctx, err := s.gate(r.Context(), m, visit{header: r.Header.Values, tls: r.TLS, address: r.RemoteAddr})
+		ctx, err := s.gate(r.Context(), m, sender{header: r.Header.Values, tls: r.TLS, address: r.RemoteAddr})
 		if err == nil {
 			next.ServeHTTP(w, r.WithContext(ctx))
 			return
@@ -171,9 +171,9 @@ func (s *Server) gated(m *method, next http.Handler) http.Handler {
 		// Keep the connection open if there is no body to drain,
 		// or if the client will retry soon.
 		if r.ContentLength == 0 || p.err.Code == reason.RateLimited {
-			s.refuse(w, r, &p)
+			s.writeError(w, r, &p)
 		} else {
-			s.refuseUpload(w, r, &p)
+			s.rejectUpload(w, r, &p)
 		}
 	})
 }

@@ -56,7 +56,7 @@ func methodOfCall(service, name string) *method {
 
 func (s *Server) gateCall(ctx context.Context, m *method) (context.Context, error) {
 	begin := time.Now()
-	v := visit{header: func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) }}
+	v := sender{header: func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) }}
 	if from, ok := peer.FromContext(ctx); ok {
 		v.address = from.Addr.String()
 		if info, ok := from.AuthInfo.(credentials.TLSInfo); ok {
@@ -65,7 +65,7 @@ func (s *Server) gateCall(ctx context.Context, m *method) (context.Context, erro
 	}
 	in, err := s.gate(ctx, m, v)
 	if err != nil {
-		s.signCall(ctx)
+		s.setClusterHeader(ctx)
 		p := problemOf(err)
 		s.meters.of("grpc", m.name).done(begin, &p)
 		return nil, p.statusGRPC()

@@ -123,7 +123,7 @@ func (s *withLogins) expect(t *testing.T, code int, who, request, body string, h
 		header = append(header, "Authorization", s.bearer[who])
 	}
 	verb, path, _ := strings.Cut(request, " ")
-	w := ask(t, s.Server, verb, path, body, header...)
+	w := send(t, s.Server, verb, path, body, header...)
 	if w.Code != code {
 		t.Errorf("%s: %s %s: %d %.300s, want %d", who, request, body, w.Code, w.Body, code)
 	}
@@ -284,7 +284,7 @@ func TestRates(t *testing.T) {
 		s.expect(t, code, "submit", "POST "+begin, "")
 		s.expect(t, code, "submit", "POST /v1/transactions", operations(`{"service":"ledger-a","payload":1}`))
 	}
-	if w := ask(t, s.Server, "POST", begin, "", "Authorization", s.bearer["submit"]); w.Header().Get("Retry-After") == "" || !strings.Contains(w.Body.String(), "RATE_LIMITED") {
+	if w := send(t, s.Server, "POST", begin, "", "Authorization", s.bearer["submit"]); w.Header().Get("Retry-After") == "" || !strings.Contains(w.Body.String(), "RATE_LIMITED") {
 		t.Errorf("%v %s", w.Header(), w.Body)
 	}
 	for _, verb := range []string{"commit", "rollback", "heartbeat"} {

@@ -56,7 +56,7 @@ func TestRequestsGrowLinearly(t *testing.T) {
 			body := strings.Replace(c.body, "LIST", strings.Join(elements, ","), 1)
 			verb, path, _ := strings.Cut(c.request, " ")
 			return allocated(func() {
-				if got := ask(t, s, verb, path, body).Body.String(); !strings.Contains(got, c.want) {
+				if got := send(t, s, verb, path, body).Body.String(); !strings.Contains(got, c.want) {
 					t.Fatalf("%s with %d: %.300s", c.body, n, got)
 				}
 			})

@@ -58,13 +58,13 @@ func (s *Server) unary() grpc.UnaryServerInterceptor {
 			return next(ctx, req) // a health check
 		}
 		begin := time.Now()
-		answer, err := s.call(ctx, m, req, next)
+		response, err := s.call(ctx, m, req, next)
 		if err == nil {
 			metersOf[m].done(begin, nil)
-			if large, ok := answer.(*placed); ok {
-				return &largeMessage{large.answer.(proto.Message), large.free, conn, grpcPatience * s.limits.WriteTimeout}, nil
+			if large, ok := response.(*reservedResponse); ok {
+				return &largeMessage{large.response.(proto.Message), large.free, conn, grpcTimeoutFactor * s.limits.WriteTimeout}, nil
 			}
-			return answer, nil
+			return response, nil
 		}
 		p := problemOf(err)
 		if p.err.Code == reason.Internal {
@@ -75,12 +75,12 @@ func (s *Server) unary() grpc.UnaryServerInterceptor {
 	}
 }
 
-// grpcPatience multiplies the write timeout per chunk for gRPC clients. They get longer than REST clients
+// grpcTimeoutFactor multiplies the write timeout per chunk for gRPC clients. They get longer than REST clients
 // because closing the connection also fails their other calls.
-const grpcPatience = 3
+const grpcTimeoutFactor = 3
 
 func (s *Server) call(ctx context.Context, m *method, req any, next grpc.UnaryHandler) (any, error) {
-	s.signCall(ctx)
+	s.setClusterHeader(ctx)
 	message, ok := req.(proto.Message)
 	if !ok {
 		return nil, fmt.Errorf("request of type %T", req)
@@ -95,20 +95,20 @@ func (s *Server) call(ctx context.Context, m *method, req any, next grpc.UnaryHa
 	if limit := s.limits.MaxRequestBytes; size > limit {
 		return nil, reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes", "the message has %d bytes; at most %d are allowed", size, limit).Exceeds("message", limit)
 	}
-	asked := time.Duration(0)
+	timeout := time.Duration(0)
 	if at, ok := ctx.Deadline(); ok {
-		if asked = time.Until(at); asked <= 0 {
+		if timeout = time.Until(at); timeout <= 0 {
 			return nil, context.DeadlineExceeded
 		}
 	}
-	ctx, cancel := s.limits.deadline(ctx, asked)
+	ctx, cancel := s.limits.deadline(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(s.ended, cancel)()
-	return s.answers.bound(ctx, m.reads(), func() (any, error) {
-		answer, err := next(ctx, req)
+	return s.responses.build(ctx, m.reads(), func() (any, error) {
+		response, err := next(ctx, req)
 		if err == nil {
-			fit(answer)
+			fit(response)
 		}
-		return answer, err
+		return response, err
 	})
 }

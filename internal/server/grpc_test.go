@@ -148,7 +148,7 @@ func TestBothProtocolsAnswerTheSame(t *testing.T) {
 			}
 		}
 		var rest any
-		if err := json.Unmarshal(ask(t, s, method, path, body).Body.Bytes(), &rest); err != nil {
+		if err := json.Unmarshal(send(t, s, method, path, body).Body.Bytes(), &rest); err != nil {
 			t.Fatal(err)
 		}
 		dropResults(rest)
@@ -196,8 +196,8 @@ func TestBothProtocolsAnswerTheSame(t *testing.T) {
 	same("list deadlocks", cycles, err, "GET", "/v1/deadlocks", "")
 	cluster, err := assentv1.NewClusterServiceClient(conn).GetCluster(ctx, &assentv1.GetClusterRequest{})
 	same("cluster", cluster, err, "GET", "/v1/cluster", "")
-	trail, err := assentv1.NewClusterServiceClient(conn).ListAuditEntries(ctx, &assentv1.ListAuditEntriesRequest{})
-	same("audit", trail, err, "GET", "/v1/audit", "")
+	auditLog, err := assentv1.NewClusterServiceClient(conn).ListAuditEntries(ctx, &assentv1.ListAuditEntriesRequest{})
+	same("audit", auditLog, err, "GET", "/v1/audit", "")
 }
 
 func dropResults(v any) {
@@ -231,7 +231,7 @@ func TestBothProtocolsAskTheSame(t *testing.T) {
 	}
 	body := `{"id":"` + someID + `","timeout":"90s","wait":"completed","operations":[
 		{"service":"a","payload":{"n":9007199254740993},"locks":[{"key":"k","mode":"shared"},{"key":"l"}]},{"service":"b","payload":null}]}`
-	if w := ask(t, s, "POST", "/v1/transactions", body, "Traceparent", trace); w.Code != 200 {
+	if w := send(t, s, "POST", "/v1/transactions", body, "Traceparent", trace); w.Code != 200 {
 		t.Fatal(w.Body)
 	}
 	if !reflect.DeepEqual(f.submits[0], f.submits[1]) {
@@ -246,7 +246,7 @@ func TestBothProtocolsAskTheSame(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if w := ask(t, s, "PUT", "/v1/services/a", `{"http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r","status":"http://h/s"},"resources":["x"],
+	if w := send(t, s, "PUT", "/v1/services/a", `{"http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r","status":"http://h/s"},"resources":["x"],
 		"capabilities":["list_in_doubt","read_only"],"isolation":"participant","require_keys":true,"identity":"3f9a","limits":{"max_in_flight":9,"prepare_timeout":"1s","finish_timeout":"2s"}}`); w.Code != 200 {
 		t.Fatal(w.Body)
 	}

@@ -18,14 +18,14 @@ import (
 // guard does not embed next, so a new Coordinator method does not compile until it is guarded here.
 type guard struct {
 	next  Coordinator
-	trail *trail
+	audit *auditLog
 	rules map[string]rule // keyed by method name
 
 	snapshots *findings.Cache
 }
 
-func newGuard(next Coordinator, t *trail) *guard {
-	g := &guard{next: next, trail: t, rules: map[string]rule{}, snapshots: findings.NewCache(next)}
+func newGuard(next Coordinator, t *auditLog) *guard {
+	g := &guard{next: next, audit: t, rules: map[string]rule{}, snapshots: findings.NewCache(next)}
 	for _, m := range methods {
 		g.rules[m.name] = m.rule
 	}
@@ -36,7 +36,7 @@ func newGuard(next Coordinator, t *trail) *guard {
 func (g *guard) allow(ctx context.Context, method string, services ...string) (*caller, error) {
 	c, r := callerOf(ctx), g.rules[method]
 	if err := r.check(c.Identity, method); err != nil {
-		return nil, g.trail.refusal(c, err)
+		return nil, g.audit.rejection(c, err)
 	}
 	for _, service := range services {
 		if !c.Covers(r.roles, service) {
@@ -49,7 +49,7 @@ func (g *guard) allow(ctx context.Context, method string, services ...string) (*
 func (g *guard) outOfScope(c *caller, roles access.Role, kind, name string) error {
 	e := reason.New(reason.PermissionDenied, roleHint, "%q does not have the role %v for the %s %q", c.Name, roles, kind, name)
 	e.Details = map[string]string{kind: name}
-	return g.trail.refusal(c, e)
+	return g.audit.rejection(c, e)
 }
 
 func (c *caller) operates() bool { return c.Has(access.Operate) }
@@ -70,13 +70,13 @@ func (c *caller) all(ctx context.Context) context.Context {
 	return c.as(ctx, wire.Caller{Others: true})
 }
 
-// answer redacts t for the caller. If there is an error, it removes payloads and results for every
+// redact returns t as the caller may see it. If there is an error, it removes payloads and results for every
 // authenticated caller, because errors end up in logs.
-func (g *guard) answer(c *caller, t wire.Transaction, err error) (wire.Transaction, error) {
+func (g *guard) redact(c *caller, t wire.Transaction, err error) (wire.Transaction, error) {
 	if err != nil && c.Identity != unchecked {
 		t = withoutData(t)
 	}
-	return c.redacted(t), g.trail.refusal(c, err)
+	return c.redacted(t), g.audit.rejection(c, err)
 }
 
 func (g *guard) Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
@@ -85,7 +85,7 @@ func (g *guard) Submit(ctx context.Context, s wire.Submission) (wire.Transaction
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Submit(c.own(ctx), s)
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 func (g *guard) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
@@ -98,7 +98,7 @@ func (g *guard) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, 
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Begin(c.own(ctx), b)
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 // Enlist lets a service that joins another identity's transaction see the outcome of its own step, even
@@ -109,7 +109,7 @@ func (g *guard) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transa
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Enlist(c.own(ctx), id, s)
-	seen, err := g.answer(c, t, err)
+	seen, err := g.redact(c, t, err)
 	if err != nil {
 		return seen, err
 	}
@@ -127,7 +127,7 @@ func (g *guard) Commit(ctx context.Context, id string, wait wire.WaitMode) (wire
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Commit(c.own(ctx), id, wait)
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 func (g *guard) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
@@ -136,7 +136,7 @@ func (g *guard) Heartbeat(ctx context.Context, id string) (wire.Transaction, err
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Heartbeat(c.own(ctx), id)
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 // Transaction is also available to participants, which query a transaction before they resolve an orphan.
@@ -157,7 +157,7 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 	default:
 		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
 	}
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 func (g *guard) Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
@@ -185,9 +185,9 @@ func (g *guard) Rollback(ctx context.Context, id string) (wire.Transaction, erro
 	}
 	t, err := g.next.Rollback(c.as(ctx, wire.Caller{Others: c.operates(), Orphans: !c.Has(access.Submit | access.Operate)}), id)
 	if c.operates() && (c.reason != "" || t.Owner != c.Name) { // otherwise it is a routine rollback by a client
-		g.trail.action(c, id, "", err)
+		g.audit.action(c, id, "", err)
 	}
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 func (g *guard) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
@@ -196,8 +196,8 @@ func (g *guard) Resolve(ctx context.Context, id string, r wire.Resolution) (wire
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Resolve(c.all(ctx), id, r)
-	g.trail.action(c, id, r.Note, err)
-	return g.answer(c, t, err)
+	g.audit.action(c, id, r.Note, err)
+	return g.redact(c, t, err)
 }
 
 func (g *guard) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
@@ -207,9 +207,9 @@ func (g *guard) Settle(ctx context.Context, id, branch string, s wire.Settlement
 	}
 	t, err := g.next.Settle(c.all(ctx), id, branch, s)
 	if !s.DryRun {
-		g.trail.action(c, id+"/"+branch, s.Reason, err)
+		g.audit.action(c, id+"/"+branch, s.Reason, err)
 	}
-	return g.answer(c, t, err)
+	return g.redact(c, t, err)
 }
 
 func (g *guard) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
@@ -218,11 +218,11 @@ func (g *guard) RetryBranch(ctx context.Context, id, branch string) (wire.Retrie
 		return wire.Retried{}, err
 	}
 	r, err := g.next.RetryBranch(c.all(ctx), id, branch)
-	g.trail.action(c, id+"/"+branch, "", err)
+	g.audit.action(c, id+"/"+branch, "", err)
 	if !c.seesData(&r.Transaction) {
 		r.Error = wire.Cause(r.Error)
 	}
-	r.Transaction, err = g.answer(c, r.Transaction, err)
+	r.Transaction, err = g.redact(c, r.Transaction, err)
 	return r, err
 }
 
@@ -241,7 +241,7 @@ func (g *guard) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Ser
 		}
 	}
 	s, err := g.next.PutService(c.own(ctx), spec)
-	g.trail.action(c, spec.Name, "", err)
+	g.audit.action(c, spec.Name, "", err)
 	return c.redactedService(s), err
 }
 
@@ -269,7 +269,7 @@ func (g *guard) DeleteService(ctx context.Context, name string) (wire.Service, e
 		return wire.Service{}, err
 	}
 	s, err := g.next.DeleteService(c.own(ctx), name)
-	g.trail.action(c, name, "", err)
+	g.audit.action(c, name, "", err)
 	return c.redactedService(s), err
 }
 
@@ -279,7 +279,7 @@ func (g *guard) Wake(ctx context.Context, service string) (wire.Waking, error) {
 		return wire.Waking{}, err
 	}
 	w, err := g.next.Wake(c.all(ctx), service)
-	g.trail.action(c, service, "", err)
+	g.audit.action(c, service, "", err)
 	w.Service, w.Error = c.redactedService(w.Service), c.redactedText(service, w.Error)
 	return w, err
 }
@@ -328,14 +328,14 @@ func (g *guard) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 }
 
 // operate authorizes and audits an operator action whose response needs no redaction.
-func operate[T any](ctx context.Context, g *guard, method, target string, do func(context.Context) (T, error)) (answer T, err error) {
+func operate[T any](ctx context.Context, g *guard, method, target string, do func(context.Context) (T, error)) (result T, err error) {
 	c, err := g.allow(ctx, method)
 	if err != nil {
-		return answer, err
+		return result, err
 	}
-	answer, err = do(c.all(ctx))
-	g.trail.action(c, target, "", err)
-	return answer, err
+	result, err = do(c.all(ctx))
+	g.audit.action(c, target, "", err)
+	return result, err
 }
 
 func (g *guard) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {

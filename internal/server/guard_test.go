@@ -39,7 +39,7 @@ func TestEveryServiceNamedIsChecked(t *testing.T) {
 
 // TestGuardWithoutTheGate: a page that is open to all gets nothing out of the coordinator.
 func TestGuardWithoutTheGate(t *testing.T) {
-	g := reflect.ValueOf(newGuard(unreachable{}, newTrail(nil)))
+	g := reflect.ValueOf(newGuard(unreachable{}, newAuditLog(nil)))
 	for m := range reflect.TypeFor[Coordinator]().Methods() {
 		if m.Name == "Health" || m.Name == "Cluster" {
 			continue
@@ -175,7 +175,7 @@ func TestAServiceSeesItsOwnBranches(t *testing.T) {
 func TestBadPayloadIsNotQuoted(t *testing.T) {
 	s := newServer(t, unreachable{}, Limits{})
 	for _, payload := range []string{`{"canary":1,"canary":2}`, `{"canary":{"a":nul}}`, `{"canary":"` + "\xff" + `"}`, `"\ud800canary"`} {
-		w := ask(t, s, "POST", "/v1/transactions", operations(`{"service":"a","payload":`+payload+`}`))
+		w := send(t, s, "POST", "/v1/transactions", operations(`{"service":"a","payload":`+payload+`}`))
 		_, overGRPC := compactPayload([]byte(payload), "payload")
 		if w.Code != 400 || overGRPC == nil || strings.Contains(w.Body.String()+overGRPC.Error(), canary) {
 			t.Errorf("%s: %s, %v", payload, w.Body, overGRPC)

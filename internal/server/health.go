@@ -29,7 +29,7 @@ func readyPage(s *Server, _ *method) http.Handler {
 		h := s.health()
 		if !h.Ready {
 			p := problemOf(reason.New(reason.NotReady, "wait until /readyz returns 200", "%s", h.Message))
-			s.refuse(w, r, &p)
+			s.writeError(w, r, &p)
 			return
 		}
 		s.write(w, r, http.StatusOK, healthJSON(&h))
@@ -100,17 +100,17 @@ const watchInterval = 250 * time.Millisecond
 func (g *grpcHealth) Watch(r *healthpb.HealthCheckRequest, stream healthpb.Health_WatchServer) error {
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
-	for told := healthpb.HealthCheckResponse_UNKNOWN; ; {
+	for sent := healthpb.HealthCheckResponse_UNKNOWN; ; {
 		ending := g.s.admission.draining.Load() // read first, so that the last status sent reflects it
 		now := g.status()
 		if !healthServices[r.GetService()] { // keep the stream open, or the client would reconnect at once
 			now = healthpb.HealthCheckResponse_SERVICE_UNKNOWN
 		}
-		if now != told {
+		if now != sent {
 			if err := stream.Send(&healthpb.HealthCheckResponse{Status: now}); err != nil {
 				return err
 			}
-			told = now
+			sent = now
 		}
 		if ending {
 			return status.Error(codes.Unavailable, "shutting down")

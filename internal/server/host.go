@@ -32,15 +32,15 @@ import (
 // request. Requests to other addresses are not checked: the host name proves nothing there, and those
 // addresses are meant for trusted networks.
 type Hosts struct {
-	names []string     // normalized by nameOf; "*.NAME" matches all subdomains, "*" any host
-	hint  string       // included in each rejection
-	log   *slog.Logger // nil means slog.Default()
-	said  atomic.Int64 // when a rejection was last logged, in Unix seconds
+	names    []string     // normalized by canonicalHost; "*.NAME" matches all subdomains, "*" any host
+	hint     string       // included in each rejection
+	log      *slog.Logger // nil means slog.Default()
+	loggedAt atomic.Int64 // when a rejection was last logged, in Unix seconds
 }
 
-// sayHostAgain is the minimum interval in seconds between logged rejections. A proxy may send many requests
+// hostLogInterval is the minimum interval in seconds between logged rejections. A proxy may send many requests
 // per second.
-const sayHostAgain = 60
+const hostLogInterval = 60
 
 // NewHosts returns a Hosts that allows only local names. The hint tells a rejected client what to do.
 func NewHosts(hint string, log *slog.Logger) *Hosts { return &Hosts{hint: hint, log: log} }
@@ -59,16 +59,16 @@ func (h *Hosts) Allow(text string) error {
 		}
 		host = u.Host
 	}
-	name := nameOf(host)
-	if below := strings.TrimPrefix(name, "*."); name != "*" && (below == "" || below[0] == '.' || strings.Contains(below, ",") || !typed.Host(below)) {
+	name := canonicalHost(host)
+	if domain := strings.TrimPrefix(name, "*."); name != "*" && (domain == "" || domain[0] == '.' || strings.Contains(domain, ",") || !typed.Host(domain)) {
 		return fmt.Errorf("%q is not a host: use a host name, *.NAME for all its subdomains, or * for any host", text)
 	}
 	h.names = append(h.names, name)
 	return nil
 }
 
-// nameOf returns the canonical form of a host, without its port.
-func nameOf(host string) string {
+// canonicalHost returns the canonical form of a host, without its port.
+func canonicalHost(host string) string {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
@@ -86,7 +86,7 @@ func nameOf(host string) string {
 var localNames = []string{"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"}
 
 func (h *Hosts) allowed(host string) bool {
-	name := nameOf(host)
+	name := canonicalHost(host)
 	if slices.Contains(localNames, name) || strings.HasSuffix(name, ".localhost") {
 		return true
 	}
@@ -107,7 +107,7 @@ func (h *Hosts) check(local net.Addr, host string) error {
 	if tcp, ok := local.(*net.TCPAddr); !ok || !tcp.IP.IsLoopback() || h.allowed(host) {
 		return nil
 	}
-	if now, last := time.Now().Unix(), h.said.Load(); now-last >= sayHostAgain && h.said.CompareAndSwap(last, now) {
+	if now, last := time.Now().Unix(), h.loggedAt.Load(); now-last >= hostLogInterval && h.loggedAt.CompareAndSwap(last, now) {
 		log := h.log
 		if log == nil {
 			log = slog.Default()
@@ -135,7 +135,7 @@ func (h *Hosts) Guard(next http.Handler) http.Handler {
 		if err != nil { // unreachable: this status always encodes
 			text = []byte(p.err.Message)
 		}
-		head(w, p.code.http, len(text)+1)
+		writeJSONHeader(w, p.code.http, len(text)+1)
 		_, _ = w.Write(append(text, '\n')) // fails only if the client has disconnected
 	})
 }

@@ -66,7 +66,7 @@ const someBody = `{"operations":[{"service":"a","payload":1}]}`
 
 func TestWaitOutlivesTheRequest(t *testing.T) {
 	s := newServer(t, &fake{submit: waiting(nil)}, Limits{})
-	if w := ask(t, s, "POST", "/v1/transactions", someBody, rest.TimeoutHeader, "20ms"); w.Code != 200 || !strings.Contains(w.Body.String(), `"preparing"`) {
+	if w := send(t, s, "POST", "/v1/transactions", someBody, rest.TimeoutHeader, "20ms"); w.Code != 200 || !strings.Contains(w.Body.String(), `"preparing"`) {
 		t.Errorf("REST: %d %s", w.Code, w.Body)
 	}
 	// Over gRPC the client ends its wait by itself: the server's ends before.
@@ -95,7 +95,7 @@ func submitsPreparing(ctx context.Context, t *testing.T, s *Server) {
 
 func TestDefaultDeadline(t *testing.T) {
 	s := newServer(t, &fake{submit: waiting(nil)}, Limits{RequestTimeout: 20 * time.Millisecond})
-	if w := ask(t, s, "POST", "/v1/transactions", someBody); w.Code != 200 || !strings.Contains(w.Body.String(), `"preparing"`) {
+	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != 200 || !strings.Contains(w.Body.String(), `"preparing"`) {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 	submitsPreparing(context.Background(), t, s) // without a deadline of the client's
@@ -151,16 +151,16 @@ func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 	s := newServer(t, &fake{ready: true, submit: waiting(entered)}, Limits{})
 	url, grpcAddr := serve(t, s)
 	c := newClient(t)
-	answers := make(chan string, 2)
+	responseBudget := make(chan string, 2)
 	go func() {
 		r, err := c.Post(url+"/v1/transactions", "application/json", strings.NewReader(someBody))
 		if err != nil {
-			answers <- err.Error()
+			responseBudget <- err.Error()
 			return
 		}
 		body, _ := io.ReadAll(r.Body)
 		_ = r.Body.Close()
-		answers <- string(body)
+		responseBudget <- string(body)
 	}()
 	conn, err := grpc.NewClient(grpcAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -172,7 +172,7 @@ func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 		tx, err := assentv1.NewTransactionServiceClient(conn).SubmitTransaction(ctx, &assentv1.SubmitTransactionRequest{
 			Operations: []*assentv1.Operation{{Service: "a", Payload: []byte("1")}},
 		})
-		answers <- fmt.Sprint(tx.GetState(), err)
+		responseBudget <- fmt.Sprint(tx.GetState(), err)
 	}()
 	<-entered
 	<-entered
@@ -207,7 +207,7 @@ func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 		t.Errorf("Shutdown: %v", err)
 	}
 	for range 2 {
-		if a := <-answers; !strings.Contains(strings.ToLower(a), "preparing") {
+		if a := <-responseBudget; !strings.Contains(strings.ToLower(a), "preparing") {
 			t.Errorf("a waiting request was answered %q", a)
 		}
 	}
@@ -227,13 +227,13 @@ func TestOverload(t *testing.T) {
 	}}
 	s := newServer(t, f, Limits{MaxRequestsInFlight: 1})
 	done := make(chan int)
-	go func() { done <- ask(t, s, "POST", "/v1/transactions", someBody).Code }()
+	go func() { done <- send(t, s, "POST", "/v1/transactions", someBody).Code }()
 	<-entered
-	w := ask(t, s, "POST", "/v1/transactions", someBody)
+	w := send(t, s, "POST", "/v1/transactions", someBody)
 	if e := readError(t, w); w.Code != 429 || e.Details[0].Reason != "OVERLOADED" || w.Header().Get("Retry-After") == "" {
 		t.Errorf("a further submission: %d %s", w.Code, w.Body)
 	}
-	if w := ask(t, s, "GET", "/v1/transactions/"+someID, ""); w.Code != 200 {
+	if w := send(t, s, "GET", "/v1/transactions/"+someID, ""); w.Code != 200 {
 		t.Errorf("a question while submissions are refused: %d %s", w.Code, w.Body)
 	}
 	close(release)
@@ -241,17 +241,17 @@ func TestOverload(t *testing.T) {
 		t.Errorf("the first: %d", code)
 	}
 	go func() { <-entered }()
-	if w := ask(t, s, "POST", "/v1/transactions", someBody); w.Code != 200 {
+	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != 200 {
 		t.Errorf("a later one: %d %s", w.Code, w.Body)
 	}
 }
 
 func TestBytesInFlightAreBounded(t *testing.T) {
 	s := newServer(t, &fake{}, Limits{MaxRequestBytesInFlight: int64(len(someBody)) - 1})
-	if w := ask(t, s, "POST", "/v1/transactions", someBody); w.Code != 429 {
+	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != 429 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	for _, kind := range []work{submission, step, query} { // others hold what may be held, and an eighth
+	for _, kind := range []workClass{submission, step, query} { // others hold what may be held, and an eighth
 		for _, bytes := range []int64{1, smallBytes + 1} {
 			s.admission.bytes.Store(s.limits.MaxRequestBytesInFlight * 9 / 8)
 			leave, err := s.admission.enter(kind, bytes)
@@ -265,7 +265,7 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 		}
 	}
 	begun := fmt.Sprintf(`{"step":1,"operations":[{"service":"a","payload":%q}]}`, strings.Repeat("x", 2*smallBytes))
-	if w := ask(t, s, "POST", "/v1/transactions/"+someID+"/operations", begun); w.Code != 429 {
+	if w := send(t, s, "POST", "/v1/transactions/"+someID+"/operations", begun); w.Code != 429 {
 		t.Errorf("a large step: %d %s", w.Code, w.Body)
 	}
 	if held := s.admission.bytes.Load(); held != 0 {
@@ -295,7 +295,7 @@ func TestErrorsOfTheCoordinator(t *testing.T) {
 		{"anything else", io.ErrUnexpectedEOF, 500, "INTERNAL", ""},
 	} {
 		f := &fake{submit: func(context.Context, wire.Submission) (wire.Transaction, error) { return wire.Transaction{}, c.err }}
-		w := ask(t, newServer(t, f, Limits{}), "POST", "/v1/transactions", someBody)
+		w := send(t, newServer(t, f, Limits{}), "POST", "/v1/transactions", someBody)
 		if e := readError(t, w); w.Code != c.status || e.Details[0].Reason != c.reason || w.Header().Get("Retry-After") != c.retryAfter {
 			t.Errorf("%s: %d, Retry-After %q, %s", c.name, w.Code, w.Header().Get("Retry-After"), w.Body)
 		}
@@ -311,7 +311,7 @@ func TestOddBytesCostNoAnswer(t *testing.T) {
 	}}}
 	f := &fake{submit: func(context.Context, wire.Submission) (wire.Transaction, error) { return odd, nil }}
 	s := newServer(t, f, Limits{})
-	if w := ask(t, s, "POST", "/v1/transactions", someBody); w.Code != 200 || !strings.Contains(w.Body.String(), `{"x":1,"x":2}`) || w.Header().Get("X-Content-Type-Options") != "nosniff" {
+	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != 200 || !strings.Contains(w.Body.String(), `{"x":1,"x":2}`) || w.Header().Get("X-Content-Type-Options") != "nosniff" {
 		t.Errorf("REST: %d %s", w.Code, w.Body)
 	}
 	if _, err := assentv1.NewTransactionServiceClient(dial(t, s)).SubmitTransaction(testContext(t), &assentv1.SubmitTransactionRequest{
@@ -323,8 +323,8 @@ func TestOddBytesCostNoAnswer(t *testing.T) {
 
 func TestMetrics(t *testing.T) {
 	s := newServer(t, &fake{}, Limits{})
-	ask(t, s, "POST", "/v1/transactions", someBody)
-	ask(t, s, "POST", "/v1/transactions", `{}`)
+	send(t, s, "POST", "/v1/transactions", someBody)
+	send(t, s, "POST", "/v1/transactions", `{}`)
 	r := httptest.NewRequest("GET", "/metrics", nil)
 	w := httptest.NewRecorder()
 	s.Handler().ServeHTTP(w, r)

@@ -92,9 +92,9 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-func fill[T comparable](field *T, preset T) {
+func fill[T comparable](field *T, fallback T) {
 	var zero T
 	if *field == zero {
-		*field = preset
+		*field = fallback
 	}
 }

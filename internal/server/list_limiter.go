@@ -7,33 +7,33 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// pagesAtOnce limits how many list pages are assembled concurrently. Other nodes send the entries of the
+// maxConcurrentLists limits how many list pages are assembled concurrently. Other nodes send the entries of the
 // shards that they lead in one piece and hold them in memory until then. With results, that can be tens of
 // megabytes per page.
-const pagesAtOnce = 2
+const maxConcurrentLists = 2
 
-// inTurn is a Coordinator that queues list requests, so that at most pagesAtOnce run concurrently.
-type inTurn struct {
+// listLimiter is a Coordinator that queues list requests, so that at most maxConcurrentLists run concurrently.
+type listLimiter struct {
 	Coordinator
-	turns chan struct{}
+	slots chan struct{}
 }
 
-func newInTurn(c Coordinator) *inTurn {
-	return &inTurn{Coordinator: c, turns: make(chan struct{}, pagesAtOnce)}
+func newListLimiter(c Coordinator) *listLimiter {
+	return &listLimiter{Coordinator: c, slots: make(chan struct{}, maxConcurrentLists)}
 }
 
-func (p *inTurn) turn(ctx context.Context) (leave func(), err error) {
+func (p *listLimiter) acquire(ctx context.Context) (leave func(), err error) {
 	select {
-	case p.turns <- struct{}{}:
-		return func() { <-p.turns }, nil
+	case p.slots <- struct{}{}:
+		return func() { <-p.slots }, nil
 	case <-ctx.Done():
 		return nil, reason.New(reason.Overloaded, "try again later", "too many list requests are in progress")
 	}
 }
 
 // Transactions implements Coordinator.
-func (p *inTurn) Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
-	leave, err := p.turn(ctx)
+func (p *listLimiter) Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+	leave, err := p.acquire(ctx)
 	if err != nil {
 		return wire.TransactionPage{}, err
 	}
@@ -42,8 +42,8 @@ func (p *inTurn) Transactions(ctx context.Context, q wire.ListQuery) (wire.Trans
 }
 
 // Locks implements Coordinator.
-func (p *inTurn) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error) {
-	leave, err := p.turn(ctx)
+func (p *listLimiter) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error) {
+	leave, err := p.acquire(ctx)
 	if err != nil {
 		return wire.LockPage{}, err
 	}

@@ -20,7 +20,7 @@ func TestPagesTakeTurns(t *testing.T) {
 	}, locks: func(wire.LockQuery) wire.LockPage { return wire.LockPage{} }}, Limits{})
 	url, _ := serve(t, s)
 	var readers sync.WaitGroup
-	for range pagesAtOnce {
+	for range maxConcurrentLists {
 		readers.Go(func() {
 			if code, body := get(t, url+"/v1/transactions"); code != http.StatusOK {
 				t.Errorf("whose turn it is: %d %s", code, body)

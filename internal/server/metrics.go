@@ -14,12 +14,12 @@ import (
 type meters struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
-	refused  func(reason.Code)
+	onReject func(reason.Code)
 }
 
-func newMeters(reg prometheus.Registerer, refused func(reason.Code), s *Server) (*meters, error) {
+func newMeters(reg prometheus.Registerer, onReject func(reason.Code), s *Server) (*meters, error) {
 	m := &meters{
-		refused: refused,
+		onReject: onReject,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "assent_api_requests_total", Help: "Requests completed, by protocol, method and code (OK or a reason).",
 		}, []string{"protocol", "method", "code"}),
@@ -36,15 +36,15 @@ func newMeters(reg prometheus.Registerer, refused func(reason.Code), s *Server) 
 	}, func() float64 { return float64(s.admission.bytes.Load()) })
 	unread := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_api_answer_bytes_in_flight", Help: "Bytes in large responses that clients have not read yet.",
-	}, func() float64 { return float64(s.answers.read.Load() + s.answers.told.Load()) })
+	}, func() float64 { return float64(s.responses.readBytes.Load() + s.responses.writeBytes.Load()) })
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_api_connections", Help: "Open client connections.",
 	}, func() float64 { return float64(s.connections.Open()) })
-	places := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	connectionLimit := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_api_connections_limit", Help: "Maximum number of client connections.",
 	}, func() float64 { return float64(s.connections.Max()) })
 	var errs []error
-	for _, c := range []prometheus.Collector{m.requests, m.seconds, inFlight, held, unread, connections, places} {
+	for _, c := range []prometheus.Collector{m.requests, m.seconds, inFlight, held, unread, connections, connectionLimit} {
 		errs = append(errs, reg.Register(c))
 	}
 	return m, errors.Join(errs...)
@@ -55,12 +55,12 @@ type meter struct {
 	requests *prometheus.CounterVec
 	ok       prometheus.Counter
 	seconds  prometheus.Observer
-	refused  func(reason.Code)
+	onReject func(reason.Code)
 }
 
 func (m *meters) of(protocol, method string) *meter {
 	requests := m.requests.MustCurryWith(prometheus.Labels{"protocol": protocol, "method": method})
-	return &meter{requests: requests, ok: requests.WithLabelValues("OK"), seconds: m.seconds.WithLabelValues(protocol, method), refused: m.refused}
+	return &meter{requests: requests, ok: requests.WithLabelValues("OK"), seconds: m.seconds.WithLabelValues(protocol, method), onReject: m.onReject}
 }
 
 func (m *meter) done(since time.Time, p *problem) {
@@ -74,7 +74,7 @@ func (m *meter) done(since time.Time, p *problem) {
 		code = reason.Internal
 	}
 	m.requests.WithLabelValues(string(code)).Inc()
-	if m.refused != nil {
-		m.refused(code)
+	if m.onReject != nil {
+		m.onReject(code)
 	}
 }

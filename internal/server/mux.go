@@ -42,7 +42,7 @@ func (s *Server) newMux() http.Handler {
 
 func (s *Server) noSuchPath(w http.ResponseWriter, r *http.Request) {
 	p := problemOf(reason.New(reason.NotFound, "the API is under /v1; docs/reference/api.md lists its paths", "no such path: %.200s", r.URL.Path))
-	s.refuse(w, r, &p)
+	s.writeError(w, r, &p)
 }
 
 // resource holds the handlers of one pattern, by custom verb and HTTP method. A custom verb follows the last
@@ -97,5 +97,5 @@ func (s *Server) serveResource(rs *resource, w http.ResponseWriter, r *http.Requ
 	allow := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", allow)
 	p := problemOf(reason.New(reason.MethodNotAllowed, "use "+allow, "method %s is not allowed for %.200s", r.Method, r.URL.Path))
-	s.refuse(w, r, &p)
+	s.writeError(w, r, &p)
 }

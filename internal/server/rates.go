@@ -12,9 +12,9 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 )
 
-// maxRemembered limits the identities whose rates and logins are tracked. A JWT issuer can create any number
-// of identities.
-const maxRemembered = 10_000
+// maxTrackedIdentities limits the identities whose rates and logins are tracked. A JWT issuer can create any
+// number of identities.
+const maxTrackedIdentities = 10_000
 
 // rates limits how fast each identity begins transactions.
 type rates struct {
@@ -26,7 +26,7 @@ type rates struct {
 }
 
 func newRates(perSecond float64, burst int) *rates {
-	buckets, _ := simplelru.NewLRU[string, *rate.Limiter](maxRemembered, nil) // fails only if size <= 0
+	buckets, _ := simplelru.NewLRU[string, *rate.Limiter](maxTrackedIdentities, nil) // fails only if size <= 0
 	return &rates{perSecond: perSecond, burst: cmp.Or(burst, int(math.Ceil(perSecond))), buckets: buckets}
 }
 

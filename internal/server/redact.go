@@ -21,8 +21,8 @@ func (c *caller) owns(t *wire.Transaction) bool {
 
 func (c *caller) seesData(t *wire.Transaction) bool { return c.Has(access.ReadData) || c.owns(t) }
 
-// ownWords lists the abort reasons whose messages never quote a participant.
-var ownWords = []reason.Code{reason.LockTimeout, reason.ClientRollback, reason.Deadlock, reason.Wounded, reason.IdleTimeout, reason.TooManyWaiters}
+// coordinatorAborts lists the abort reasons whose messages never quote a participant.
+var coordinatorAborts = []reason.Code{reason.LockTimeout, reason.ClientRollback, reason.Deadlock, reason.Wounded, reason.IdleTimeout, reason.TooManyWaiters}
 
 // redacted returns the transaction as the caller may see it. It does not modify the shared data that t
 // points to.
@@ -34,7 +34,7 @@ func (c *caller) redacted(t wire.Transaction) wire.Transaction {
 		return t
 	}
 	t = withoutData(t)
-	if a := t.Abort; a != nil && !slices.Contains(ownWords, a.Reason) {
+	if a := t.Abort; a != nil && !slices.Contains(coordinatorAborts, a.Reason) {
 		t.Abort = &wire.Abort{Reason: a.Reason, Service: a.Service, Message: wire.Cause(a.Message), Retry: a.Retry}
 	}
 	return t
@@ -55,7 +55,7 @@ func withoutOtherIDs(t wire.Transaction) wire.Transaction {
 	if w := t.WaitsFor; w != nil {
 		t.WaitsFor = &wire.LockWait{Key: w.Key, Mode: w.Mode}
 	}
-	if t.Abort == nil || !slices.Contains(ownWords, t.Abort.Reason) {
+	if t.Abort == nil || !slices.Contains(coordinatorAborts, t.Abort.Reason) {
 		return t
 	}
 	ids := namedID

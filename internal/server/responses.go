@@ -21,106 +21,106 @@ import (
 	"github.com/assent-tx/assent/internal/server/rest"
 )
 
-// largeAnswerBytes is the size above which a response counts against the memory limit. Smaller responses
+// largeResponseBytes is the size above which a response counts against the memory limit. Smaller responses
 // are sent immediately, even while other clients read slowly.
-const largeAnswerBytes = 64 << 10
+const largeResponseBytes = 64 << 10
 
-// pieceBytes is the chunk size in which a large response is written. A client that does not read one chunk
+// chunkBytes is the chunk size in which a large response is written. A client that does not read one chunk
 // within the write timeout is disconnected.
-const pieceBytes = 64 << 10
+const chunkBytes = 64 << 10
 
-// answers limits the memory held by large responses that clients have not read yet, across both protocols.
+// responseBudget limits the memory held by large responses that clients have not read yet, across both protocols.
 //
 // A read request waits for capacity and holds no response while it waits. A request that changed state
 // never waits and is never rejected for lack of capacity. Its response draws on a separate budget of the
 // same size, and is sent without results if that budget is exhausted.
-type answers struct {
-	limit int64
-	room  *semaphore.Weighted
-	read  atomic.Int64 // bytes held by responses to reads
-	told  atomic.Int64 // bytes held by responses to writes
+type responseBudget struct {
+	limit        int64
+	readCapacity *semaphore.Weighted
+	readBytes    atomic.Int64 // bytes held by responses to reads
+	writeBytes   atomic.Int64 // bytes held by responses to writes
 }
 
-func newAnswers(limit int64) *answers {
-	return &answers{limit: limit, room: semaphore.NewWeighted(limit)}
+func newResponseBudget(limit int64) *responseBudget {
+	return &responseBudget{limit: limit, readCapacity: semaphore.NewWeighted(limit)}
 }
 
-// placed is a large response together with its memory reservation. free releases the reservation, and may
-// be called more than once.
-type placed struct {
-	answer any
-	free   func()
+// reservedResponse is a large response together with its memory reservation. free releases the reservation,
+// and may be called more than once.
+type reservedResponse struct {
+	response any
+	free     func()
 }
 
-// bound builds a response. If it is large, bound reserves memory for it and returns it as a *placed.
-func (a *answers) bound(ctx context.Context, reads bool, build func() (any, error)) (any, error) {
-	answer, err := build()
+// build creates a response. If it is large, build reserves memory for it and returns a *reservedResponse.
+func (a *responseBudget) build(ctx context.Context, reads bool, create func() (any, error)) (any, error) {
+	response, err := create()
 	if err != nil {
 		return nil, err
 	}
-	size := min(sizeOf(answer), a.limit)
+	size := min(sizeOf(response), a.limit)
 	switch {
-	case size <= largeAnswerBytes:
-		return answer, nil
+	case size <= largeResponseBytes:
+		return response, nil
 	case !reads:
-		if a.told.Add(size) > a.limit {
-			a.told.Add(-size)
-			return answer, withoutResults(answer)
+		if a.writeBytes.Add(size) > a.limit {
+			a.writeBytes.Add(-size)
+			return response, withoutResults(response)
 		}
-		return &placed{answer, sync.OnceFunc(func() { a.told.Add(-size) })}, nil
-	case !a.room.TryAcquire(size): // discard the response, wait, and build it again
+		return &reservedResponse{response, sync.OnceFunc(func() { a.writeBytes.Add(-size) })}, nil
+	case !a.readCapacity.TryAcquire(size): // discard the response, wait, and build it again
 		if err := a.wait(ctx, size); err != nil {
 			return nil, err
 		}
-		if answer, err = build(); err != nil {
-			a.room.Release(size)
+		if response, err = create(); err != nil {
+			a.readCapacity.Release(size)
 			return nil, err
 		}
 	}
-	a.read.Add(size)
-	return &placed{answer, sync.OnceFunc(func() {
-		a.read.Add(-size)
-		a.room.Release(size)
+	a.readBytes.Add(size)
+	return &reservedResponse{response, sync.OnceFunc(func() {
+		a.readBytes.Add(-size)
+		a.readCapacity.Release(size)
 	})}, nil
 }
 
 // wait reserves size bytes. It waits for at most half of the request's remaining time, which leaves time
 // to build the response.
-func (a *answers) wait(ctx context.Context, size int64) error {
-	turn := ctx
+func (a *responseBudget) wait(ctx context.Context, size int64) error {
+	waitCtx := ctx
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		turn, cancel = context.WithTimeout(ctx, time.Until(end)/2)
+		waitCtx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		defer cancel()
 	}
-	err := a.room.Acquire(turn, size)
+	err := a.readCapacity.Acquire(waitCtx, size)
 	if err != nil && ctx.Err() == nil {
-		return reason.New(reason.Overloaded, "try again later, or request less: a smaller page_size, one service or state", "responses that other clients have not read yet hold %d bytes", a.read.Load())
+		return reason.New(reason.Overloaded, "try again later, or request less: a smaller page_size, one service or state", "responses that other clients have not read yet hold %d bytes", a.readBytes.Load())
 	}
 	return err
 }
 
 // withoutResults shrinks the response to a write by omitting results. The response to a step is useless
 // without them, so it returns an error that asks the client to retry.
-func withoutResults(answer any) error {
-	switch a := answer.(type) {
+func withoutResults(response any) error {
+	switch a := response.(type) {
 	case *rest.Transaction:
 		omitResults(a)
 	case *assentv1.Transaction:
-		fitTransaction(a, largeAnswerBytes)
+		fitTransaction(a, largeResponseBytes)
 	case *rest.Retried:
 		omitResults(a.Transaction)
 	case *assentv1.RetryBranchResponse:
-		fitTransaction(a.GetTransaction(), largeAnswerBytes)
+		fitTransaction(a.GetTransaction(), largeResponseBytes)
 	case *rest.EnlistAnswer, *assentv1.EnlistOperationsResponse:
 		return reason.New(reason.OutcomeUnknown, "retry the same step: it is not executed twice, and its results are returned", "the step was accepted, but no memory is available for its results now")
 	}
 	return nil
 }
 
-// detail reserves memory for the transaction attached to an error. If none is available, it marks the
+// reserveDetail reserves memory for the transaction attached to an error. If none is available, it marks the
 // transaction to be sent without results.
-func (a *answers) detail(p *problem) (free func()) {
+func (a *responseBudget) reserveDetail(p *problem) (free func()) {
 	if p.txn == nil {
 		return func() {}
 	}
@@ -134,15 +134,15 @@ func (a *answers) detail(p *problem) (free func()) {
 			}
 		}
 	}
-	if size <= largeAnswerBytes {
+	if size <= largeResponseBytes {
 		return func() {}
 	}
-	if a.told.Add(int64(size)) > a.limit {
-		a.told.Add(-int64(size))
+	if a.writeBytes.Add(int64(size)) > a.limit {
+		a.writeBytes.Add(-int64(size))
 		p.brief = true
 		return func() {}
 	}
-	return func() { a.told.Add(-int64(size)) }
+	return func() { a.writeBytes.Add(-int64(size)) }
 }
 
 func omitResults(t *rest.Transaction) {
@@ -153,22 +153,22 @@ func omitResults(t *rest.Transaction) {
 	}
 }
 
-// pieces buffers the JSON of a large response in chunks, so that it grows without being copied.
-type pieces struct {
+// chunkBuffer buffers the JSON of a large response in chunks, so that it grows without being copied.
+type chunkBuffer struct {
 	list [][]byte
 	size int
 }
 
-func (p *pieces) Write(b []byte) (int, error) {
+func (p *chunkBuffer) Write(b []byte) (int, error) {
 	written := len(b)
 	p.size += written
 	for len(b) > 0 {
 		last := len(p.list) - 1
-		if last < 0 || len(p.list[last]) == pieceBytes {
-			p.list = append(p.list, make([]byte, 0, pieceBytes))
+		if last < 0 || len(p.list[last]) == chunkBytes {
+			p.list = append(p.list, make([]byte, 0, chunkBytes))
 			last++
 		}
-		n := min(len(b), pieceBytes-len(p.list[last]))
+		n := min(len(b), chunkBytes-len(p.list[last]))
 		p.list[last] = append(p.list[last], b[:n]...)
 		b = b[n:]
 	}
@@ -176,22 +176,22 @@ func (p *pieces) Write(b []byte) (int, error) {
 }
 
 // writeLarge writes a large REST response in chunks.
-func (s *Server) writeLarge(w http.ResponseWriter, r *http.Request, large *placed) {
+func (s *Server) writeLarge(w http.ResponseWriter, r *http.Request, large *reservedResponse) {
 	defer large.free()
-	var p pieces
-	err := rest.EncodeTo(&p, large.answer)
+	var p chunkBuffer
+	err := rest.EncodeTo(&p, large.response)
 	if err == nil {
 		_, err = p.Write([]byte{'\n'})
 	}
 	if err != nil {
-		s.write(w, r, http.StatusOK, large.answer) // reports the encoding error
+		s.write(w, r, http.StatusOK, large.response) // reports the encoding error
 		return
 	}
-	large.answer = nil
-	head(w, http.StatusOK, p.size)
+	large.response = nil
+	writeJSONHeader(w, http.StatusOK, p.size)
 	to := &pacedWriter{w, s.limits.WriteTimeout}
-	for i, piece := range p.list {
-		if _, err := to.Write(piece); err != nil {
+	for i, chunk := range p.list {
+		if _, err := to.Write(chunk); err != nil {
 			return // the client has disconnected or timed out
 		}
 		p.list[i] = nil
@@ -206,9 +206,9 @@ type pacedWriter struct {
 
 func (p *pacedWriter) Write(b []byte) (n int, err error) {
 	control := http.NewResponseController(p.ResponseWriter)
-	for piece := range slices.Chunk(b, pieceBytes) {
+	for chunk := range slices.Chunk(b, chunkBytes) {
 		_ = control.SetWriteDeadline(time.Now().Add(p.timeout)) // not supported by every ResponseWriter
-		written, err := p.ResponseWriter.Write(piece)
+		written, err := p.ResponseWriter.Write(chunk)
 		if n += written; err != nil {
 			return n, err
 		}
@@ -240,30 +240,30 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		m.free()
 		return nil, fmt.Errorf("encode response: %w", err)
 	}
-	s := newSending(m.free, m.conn, m.timeout)
+	s := newTransmission(m.free, m.conn, m.timeout)
 	var out mem.BufferSlice
 	for len(data) > 0 {
 		n := len(data)
-		if n >= 2*pieceBytes { // gRPC does not return small buffers to their pool, so avoid a short last chunk
-			n = pieceBytes
+		if n >= 2*chunkBytes { // gRPC does not return small buffers to their pool, so avoid a short last chunk
+			n = chunkBytes
 		}
-		piece := data[:n:n]
-		out, data = append(out, mem.NewBuffer(&piece, s)), data[n:]
+		chunk := data[:n:n]
+		out, data = append(out, mem.NewBuffer(&chunk, s)), data[n:]
 	}
 	s.left.Add(int64(len(out)))
 	return out, nil
 }
 
-// sending tracks the transmission of one message. It implements mem.BufferPool only to be notified when
+// transmission tracks the transmission of one message. It implements mem.BufferPool only to be notified when
 // gRPC releases a chunk, and pools nothing.
-type sending struct {
+type transmission struct {
 	left   atomic.Int64 // chunks not yet released
 	sent   atomic.Int64 // chunks released
 	finish func()
 }
 
-func newSending(free func(), conn *listen.Conn, timeout time.Duration) *sending {
-	s := &sending{finish: free}
+func newTransmission(free func(), conn *listen.Conn, timeout time.Duration) *transmission {
+	s := &transmission{finish: free}
 	if conn != nil {
 		broken := conn.AfterClose(free) // a closed connection does not release its unsent chunks
 		s.finish = func() {
@@ -276,7 +276,7 @@ func newSending(free func(), conn *listen.Conn, timeout time.Duration) *sending 
 }
 
 // watch closes the connection if the client reads no chunk within timeout.
-func (s *sending) watch(conn *listen.Conn, timeout time.Duration, before int64) {
+func (s *transmission) watch(conn *listen.Conn, timeout time.Duration, before int64) {
 	time.AfterFunc(timeout, func() {
 		switch now := s.sent.Load(); {
 		case s.left.Load() == 0:
@@ -289,13 +289,13 @@ func (s *sending) watch(conn *listen.Conn, timeout time.Duration, before int64) 
 }
 
 // Get implements mem.BufferPool.
-func (s *sending) Get(n int) *[]byte {
+func (s *transmission) Get(n int) *[]byte {
 	b := make([]byte, n)
 	return &b
 }
 
 // Put implements mem.BufferPool. It is called when a chunk has been sent or discarded.
-func (s *sending) Put(*[]byte) {
+func (s *transmission) Put(*[]byte) {
 	s.sent.Add(1)
 	if s.left.Add(-1) == 0 {
 		s.finish()

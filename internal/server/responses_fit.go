@@ -7,27 +7,27 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// maxAnswerBytes is the default limit on the size of a message that a gRPC client receives. A larger
+// maxMessageBytes is the default limit on the size of a message that a gRPC client receives. A larger
 // response fails at the client, where a committed transaction would then appear to be rejected.
-const maxAnswerBytes = 4 << 20
+const maxMessageBytes = 4 << 20
 
-// fit shrinks a gRPC response to maxAnswerBytes. It omits a transaction's results, and truncates a list so
+// fit shrinks a gRPC response to maxMessageBytes. It omits a transaction's results, and truncates a list so
 // that it continues on the next page.
-func fit(answer any) {
-	message, ok := answer.(proto.Message)
-	if !ok || proto.Size(message) <= maxAnswerBytes {
+func fit(response any) {
+	message, ok := response.(proto.Message)
+	if !ok || proto.Size(message) <= maxMessageBytes {
 		return
 	}
 	switch m := message.(type) {
 	case *assentv1.Transaction:
-		fitTransaction(m, maxAnswerBytes)
+		fitTransaction(m, maxMessageBytes)
 	case *assentv1.EnlistOperationsResponse:
 		fitStep(m)
 	case *assentv1.RetryBranchResponse:
-		fitTransaction(m.GetTransaction(), maxAnswerBytes-maxFrameBytes-len(m.GetError()))
+		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes-len(m.GetError()))
 	case *assentv1.ListTransactionsResponse:
 		for _, t := range m.GetTransactions() {
-			fitTransaction(t, maxAnswerBytes-2*maxFrameBytes)
+			fitTransaction(t, maxMessageBytes-2*maxFrameBytes)
 		}
 		if n := fitting(m.GetTransactions(), 0); n < len(m.GetTransactions()) {
 			m.Transactions = m.GetTransactions()[:n]
@@ -60,7 +60,7 @@ func fitting[M proto.Message](list []M, others int) int {
 	const perElement = 6 // tag and length
 	size := others + maxFrameBytes
 	for i, m := range list {
-		if size += proto.Size(m) + perElement; size > maxAnswerBytes {
+		if size += proto.Size(m) + perElement; size > maxMessageBytes {
 			return i
 		}
 	}
@@ -110,8 +110,8 @@ func takeData(b *assentv1.Branch) *assentv1.Branch {
 // or none, because each belongs to the operation at its index.
 func fitStep(m *assentv1.EnlistOperationsResponse) {
 	step := proto.Size(&assentv1.EnlistOperationsResponse{Results: m.GetResults()})
-	fitTransaction(m.GetTransaction(), max(maxAnswerBytes-maxFrameBytes-step, maxAnswerBytes/4))
-	if proto.Size(m) > maxAnswerBytes {
+	fitTransaction(m.GetTransaction(), max(maxMessageBytes-maxFrameBytes-step, maxMessageBytes/4))
+	if proto.Size(m) > maxMessageBytes {
 		m.Results, m.ResultsOmitted = nil, true
 	}
 }

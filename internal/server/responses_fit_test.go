@@ -201,13 +201,13 @@ func TestErrorsFitIntoTheHeader(t *testing.T) {
 		e.Details = map[string]string{"field": strings.Repeat("f", 1000)}
 		f.rollback = func(context.Context, string) (wire.Transaction, error) { return c.txn, e }
 		_, err := client.RollbackTransaction(testContext(t), &assentv1.RollbackTransactionRequest{Id: someID})
-		told := status.Convert(err)
-		if told.Code() != codes.FailedPrecondition || !strings.HasPrefix(c.message, strings.TrimSuffix(told.Message(), "…")) || told.Message() == "" {
+		errorBody := status.Convert(err)
+		if errorBody.Code() != codes.FailedPrecondition || !strings.HasPrefix(c.message, strings.TrimSuffix(errorBody.Message(), "…")) || errorBody.Message() == "" {
 			t.Errorf("%s: %.200v", name, err)
 		}
 		var info *errdetails.ErrorInfo
 		var txn *assentv1.Transaction
-		for _, d := range told.Details() {
+		for _, d := range errorBody.Details() {
 			switch d := d.(type) {
 			case *errdetails.ErrorInfo:
 				info = d

@@ -8,8 +8,8 @@ import (
 )
 
 // sizeOf estimates the encoded size of a response. It returns 0 for types that are never large.
-func sizeOf(answer any) int64 {
-	switch a := answer.(type) {
+func sizeOf(response any) int64 {
+	switch a := response.(type) {
 	case proto.Message:
 		return int64(proto.Size(a))
 	case *rest.Transaction:

@@ -81,7 +81,7 @@ func TestSlowReaders(t *testing.T) {
 	s := newServer(t, f, Limits{MaxAnswerBytesInFlight: 20 * mib, WriteTimeout: time.Hour})
 	url, address := serve(t, s)
 	slow := []net.Conn{stuck(t, url), stuck(t, url)}
-	until(t, "two answers are under way", func() bool { return s.answers.read.Load() > 18*mib })
+	until(t, "two answers are under way", func() bool { return s.responses.readBytes.Load() > 18*mib })
 
 	code, body := get(t, url+"/v1/transactions", rest.TimeoutHeader, "4s")
 	if code != http.StatusTooManyRequests || !strings.Contains(body, "OVERLOADED") || !strings.Contains(body, "page_size") {
@@ -90,7 +90,7 @@ func TestSlowReaders(t *testing.T) {
 	if code, _ := get(t, url+"/v1/transactions/"+someID); code != http.StatusOK {
 		t.Errorf("a small answer: %d", code)
 	}
-	if held := s.answers.read.Load(); held > 20*mib {
+	if held := s.responses.readBytes.Load(); held > 20*mib {
 		t.Errorf("%d bytes are held", held)
 	}
 
@@ -106,7 +106,7 @@ func TestSlowReaders(t *testing.T) {
 		t.Errorf("whose turn it is: %s", got)
 	}
 	_ = slow[1].Close()
-	until(t, "all places are free", func() bool { return s.answers.read.Load() == 0 })
+	until(t, "all places are free", func() bool { return s.responses.readBytes.Load() == 0 })
 
 	// The same over gRPC, whose answers are sent after the handler has returned.
 	f.list = func(wire.ListQuery) wire.TransactionPage {
@@ -127,7 +127,7 @@ func TestSlowReaders(t *testing.T) {
 	for range calls {
 		go func() { ended <- list(ctx, conn) }()
 	}
-	until(t, "there is no place for another answer", func() bool { return s.answers.read.Load() > 18*mib })
+	until(t, "there is no place for another answer", func() bool { return s.responses.readBytes.Load() > 18*mib })
 	soon, stop := context.WithTimeout(ctx, 4*time.Second)
 	defer stop()
 	open := make(chan struct{})
@@ -141,7 +141,7 @@ func TestSlowReaders(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	until(t, "all places are free", func() bool { return s.answers.read.Load() == 0 })
+	until(t, "all places are free", func() bool { return s.responses.readBytes.Load() == 0 })
 }
 
 // dialSlowly connects a client that reads only once the gate is open.
@@ -191,8 +191,8 @@ func TestStuckReadersAreCutOff(t *testing.T) {
 			_, _ = assentv1.NewTransactionServiceClient(conn).ListTransactions(t.Context(), &assentv1.ListTransactionsRequest{})
 		}()
 	}
-	until(t, "answers are under way", func() bool { return s.answers.read.Load() > 0 })
-	until(t, "all are cut off", func() bool { return s.answers.read.Load() == 0 })
+	until(t, "answers are under way", func() bool { return s.responses.readBytes.Load() > 0 })
+	until(t, "all are cut off", func() bool { return s.responses.readBytes.Load() == 0 })
 }
 
 // What has been done is never told as refused: its answer does without results, or says that
@@ -202,14 +202,14 @@ func TestChangesAreNotRefusedForTheirAnswer(t *testing.T) {
 	f.step.StepResults = [][]byte{[]byte("1")}
 	f.submit = func(context.Context, wire.Submission) (wire.Transaction, error) { return returned(someID, 2*mib), nil }
 	s := newServer(t, f, Limits{MaxAnswerBytesInFlight: mib})
-	if w := ask(t, s, "POST", "/v1/transactions", someBody); w.Code != http.StatusOK || w.Body.Len() < 2*mib {
+	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != http.StatusOK || w.Body.Len() < 2*mib {
 		t.Errorf("alone: %d, %d bytes", w.Code, w.Body.Len())
 	}
-	s.answers.told.Add(mib) // others hold that
-	if w := ask(t, s, "POST", "/v1/transactions", someBody); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"results_omitted":true`) || w.Body.Len() > 1000 {
+	s.responses.writeBytes.Add(mib) // others hold that
+	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"results_omitted":true`) || w.Body.Len() > 1000 {
 		t.Errorf("REST: %d, %d bytes, %.300s", w.Code, w.Body.Len(), w.Body)
 	}
-	w := ask(t, s, "POST", "/v1/transactions/"+someID+"/operations", `{"step":1,"operations":[{"service":"a","payload":1,"when":"now"}]}`)
+	w := send(t, s, "POST", "/v1/transactions/"+someID+"/operations", `{"step":1,"operations":[{"service":"a","payload":1,"when":"now"}]}`)
 	if w.Code != http.StatusGatewayTimeout || !strings.Contains(w.Body.String(), "retry the same step") {
 		t.Errorf("a step: %d %.300s", w.Code, w.Body)
 	}

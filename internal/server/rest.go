@@ -29,23 +29,23 @@ func (s *Server) handler(m *method) http.Handler {
 	meter := s.meters.of("rest", m.name)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		begin := time.Now()
-		answer, err := s.answer(m, w, r)
+		response, err := s.process(m, w, r)
 		if err != nil {
 			p := problemOf(err)
 			if p.err.Code == reason.RequestTooLarge {
-				s.refuseUpload(w, r, &p)
+				s.rejectUpload(w, r, &p)
 			} else {
-				s.refuse(w, r, &p)
+				s.writeError(w, r, &p)
 			}
 			meter.done(begin, &p)
 			return
 		}
-		s.write(w, r, http.StatusOK, answer)
+		s.write(w, r, http.StatusOK, response)
 		meter.done(begin, nil)
 	})
 }
 
-func (s *Server) answer(m *method, w http.ResponseWriter, r *http.Request) (any, error) {
+func (s *Server) process(m *method, w http.ResponseWriter, r *http.Request) (any, error) {
 	req, leave, err := s.receive(m, r)
 	if err != nil {
 		return nil, err
@@ -63,11 +63,11 @@ func (s *Server) answer(m *method, w http.ResponseWriter, r *http.Request) (any,
 	ctx, cancel := s.limits.deadline(r.Context(), req.wait)
 	defer cancel()
 	ctx, forwarding := wire.WithForwarding(ctx)
-	answer, err := s.answers.bound(ctx, m.reads(), func() (any, error) { return m.serve(s, ctx, req) })
+	response, err := s.responses.build(ctx, m.reads(), func() (any, error) { return m.serve(s, ctx, req) })
 	if to := forwarding.To(); to != "" {
 		w.Header()[rest.ForwardedHeader] = []string{to}
 	}
-	return answer, err
+	return response, err
 }
 
 // receive admits a request and parses everything but its body. The caller must call leave once the response
@@ -85,7 +85,7 @@ func (s *Server) receive(m *method, r *http.Request) (req *request, leave func()
 		return nil, nil, err
 	}
 	req = &request{Request: r}
-	if req.wait, err = s.askedTimeout(r); err == nil {
+	if req.wait, err = s.requestedTimeout(r); err == nil {
 		req.query, err = readQuery(r.URL.RawQuery, m.query)
 	}
 	if err != nil {
@@ -136,7 +136,7 @@ func (r *request) flag(name string) (bool, error) {
 	return set, nil
 }
 
-func (s *Server) askedTimeout(r *http.Request) (time.Duration, error) {
+func (s *Server) requestedTimeout(r *http.Request) (time.Duration, error) {
 	text := r.Header.Get(rest.TimeoutHeader)
 	if text == "" {
 		return 0, nil
@@ -216,29 +216,29 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 
 // Limits on draining the body of a rejected request.
 const (
-	maxRefusedBytes = 16 << 20
-	maxRefusedTime  = 5 * time.Second
+	maxDrainBytes = 16 << 20
+	maxDrainTime  = 5 * time.Second
 )
 
-// refuseUpload sends an error without waiting for the body, which may be slow to arrive. A client that is
+// rejectUpload sends an error without waiting for the body, which may be slow to arrive. A client that is
 // still sending when the connection closes may never see the response, so the rest of the body is drained
 // for a limited time.
-func (s *Server) refuseUpload(w http.ResponseWriter, r *http.Request, p *problem) {
+func (s *Server) rejectUpload(w http.ResponseWriter, r *http.Request, p *problem) {
 	w.Header().Set("Connection", "close") // otherwise net/http waits for the body first
-	s.refuse(w, r, p)
+	s.writeError(w, r, p)
 	control := http.NewResponseController(w)
-	if control.Flush() != nil || control.SetReadDeadline(time.Now().Add(maxRefusedTime)) != nil {
+	if control.Flush() != nil || control.SetReadDeadline(time.Now().Add(maxDrainTime)) != nil {
 		return // not supported by every ResponseWriter, or the client has disconnected
 	}
-	_, _ = io.CopyN(io.Discard, r.Body, maxRefusedBytes)
+	_, _ = io.CopyN(io.Discard, r.Body, maxDrainBytes)
 }
 
-// refuse writes an error response.
-func (s *Server) refuse(w http.ResponseWriter, r *http.Request, p *problem) {
+// writeError writes an error response.
+func (s *Server) writeError(w http.ResponseWriter, r *http.Request, p *problem) {
 	if p.err.Code == reason.Internal {
 		s.log.Error("internal error", "method", r.Method, "path", r.URL.Path, "error", p.err.Message)
 	}
-	defer s.answers.detail(p)()
+	defer s.responses.reserveDetail(p)()
 	body, err := p.statusJSON()
 	if err != nil {
 		s.log.Error("response cannot be encoded", "path", r.URL.Path, "error", err)
@@ -250,23 +250,23 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, p *problem) {
 	s.write(w, r, p.code.http, body)
 }
 
-func (s *Server) write(w http.ResponseWriter, r *http.Request, code int, answer any) {
-	if large, ok := answer.(*placed); ok {
+func (s *Server) write(w http.ResponseWriter, r *http.Request, code int, response any) {
+	if large, ok := response.(*reservedResponse); ok {
 		s.writeLarge(w, r, large)
 		return
 	}
-	data, err := rest.Encode(answer)
+	data, err := rest.Encode(response)
 	if err != nil {
 		s.log.Error("response cannot be encoded", "path", r.URL.Path, "error", err)
 		code, data = http.StatusInternalServerError, []byte(`{"code":13,"message":"the response cannot be encoded; see the coordinator's log","details":[]}`)
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(s.limits.WriteTimeout)) // not supported by every ResponseWriter
-	head(w, code, len(data)+1)
+	writeJSONHeader(w, code, len(data)+1)
 	_, _ = w.Write(append(data, '\n')) // fails only if the client has disconnected
 }
 
-// head writes the headers of a JSON response.
-func head(w http.ResponseWriter, code, size int) {
+// writeJSONHeader writes the headers of a JSON response.
+func writeJSONHeader(w http.ResponseWriter, code, size int) {
 	h := w.Header()
 	h["Content-Type"] = jsonContentType
 	h["X-Content-Type-Options"] = noSniff

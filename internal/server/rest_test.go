@@ -16,7 +16,7 @@ func TestBodiesAsPeopleSaveThem(t *testing.T) {
 	s := newServer(t, f, Limits{})
 	const body = "{\n \"operations\": [{\"service\": \"a\", \"payload\": \"\ufeff \"}]\n}\n"
 	for _, text := range []string{body, "\ufeff" + body, strings.ReplaceAll(body, "\n", "\r\n"), strings.ReplaceAll(body, "\n", "\r"), "\n\t" + body + "\n\n"} {
-		w := ask(t, s, "POST", "/v1/transactions", text)
+		w := send(t, s, "POST", "/v1/transactions", text)
 		if got := f.submits[len(f.submits)-1].Operations[0].Payload; w.Code != 200 || string(got) != "\"\ufeff \"" {
 			t.Errorf("%q: %d, payload %q", text, w.Code, got)
 		}
@@ -26,13 +26,13 @@ func TestBodiesAsPeopleSaveThem(t *testing.T) {
 		"{\u00a0\"operations\":[]}": "invisible character", "{\"operations\"\u200b:[]}": "invisible character",
 		`{"operations":[],}`: "remove the comma", "// transfer\n{}": "remove the comment", "```json\n{}\n```": "Markdown", `{"operations":[{"payload":NaN}]}`: "no True", `{"operations":[{"payload":True}]}`: "no True",
 	} {
-		w := ask(t, s, "POST", "/v1/transactions", text)
+		w := send(t, s, "POST", "/v1/transactions", text)
 		if e := readError(t, w); w.Code != 400 || e.Details[0].Reason != "INVALID_JSON" || !strings.Contains(e.Details[0].Metadata["hint"], hint) {
 			t.Errorf("%q: %d %s", text, w.Code, w.Body)
 		}
 	}
 	for _, url := range []string{"http://h/p ", "http://$HOST/p", "http://h;/p", "http://h\u200b/p"} {
-		if w := ask(t, s, "PUT", "/v1/services/a", strings.Replace(goodPut, "http://h/p", url, 1)); readError(t, w).Details[0].Reason != "INVALID_URL" {
+		if w := send(t, s, "PUT", "/v1/services/a", strings.Replace(goodPut, "http://h/p", url, 1)); readError(t, w).Details[0].Reason != "INVALID_URL" {
 			t.Errorf("%q: %s", url, w.Body)
 		}
 	}

@@ -50,7 +50,7 @@ type Server struct {
 	version     string
 	meters      *meters
 	admission   *admission
-	answers     *answers
+	responses   *responseBudget
 	connections *listen.Limit
 	crossOrigin *http.CrossOriginProtection
 	hosts       *Hosts
@@ -58,7 +58,7 @@ type Server struct {
 
 	logins Logins
 	rates  *rates
-	trail  *trail
+	audit  *auditLog
 
 	http *http.Server
 	grpc *grpc.Server
@@ -82,10 +82,10 @@ func New(cfg Config) (*Server, error) {
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
 	}
-	s.logins, s.rates, s.trail = cfg.Logins, newRates(cfg.Logins.SubmitRate, cfg.Logins.SubmitBurst), newTrail(cfg.Trail)
-	s.coordinator = newGuard(newInTurn(cfg.Coordinator), s.trail)
+	s.logins, s.rates, s.audit = cfg.Logins, newRates(cfg.Logins.SubmitRate, cfg.Logins.SubmitBurst), newAuditLog(cfg.Trail)
+	s.coordinator = newGuard(newListLimiter(cfg.Coordinator), s.audit)
 	s.admission = &admission{limits: &s.limits}
-	s.answers = newAnswers(s.limits.MaxAnswerBytesInFlight)
+	s.responses = newResponseBudget(s.limits.MaxAnswerBytesInFlight)
 	s.connections = newConnections(&s.limits, s.log)
 	var err error
 	if s.meters, err = newMeters(cfg.Registerer, cfg.Refused, s); err != nil {
@@ -97,14 +97,14 @@ func New(cfg Config) (*Server, error) {
 		routes = s.withConsole(routes)
 	}
 	s.http = &http.Server{
-		Handler:           s.hosts.Guard(s.signed(routes)),
+		Handler:           s.hosts.Guard(s.withClusterHeader(routes)),
 		ReadHeaderTimeout: s.limits.ReadHeaderTimeout,
 		ReadTimeout:       s.limits.ReadTimeout,
 		WriteTimeout:      s.limits.WriteTimeout, // reset when a response is written
 		IdleTimeout:       s.limits.IdleTimeout,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
-		ConnState:         followState,
+		ConnState:         trackConnState,
 		BaseContext:       func(net.Listener) context.Context { return s.ended },
 	}
 	listen.CloseUnusedAtShutdown(s.http)

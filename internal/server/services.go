@@ -136,7 +136,7 @@ func listServices(s *Server, ctx context.Context, r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return servicesJSON(servicesBehind(list, r.query.Get("page_token"))), nil
+	return servicesJSON(servicesAfter(list, r.query.Get("page_token"))), nil
 }
 
 func (v *registryService) ListServices(ctx context.Context, r *assentv1.ListServicesRequest) (*assentv1.ListServicesResponse, error) {
@@ -147,7 +147,7 @@ func (v *registryService) ListServices(ctx context.Context, r *assentv1.ListServ
 	if err != nil {
 		return nil, err
 	}
-	list = servicesBehind(list, r.GetPageToken())
+	list = servicesAfter(list, r.GetPageToken())
 	out := &assentv1.ListServicesResponse{}
 	for i := range list {
 		out.Services = append(out.Services, serviceProto(&list[i]))
@@ -155,8 +155,8 @@ func (v *registryService) ListServices(ctx context.Context, r *assentv1.ListServ
 	return out, nil
 }
 
-// servicesBehind returns the services that come after name. The list must be sorted by name.
-func servicesBehind(list []wire.Service, name string) []wire.Service {
+// servicesAfter returns the services that come after name. The list must be sorted by name.
+func servicesAfter(list []wire.Service, name string) []wire.Service {
 	at, found := slices.BinarySearchFunc(list, name, func(s wire.Service, name string) int { return cmp.Compare(s.Name, name) })
 	if found {
 		at++

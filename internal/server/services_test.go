@@ -35,7 +35,7 @@ func TestStatusListsAreChecked(t *testing.T) {
 		`"done":[` + strings.Repeat("200,", 100) + `200]`: "INVALID_FIELD done",
 	} {
 		got := ""
-		if w := ask(t, s, "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d",`+fields+`}}}`); w.Code != 200 {
+		if w := send(t, s, "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d",`+fields+`}}}`); w.Code != 200 {
 			e := readError(t, w).Details[0]
 			got = e.Reason + " " + strings.TrimPrefix(e.Metadata["field"], "actions.pay.")
 		}
@@ -50,7 +50,7 @@ func TestResponseRulesRoundTrip(t *testing.T) {
 	s := newServer(t, f, Limits{})
 	const urls = `"http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r","in_doubt":"http://h/i"}`
 	const actions = `"actions":{"pay":{"do":"http://h/d","undo":"http://h/u","done":[202],"undone":[404],"retry":[422],"any_body":true}}`
-	if got := ask(t, s, "PUT", "/v1/services/a", "{"+urls+","+actions+"}").Body.String(); !strings.Contains(got, urls) || !strings.Contains(got, actions) {
+	if got := send(t, s, "PUT", "/v1/services/a", "{"+urls+","+actions+"}").Body.String(); !strings.Contains(got, urls) || !strings.Contains(got, actions) {
 		t.Errorf("over REST: %s", got)
 	}
 	put := &assentv1.PutServiceRequest{
@@ -71,7 +71,7 @@ func TestResponseRulesRoundTrip(t *testing.T) {
 }
 
 func TestSpaceInAQueryIsEncoded(t *testing.T) {
-	w := ask(t, newServer(t, &fake{}, Limits{}), "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d?why=order failed"}}}`)
+	w := send(t, newServer(t, &fake{}, Limits{}), "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d?why=order failed"}}}`)
 	if !strings.Contains(w.Body.String(), "?why=order%20failed") {
 		t.Error(w.Body)
 	}

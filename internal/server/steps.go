@@ -26,7 +26,7 @@ func (v *transactionService) BeginTransaction(ctx context.Context, r *assentv1.B
 	if err := noUnknown(r, "the request"); err != nil {
 		return nil, err
 	}
-	b := &rest.BeginBody{ID: given(r.GetId()), RetryOf: given(r.GetRetryOf())}
+	b := &rest.BeginBody{ID: optional(r.GetId()), RetryOf: optional(r.GetRetryOf())}
 	var err error
 	if b.Timeout, err = duration(r.GetTimeout(), "timeout"); err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginnin
 	longest := l.MaxInteractiveTimeout
 	if b.Check != nil {
 		longest = wire.MaxSagaTime // a transaction with a check can contain only actions
-		if begin.Check, err = checkBack(b.Check); err != nil {
+		if begin.Check, err = validateCheck(b.Check); err != nil {
 			return begin, err
 		}
 	}
@@ -76,8 +76,8 @@ func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginnin
 	return begin, err
 }
 
-// given converts an optional string to a pointer, which is nil if the string is empty.
-func given(text string) *string {
+// optional converts an optional string to a pointer, which is nil if the string is empty.
+func optional(text string) *string {
 	if text == "" {
 		return nil
 	}
@@ -109,7 +109,7 @@ func (v *transactionService) EnlistOperations(ctx context.Context, r *assentv1.E
 	if err := checkNamed(r, r.GetId()); err != nil {
 		return nil, err
 	}
-	b := &rest.EnlistBody{Step: r.GetStep(), StepKey: given(r.GetStepKey()), Operations: make([]rest.OperationBody, len(r.GetOperations()))}
+	b := &rest.EnlistBody{Step: r.GetStep(), StepKey: optional(r.GetStepKey()), Operations: make([]rest.OperationBody, len(r.GetOperations()))}
 	var err error
 	for i, op := range r.GetOperations() {
 		if b.Operations[i], err = operationBody(op, i); err != nil {
@@ -166,7 +166,7 @@ func (v *transactionService) AcquireLocks(ctx context.Context, r *assentv1.Acqui
 	if err != nil {
 		return nil, err
 	}
-	step, err := v.s.limits.lockStep(&rest.LocksBody{Step: r.GetStep(), StepKey: given(r.GetStepKey()), Locks: locks})
+	step, err := v.s.limits.lockStep(&rest.LocksBody{Step: r.GetStep(), StepKey: optional(r.GetStepKey()), Locks: locks})
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (v *transactionService) AcquireLocks(ctx context.Context, r *assentv1.Acqui
 // step validates a step and converts it to the coordinator's type. Payloads are compacted in place.
 func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 	s := wire.Step{Operations: make([]wire.StepOperation, len(b.Operations))}
-	if err := nameStep(&s, b.Step, b.StepKey); err != nil {
+	if err := setStepID(&s, b.Step, b.StepKey); err != nil {
 		return s, err
 	}
 	if len(b.Operations) == 0 {
@@ -206,7 +206,7 @@ func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 
 func (l *Limits) lockStep(b *rest.LocksBody) (wire.Step, error) {
 	var s wire.Step
-	if err := nameStep(&s, b.Step, b.StepKey); err != nil {
+	if err := setStepID(&s, b.Step, b.StepKey); err != nil {
 		return s, err
 	}
 	if len(b.Locks) == 0 {
@@ -222,8 +222,8 @@ const (
 	maxStepKeyBytes = 128
 )
 
-// nameStep validates and sets the step's number or key. Exactly one of them must be given.
-func nameStep(s *wire.Step, number uint32, key *string) error {
+// setStepID validates and sets the step's number or key. Exactly one of them must be given.
+func setStepID(s *wire.Step, number uint32, key *string) error {
 	switch {
 	case key == nil && (number == 0 || number > maxStep):
 		return reason.InField(reason.New(reason.InvalidField, "number the steps of a transaction 1, 2, 3, …", "%d is not a valid step number", number), "step")

@@ -57,7 +57,7 @@ type tlsListener struct {
 	config   *tls.Config
 	conns    chan net.Conn
 	failed   chan error
-	said     atomic.Int64 // when a failed handshake was last logged, in Unix seconds
+	loggedAt atomic.Int64 // when a failed handshake was last logged, in Unix seconds
 
 	open    context.Context //nolint:containedctx // canceled by Close
 	end     context.CancelFunc
@@ -93,7 +93,7 @@ func (l *tlsListener) accept() {
 	for {
 		raw, err := l.Listener.Accept()
 		if err == nil {
-			l.running.Go(func() { l.welcome(raw) })
+			l.running.Go(func() { l.serveConn(raw) })
 			continue
 		}
 		select {
@@ -104,13 +104,13 @@ func (l *tlsListener) accept() {
 	}
 }
 
-func (l *tlsListener) welcome(raw net.Conn) {
+func (l *tlsListener) serveConn(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(l.open, l.s.limits.ReadHeaderTimeout)
 	defer cancel()
 	keep := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	c, err := l.handshake(ctx, raw)
 	if err != nil {
-		l.complain(raw.RemoteAddr(), err)
+		l.logFailure(raw.RemoteAddr(), err)
 	} else if keep() {
 		select {
 		case l.conns <- c:
@@ -130,7 +130,7 @@ func (l *tlsListener) handshake(ctx context.Context, raw net.Conn) (net.Conn, er
 		return c, nil
 	case !isTLS:
 		if l.protocol == alpnREST {
-			refusePlain(c)
+			rejectPlaintext(c)
 		}
 		return nil, errors.New("the client does not use TLS")
 	}
@@ -139,33 +139,33 @@ func (l *tlsListener) handshake(ctx context.Context, raw net.Conn) (net.Conn, er
 		return nil, err
 	}
 	state := t.ConnectionState()
-	if shown := state.PeerCertificates; len(shown) > 0 {
+	if presented := state.PeerCertificates; len(presented) > 0 {
 		options := x509.VerifyOptions{Roots: l.s.tls.ClientAuthorities(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
-		for _, cert := range shown[1:] {
+		for _, cert := range presented[1:] {
 			options.Intermediates.AddCert(cert)
 		}
-		if state.VerifiedChains, err = shown[0].Verify(options); err != nil {
-			l.complain(raw.RemoteAddr(), err)
+		if state.VerifiedChains, err = presented[0].Verify(options); err != nil {
+			l.logFailure(raw.RemoteAddr(), err)
 		}
 	}
 	return &tlsConn{t, state}, nil
 }
 
-// refusePlain responds to a plaintext request with an HTTP error, without parsing it.
-func refusePlain(c net.Conn) {
+// rejectPlaintext responds to a plaintext request with an HTTP error, without parsing it.
+func rejectPlaintext(c net.Conn) {
 	const text = "This port requires TLS: use https://\n"
 	_, _ = fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(text), text)
 	_, _ = io.CopyN(io.Discard, c, 1<<20) // closing with unread data would discard the response
 }
 
-// sayHandshakeAgain is the minimum interval in seconds between logged handshake failures.
-const sayHandshakeAgain = 60
+// handshakeLogInterval is the minimum interval in seconds between logged handshake failures.
+const handshakeLogInterval = 60
 
-func (l *tlsListener) complain(from net.Addr, err error) {
+func (l *tlsListener) logFailure(from net.Addr, err error) {
 	if errors.Is(err, io.EOF) || l.open.Err() != nil { // a port probe, or the listener is closing
 		return
 	}
-	if now, last := time.Now().Unix(), l.said.Load(); now-last >= sayHandshakeAgain && l.said.CompareAndSwap(last, now) {
+	if now, last := time.Now().Unix(), l.loggedAt.Load(); now-last >= handshakeLogInterval && l.loggedAt.CompareAndSwap(last, now) {
 		l.s.log.Warn("TLS handshake with a client failed", "from", from.String(), "error", err,
 			"hint", "clients must use https:// and trust the CA of --tls-cert; client certificates must be issued by --client-ca")
 	}

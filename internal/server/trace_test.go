@@ -20,7 +20,7 @@ func TestTraceContext(t *testing.T) {
 		if path != "/v1/transactions" {
 			body = ""
 		}
-		if w := ask(t, s, http.MethodPost, path, body, "Traceparent", parent, "Tracestate", "a=1 , b=2"); w.Code != http.StatusOK {
+		if w := send(t, s, http.MethodPost, path, body, "Traceparent", parent, "Tracestate", "a=1 , b=2"); w.Code != http.StatusOK {
 			t.Fatal(w.Body)
 		}
 	}

@@ -42,7 +42,7 @@ func TestResultsInOtherEncodings(t *testing.T) {
 		for path, body := range map[string]string{
 			"/v1/transactions": someBody, "/v1/transactions/" + someID + "/operations": `{"step":1,"operations":[{"service":"a","payload":1,"when":"now"}]}`,
 		} {
-			w := ask(t, s, http.MethodPost, path, body)
+			w := send(t, s, http.MethodPost, path, body)
 			text := strings.ReplaceAll(w.Body.String(), "\ufffd", `\ufffd`)
 			if !utf8.ValidString(w.Body.String()) || !json.Valid(w.Body.Bytes()) || !strings.Contains(text, `"results":[`+want+`]`) {
 				t.Errorf("%q at %s: %q", result, path, text)
@@ -85,7 +85,7 @@ func FuzzSubmission(f *testing.F) {
 func TestDaysInParametersAndHeaders(t *testing.T) {
 	f := &fake{}
 	s := newServer(t, f, Limits{MaxTimeout: 48 * time.Hour})
-	w := ask(t, s, "GET", "/v1/transactions?older_than=30d", "", rest.TimeoutHeader, "1d")
+	w := send(t, s, "GET", "/v1/transactions?older_than=30d", "", rest.TimeoutHeader, "1d")
 	if w.Code != 200 || f.queries[0].OlderThan != 30*24*time.Hour {
 		t.Errorf("%d %s %+v", w.Code, w.Body, f.queries)
 	}

@@ -54,7 +54,7 @@ func TestNoValueBreaksAResponse(t *testing.T) {
 				{http.MethodPost, someTransaction + "/rollback", "", 409, 3, c.alone},
 				{http.MethodPost, someTransaction + "/operations", `{"step":1,` + someOperations + `}`, 200, 4, c.alone},
 			} {
-				w := ask(t, s, r.method, r.path, r.body)
+				w := send(t, s, r.method, r.path, r.body)
 				want := `"results_omitted":true`
 				if r.shown {
 					want = c.value

@@ -7,15 +7,15 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// answerOptions pass text from participants and operators through unchanged, so that an invalid byte in
+// encodeOptions pass text from participants and operators through unchanged, so that an invalid byte in
 // it cannot make a whole response fail.
-var answerOptions = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true), json.Deterministic(true))
+var encodeOptions = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true), json.Deterministic(true))
 
 // Encode returns the JSON of a request or a response.
-func Encode(v any) ([]byte, error) { return json.Marshal(v, answerOptions) }
+func Encode(v any) ([]byte, error) { return json.Marshal(v, encodeOptions) }
 
 // EncodeTo writes what Encode returns.
-func EncodeTo(w io.Writer, v any) error { return json.MarshalWrite(w, v, answerOptions) }
+func EncodeTo(w io.Writer, v any) error { return json.MarshalWrite(w, v, encodeOptions) }
 
 // DecodeAnswer decodes the output of Encode, ignoring fields that this version does not know.
-func DecodeAnswer(b []byte, v any) error { return json.Unmarshal(b, v, answerOptions) }
+func DecodeAnswer(b []byte, v any) error { return json.Unmarshal(b, v, encodeOptions) }

@@ -16,7 +16,7 @@ type Status struct {
 
 // Add appends a detail, which must be one of the types below.
 func (s *Status) Add(detail any) error {
-	raw, err := json.Marshal(detail, answerOptions)
+	raw, err := json.Marshal(detail, encodeOptions)
 	if err != nil {
 		return fmt.Errorf("encode error detail: %w", err)
 	}
