@@ -78,26 +78,26 @@ func (onlyActions) Rollback(context.Context, *sql.Tx, Branch) error { return err
 
 var errNothingPrepared = errors.New("the service has only actions, but a branch is prepared in its database: run it with the Handler that prepared it")
 
-// ofActions returns the participant that runs p's actions. It uses the same database and rules, but
+// newActionRunner returns the participant that runs p's actions. It uses the same database and rules, but
 // keeps its outcome rows in a separate table. A prepared branch is forgotten before the actions of its
 // transaction are, and older versions without actions would delete all rows by the earlier watermark.
-func (p *Participant) ofActions() *Participant {
+func (p *Participant) newActionRunner() *Participant {
 	a := &Participant{
 		cfg: p.cfg, log: p.log, identity: p.identity, bind: p.bind,
-		acts: true, table: actionTable, places: p.places + actionPlaces,
+		runsActions: true, table: actionTable, scopeBase: p.scopeBase + actionScopeOffset,
 		writer: p.writer, waiting: p.waiting,
 		working: p.working, bookkeeping: p.bookkeeping, background: p.background,
 	}
 	if a.cfg.Dialect.prepared { // actions never use prepared transactions
 		a.cfg.Dialect = PostgreSQL()
 	}
-	a.working.maxTries = maxTries
+	a.working.maxAttempts = maxAttempts
 	a.cfg.Handler, a.cfg.Preparer = nil, nil
-	a.queries = a.cfg.Dialect.queries(bounds{p.cfg.LockTimeout, p.cfg.StatementTimeout})
+	a.queries = a.cfg.Dialect.queries(timeouts{p.cfg.LockTimeout, p.cfg.StatementTimeout})
 	for _, query := range a.queries.all() {
 		*query = strings.ReplaceAll(*query, outcomeTable, actionTable)
 	}
-	a.works.start(a)
+	a.jobs.start(a)
 	a.open.start(a)
 	return a
 }
@@ -140,16 +140,16 @@ func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil
 func (p *Participant) undo(ctx context.Context, c *Call) error {
 	a := p.actions
 	_, err := Carry(ctx, a, c, func(ctx context.Context) (Vote, error) {
-		if err := a.ours(ctx, c); err != nil {
+		if err := a.checkCall(ctx, c); err != nil {
 			return Vote{}, err
 		}
-		a.forget.note(c)
+		a.forget.observe(c)
 		err := a.transact(ctx, a.working, func(tx *sql.Tx) (bool, error) {
 			err := a.undoIn(ctx, tx, c)
 			return err == nil, err
 		})
-		if err == nil && !a.alone.Load() {
-			err = a.replicated(ctx)
+		if err == nil && !a.noStandby.Load() {
+			err = a.awaitReplication(ctx)
 		}
 		return Vote{}, err
 	})
@@ -187,5 +187,5 @@ func (p *Participant) undoIn(ctx context.Context, tx *sql.Tx, c *Call) error {
 	if err := c.action.Undo(ctx, tx, c.Operations[0], result); err != nil {
 		return fmt.Errorf("undo: %w", err)
 	}
-	return p.stillInside(ctx, tx, c, stateRolledBack)
+	return p.checkTxOpen(ctx, tx, c, stateRolledBack)
 }

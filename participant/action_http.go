@@ -53,7 +53,7 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	// Clock skew may fail a call only while the transaction can still abort.
 	recent := phase == phaseDo && a.Undo != nil && !afterCommit
 	subject := signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: path.Base(path.Dir(r.URL.Path))}
-	if body == nil || !h.door.signed(w, r, body, recent) || !h.door.about(w, r, subject) {
+	if body == nil || !h.auth.checkSignature(w, r, body, recent) || !h.auth.checkSubject(w, r, subject) {
 		return
 	}
 	c, err := parseAction(r.Header, phase, body)
@@ -69,7 +69,7 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	resource := h.resource.(acting) //nolint:forcetypeassert // actionAt has checked it
 	if phase == phaseUndo {
 		if err := resource.undo(ctx, c); err != nil {
-			h.answerError(w, string(phase), c, err)
+			h.writeError(w, string(phase), c, err)
 			return
 		}
 		reply(w, http.StatusOK, struct{}{})
@@ -78,7 +78,7 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	v, err := resource.do(ctx, c)
 	switch {
 	case err != nil:
-		h.answerError(w, string(phase), c, err)
+		h.writeError(w, string(phase), c, err)
 	case v.Vote == "no":
 		// "refused":true promises that no attempt has taken effect or ever will, so it needs a stored row.
 		reply(w, http.StatusUnprocessableEntity, struct {

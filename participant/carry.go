@@ -22,15 +22,15 @@ import (
 // Only one call works on a branch at a time. A rollback does not wait for a prepare or an execute to
 // finish. It cancels that work, and then checks what became durable anyway.
 
-// works tracks the calls that are in progress.
-type works struct {
-	p       *Participant
-	mu      sync.Mutex
-	turns   map[branchKey]*turn
-	left    map[Phase]int               // number of jobs whose callers have stopped waiting
-	late    map[branchKey]time.Duration // the longer time limit for the next job of a branch that timed out
-	closed  bool
-	running sync.WaitGroup
+// jobTracker tracks the calls that are in progress.
+type jobTracker struct {
+	p              *Participant
+	mu             sync.Mutex
+	turns          map[branchKey]*turn
+	abandoned      map[Phase]int               // number of jobs whose callers have stopped waiting
+	extendedLimits map[branchKey]time.Duration // the longer time limit for the next job of a branch that timed out
+	closed         bool
+	running        sync.WaitGroup
 }
 
 // turn serializes the calls of one branch. All fields except free are guarded by works.mu.
@@ -43,91 +43,91 @@ type turn struct {
 
 // job is the work of one call.
 type job struct {
-	call  *Call
-	ctx   context.Context //nolint:containedctx // the work's context, not the call's
-	stop  context.CancelFunc
-	limit time.Duration
-	left  bool // its caller has stopped waiting; guarded by works.mu
+	call      *Call
+	ctx       context.Context //nolint:containedctx // the work's context, not the call's
+	stop      context.CancelFunc
+	limit     time.Duration
+	abandoned bool // its caller has stopped waiting; guarded by works.mu
 }
 
 const (
-	// workPatience is the initial time limit of a job, in multiples of CallTimeout. The limit is the
+	// jobTimeoutFactor is the initial time limit of a job, in multiples of CallTimeout. The limit is the
 	// only way to notice a dead connection. After a timeout, the next attempt gets twice as long.
-	workPatience    = 2
-	maxWorkTime     = time.Hour
-	maxLateBranches = 1024
+	jobTimeoutFactor  = 2
+	maxJobTime        = time.Hour
+	maxExtendedLimits = 1024
 )
 
-var errWorkTime = errors.New("the work took too long")
+var errJobTimeout = errors.New("the work took too long")
 
-func (w *works) start(p *Participant) {
-	w.p, w.turns, w.left, w.late = p, make(map[branchKey]*turn), make(map[Phase]int), make(map[branchKey]time.Duration)
+func (w *jobTracker) start(p *Participant) {
+	w.p, w.turns, w.abandoned, w.extendedLimits = p, make(map[branchKey]*turn), make(map[Phase]int), make(map[branchKey]time.Duration)
 }
 
-// carrying is the context key that marks a job's context. Its value is the Participant.
-type carrying struct{}
+// jobContextKey is the context key that marks a job's context. Its value is the Participant.
+type jobContextKey struct{}
 
 // Carry runs the work of one call so that it outlives the call: if ctx ends first, Carry returns
 // ctx's error and the work continues. A Resource that wraps Prepare, Execute or Finish with logic of
 // its own should call them from work, where they run as part of the same job.
 func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(context.Context) (T, error)) (T, error) {
-	if ctx.Value(carrying{}) == p {
+	if ctx.Value(jobContextKey{}) == p {
 		return work(ctx)
 	}
-	var none T
-	t, err := p.works.enter(ctx, c)
+	var zero T
+	t, err := p.jobs.enter(ctx, c)
 	if err != nil {
-		return none, err
+		return zero, err
 	}
-	j, err := p.works.begin(ctx, t, c)
+	j, err := p.jobs.begin(ctx, t, c)
 	if err != nil {
-		p.works.leave(t, c)
-		return none, err
+		p.jobs.leave(t, c)
+		return zero, err
 	}
-	type answer struct {
+	type result struct {
 		value T
 		err   error
 		panic any
 	}
-	answered := make(chan answer, 1)
+	done := make(chan result, 1)
 	go func() {
-		defer p.works.running.Done()
-		a := answer{err: errors.New("the service exited the goroutine that ran its work")}
+		defer p.jobs.running.Done()
+		a := result{err: errors.New("the service exited the goroutine that ran its work")}
 		defer func() {
 			if a.panic = recover(); a.panic != nil {
-				said := fmt.Errorf("%v", a.panic)
-				redacted := c.Redact(said)
-				if redacted != said.Error() {
+				cause := fmt.Errorf("%v", a.panic)
+				redacted := c.Redact(cause)
+				if redacted != cause.Error() {
 					a.panic = redacted // the caller's server logs it too
 				}
 				p.log.Error("the service panicked", "service", p.cfg.Service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch,
 					"panic", redacted, "stack", string(debug.Stack()))
 			}
-			p.works.end(t, j, a.err)
-			answered <- a
+			p.jobs.end(t, j, a.err)
+			done <- a
 		}()
 		if a.value, a.err = work(j.ctx); a.err != nil && j.ctx.Err() != nil {
-			a.err = fmt.Errorf("%w: %w", errEndedMeanwhile, a.err)
+			a.err = fmt.Errorf("%w: %w", errEndedConcurrently, a.err)
 		}
 	}()
 	select {
-	case a := <-answered:
+	case a := <-done:
 		if a.panic != nil {
 			panic(a.panic) // let the caller's server handle it
 		}
 		return a.value, a.err
 	case <-ctx.Done():
-		p.works.leaveAlone(j)
-		return none, ctx.Err()
+		p.jobs.abandon(j)
+		return zero, ctx.Err()
 	}
 }
 
 // enter waits for the branch's turn. A rollback first cancels the prepare or execute that holds the
 // turn, unless the rollback is stale.
-func (w *works) enter(ctx context.Context, c *Call) (*turn, error) {
+func (w *jobTracker) enter(ctx context.Context, c *Call) (*turn, error) {
 	ends := c.Phase == PhaseRollback || c.Phase == phaseUndo
 	if ends {
-		if err := w.p.ours(ctx, c); err != nil { // a rejected call must not cancel anything
+		if err := w.p.checkCall(ctx, c); err != nil { // a rejected call must not cancel anything
 			return nil, err
 		}
 	}
@@ -144,7 +144,7 @@ func (w *works) enter(ctx context.Context, c *Call) (*turn, error) {
 	t.users++
 	if ends {
 		t.rollbacks++
-		if t.job != nil && t.job.endedBy(c) && !w.p.open.interrupt(c) {
+		if t.job != nil && t.job.canceledBy(c) && !w.p.open.interrupt(c) {
 			t.job.stop()
 		}
 	}
@@ -164,14 +164,14 @@ func (w *works) enter(ctx context.Context, c *Call) (*turn, error) {
 		t.rollbacks--
 	}
 	if err != nil {
-		w.dismiss(t, c)
+		w.dropUser(t, c)
 		return nil, err
 	}
 	return t, nil
 }
 
-// endedBy reports whether the rollback c cancels the job.
-func (j *job) endedBy(c *Call) bool {
+// canceledBy reports whether the rollback c cancels the job.
+func (j *job) canceledBy(c *Call) bool {
 	return j.call.undecided() && (&row{term: j.call.Term, token: j.call.Token}).stale(c) == nil
 }
 
@@ -181,7 +181,7 @@ func (c *Call) undecided() bool {
 }
 
 // begin creates the job of a call that holds the branch's turn.
-func (w *works) begin(ctx context.Context, t *turn, c *Call) (*job, error) {
+func (w *jobTracker) begin(ctx context.Context, t *turn, c *Call) (*job, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -189,44 +189,44 @@ func (w *works) begin(ctx context.Context, t *turn, c *Call) (*job, error) {
 		return nil, errClosing
 	case t.rollbacks > 0 && c.undecided():
 		return nil, fmt.Errorf("%w: the branch is about to be rolled back", ErrOverloaded)
-	case w.left[c.Phase] >= w.p.cfg.Limits.MaxInFlight:
-		return nil, fmt.Errorf("%w: the work of %d abandoned calls is still running", ErrOverloaded, w.left[c.Phase])
+	case w.abandoned[c.Phase] >= w.p.cfg.Limits.MaxInFlight:
+		return nil, fmt.Errorf("%w: the work of %d abandoned calls is still running", ErrOverloaded, w.abandoned[c.Phase])
 	}
-	j := &job{call: c, limit: max(w.late[keyOf(c)], workPatience*w.p.cfg.Limits.CallTimeout, patience(ctx))}
-	j.ctx, j.stop = context.WithTimeoutCause(context.WithValue(context.WithoutCancel(ctx), carrying{}, w.p), j.limit, errWorkTime)
+	j := &job{call: c, limit: max(w.extendedLimits[keyOf(c)], jobTimeoutFactor*w.p.cfg.Limits.CallTimeout, callerTimeout(ctx))}
+	j.ctx, j.stop = context.WithTimeoutCause(context.WithValue(context.WithoutCancel(ctx), jobContextKey{}, w.p), j.limit, errJobTimeout)
 	t.job = j
 	w.running.Add(1)
 	return j, nil
 }
 
-// patience returns how long the caller will wait. A caller other than the HTTP binding may allow more
+// callerTimeout returns how long the caller will wait. A caller other than the HTTP binding may allow more
 // time than CallTimeout.
-func patience(ctx context.Context) time.Duration {
+func callerTimeout(ctx context.Context) time.Duration {
 	until, bounded := ctx.Deadline()
 	if !bounded {
-		return maxWorkTime
+		return maxJobTime
 	}
 	return time.Until(until)
 }
 
 // end records the end of a job and passes the turn to the next call.
-func (w *works) end(t *turn, j *job, err error) {
+func (w *jobTracker) end(t *turn, j *job, err error) {
 	c := j.call
-	tooLong := err != nil && errors.Is(context.Cause(j.ctx), errWorkTime)
+	tooLong := err != nil && errors.Is(context.Cause(j.ctx), errJobTimeout)
 	j.stop()
 	w.mu.Lock()
 	t.job = nil
-	if j.left {
-		w.left[c.Phase]--
+	if j.abandoned {
+		w.abandoned[c.Phase]--
 	}
-	j.left = true // keeps leaveAlone from counting a finished job
+	j.abandoned = true // keeps abandon from counting a finished job
 	if !tooLong {
-		delete(w.late, keyOf(c))
+		delete(w.extendedLimits, keyOf(c))
 	} else {
-		if len(w.late) >= maxLateBranches {
-			clear(w.late)
+		if len(w.extendedLimits) >= maxExtendedLimits {
+			clear(w.extendedLimits)
 		}
-		w.late[keyOf(c)] = min(2*j.limit, maxWorkTime)
+		w.extendedLimits[keyOf(c)] = min(2*j.limit, maxJobTime)
 	}
 	w.mu.Unlock()
 	if tooLong {
@@ -237,32 +237,32 @@ func (w *works) end(t *turn, j *job, err error) {
 }
 
 // leave passes the turn to the next call.
-func (w *works) leave(t *turn, c *Call) {
+func (w *jobTracker) leave(t *turn, c *Call) {
 	<-t.free
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.dismiss(t, c)
+	w.dropUser(t, c)
 }
 
-// dismiss removes a user of the turn, and deletes the turn if it was the last. w.mu must be held.
-func (w *works) dismiss(t *turn, c *Call) {
+// dropUser removes a user of the turn, and deletes the turn if it was the last. w.mu must be held.
+func (w *jobTracker) dropUser(t *turn, c *Call) {
 	if t.users--; t.users == 0 {
 		delete(w.turns, keyOf(c))
 	}
 }
 
-// leaveAlone records that the job's caller has stopped waiting.
-func (w *works) leaveAlone(j *job) {
+// abandon records that the job's caller has stopped waiting.
+func (w *jobTracker) abandon(j *job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !j.left {
-		j.left = true
-		w.left[j.call.Phase]++
+	if !j.abandoned {
+		j.abandoned = true
+		w.abandoned[j.call.Phase]++
 	}
 }
 
 // stop cancels all jobs without waiting for them, and rejects new ones.
-func (w *works) stop() {
+func (w *jobTracker) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.closed = true
@@ -273,12 +273,12 @@ func (w *works) stop() {
 	}
 }
 
-// ours rejects calls from another cluster or a replaced incarnation, and calls intended for other data.
-func (p *Participant) ours(ctx context.Context, c *Call) error {
+// checkCall rejects calls from another cluster or a replaced incarnation, and calls intended for other data.
+func (p *Participant) checkCall(ctx context.Context, c *Call) error {
 	if p.bind != nil {
 		if err := p.bind(ctx, c); err != nil {
 			return err
 		}
 	}
-	return p.current(ctx, c)
+	return p.checkIncarnation(ctx, c)
 }

@@ -37,7 +37,7 @@ func (n *native) waitOutConflict(ctx context.Context, c *Call, conflict error) e
 
 // refusalOf returns the row of the no vote that a prepare's error implies, or nil if it is not a vote.
 func (p *Participant) refusalOf(c *Call, err error) *row {
-	reason := p.verdict(err)
+	reason := p.refusalReason(err)
 	if reason == "" {
 		return nil
 	}

@@ -12,31 +12,31 @@ import (
 // Dialect holds what differs between databases. Create one with SQLite, PostgreSQL or
 // PostgreSQLPrepared.
 type Dialect struct {
-	name         string
-	schema       []string
-	singleWriter bool // one write transaction at a time: queue in the process instead of polling for the lock
-	endsInside   bool // the database may end a local transaction in the middle of the work; see guard.go
-	prepared     bool // branches are held by the database's own prepared transactions
+	name          string
+	schema        []string
+	singleWriter  bool // one write transaction at a time: queue in the process instead of polling for the lock
+	mayEndTxEarly bool // the database may end a local transaction in the middle of the work; see guard.go
+	prepared      bool // branches are held by the database's own prepared transactions
 
-	queries     func(bounds) queries
-	options     func(level sql.IsolationLevel) *sql.TxOptions
-	list        func(encoded []byte) any                     // converts a JSON list to a query argument; nil is NULL
-	retryable   func(err error) bool                         // the transaction had no effect and may succeed if retried
-	lockTimeout func(err error) bool                         // a lock wait timed out
-	verdict     func(err error) (reason string)              // why a prepare's error is a no vote; empty if it is not
-	probe       string                                       // run last before a commit; fails if that would roll back; optional
-	standby     string                                       // queries whether the server is a standby; optional
-	replicated  string                                       // waits until committed work is durable on the standbys; optional
-	check       func(ctx context.Context, db *sql.DB) error  // rejects a configuration that could lose votes
-	advise      func(ctx context.Context, db *sql.DB) string // warns of a setting that works but is harmful; optional
-	checkTables func(ctx context.Context, db *sql.DB) error  // rejects a database because of its contents; optional
+	queries       func(timeouts) queries
+	options       func(level sql.IsolationLevel) *sql.TxOptions
+	list          func(encoded []byte) any                     // converts a JSON list to a query argument; nil is NULL
+	retryable     func(err error) bool                         // the transaction had no effect and may succeed if retried
+	lockTimeout   func(err error) bool                         // a lock wait timed out
+	refusalReason func(err error) (reason string)              // why a prepare's error is a no vote; empty if it is not
+	probe         string                                       // run last before a commit; fails if that would roll back; optional
+	standby       string                                       // queries whether the server is a standby; optional
+	replicated    string                                       // waits until committed work is durable on the standbys; optional
+	check         func(ctx context.Context, db *sql.DB) error  // rejects a configuration that could lose votes
+	advise        func(ctx context.Context, db *sql.DB) string // warns of a setting that works but is harmful; optional
+	checkTables   func(ctx context.Context, db *sql.DB) error  // rejects a database because of its contents; optional
 
-	// inside reports whether tx is still the transaction that wrote state to the branch's row in table.
-	inside func(ctx context.Context, tx *sql.Tx, table string, c *Call, state string) (bool, error)
+	// txOpen reports whether tx is still the transaction that wrote state to the branch's row in table.
+	txOpen func(ctx context.Context, tx *sql.Tx, table string, c *Call, state string) (bool, error)
 }
 
-// bounds are the timeouts of a local transaction that runs the service's work.
-type bounds struct {
+// timeouts are the timeouts of a local transaction that runs the service's work.
+type timeouts struct {
 	lock      time.Duration
 	statement time.Duration // 0 keeps the session's setting
 }
@@ -57,22 +57,22 @@ type bounds struct {
 // no, but the later writes persist. In that case the service must return every statement's error.
 func SQLite() Dialect {
 	return Dialect{
-		name:         "sqlite",
-		singleWriter: true,
-		endsInside:   true,
-		queries:      func(bounds) queries { return plainQueries() },
-		options:      func(sql.IsolationLevel) *sql.TxOptions { return nil }, // SQLite has only one isolation level
+		name:          "sqlite",
+		singleWriter:  true,
+		mayEndTxEarly: true,
+		queries:       func(timeouts) queries { return plainQueries() },
+		options:       func(sql.IsolationLevel) *sql.TxOptions { return nil }, // SQLite has only one isolation level
 		list: func(encoded []byte) any {
 			if encoded == nil {
 				return nil
 			}
 			return string(encoded) // a blob would remain a blob in a TEXT column
 		},
-		retryable:   sqliteBusy,
-		lockTimeout: func(error) bool { return false },
-		verdict:     sqliteVerdict,
-		inside:      sqliteInside,
-		check:       checkSQLite,
+		retryable:     sqliteBusy,
+		lockTimeout:   func(error) bool { return false },
+		refusalReason: sqliteRefusalReason,
+		txOpen:        sqliteTxOpen,
+		check:         checkSQLite,
 		schema: []string{
 			`CREATE TABLE IF NOT EXISTS assent_outcome (
 				txn        TEXT    NOT NULL,
@@ -111,9 +111,9 @@ func sqliteBusy(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "database is locked") || strings.Contains(err.Error(), "database table is locked"))
 }
 
-// sqliteVerdict makes a violated DEFERRABLE INITIALLY DEFERRED foreign key, which is checked at commit,
+// sqliteRefusalReason makes a violated DEFERRABLE INITIALLY DEFERRED foreign key, which is checked at commit,
 // a no vote.
-func sqliteVerdict(err error) string {
+func sqliteRefusalReason(err error) string {
 	var failed *commitError
 	if errors.As(err, &failed) && strings.Contains(failed.Error(), "FOREIGN KEY constraint failed") { // SQLite's own message, the same in every driver
 		return failed.Error()

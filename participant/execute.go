@@ -65,10 +65,10 @@ func (p *Participant) Execute(ctx context.Context, c *Call) (Execution, error) {
 }
 
 func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error) {
-	if err := p.ours(ctx, c); err != nil {
+	if err := p.checkCall(ctx, c); err != nil {
 		return Execution{}, err
 	}
-	p.forget.note(c)
+	p.forget.observe(c)
 	b, err := p.open.enter(ctx, c, false)
 	if err != nil {
 		return Execution{}, err
@@ -79,7 +79,7 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 			return Execution{}, err
 		}
 	}
-	x, err := p.executeOr(ctx, c, b)
+	x, err := p.executeOrRefuse(ctx, c, b)
 	if err == nil && !x.Executed && x.Reason != ReasonBranchEnded {
 		// A refusal ends the branch durably, so that no later execute or prepare can succeed.
 		p.open.end(b)
@@ -110,9 +110,9 @@ func (p *Participant) refuse(ctx context.Context, c *Call, reason string, retrya
 	})
 }
 
-// executeOr executes the call's operations, or returns the refusal.
-func (p *Participant) executeOr(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
-	if err := p.comeBack(ctx, c, b); errors.Is(err, errOtherResults) {
+// executeOrRefuse executes the call's operations, or returns the refusal.
+func (p *Participant) executeOrRefuse(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
+	if err := p.resume(ctx, c, b); errors.Is(err, errReplayDiverged) {
 		return *refusedExecution(ReasonExecutionLost, err.Error()), nil
 	} else if err != nil {
 		return Execution{}, err
@@ -160,10 +160,10 @@ func deref(x *Execution) Execution {
 // transaction.
 func (p *Participant) executeFirst(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
 	var x Execution
-	err := p.again(ctx, p.working.maxTries, func() (err error) {
+	err := p.retry(ctx, p.working.maxAttempts, func() (err error) {
 		x, err = p.openAndRun(ctx, c, b)
 		if err != nil && b.ended != nil && b.ended.Err() != nil {
-			err = fmt.Errorf("%w: %w", errEndedMeanwhile, err)
+			err = fmt.Errorf("%w: %w", errEndedConcurrently, err)
 		}
 		if err != nil || !x.Executed {
 			p.open.end(b)
@@ -190,7 +190,7 @@ func (p *Participant) openAndRun(ctx context.Context, c *Call, b *openBranch) (E
 	if err := p.open.begin(ctx, b, c); err != nil {
 		return Execution{}, err
 	}
-	work, cancel := b.during(ctx)
+	work, cancel := b.workContext(ctx)
 	defer cancel()
 	// The row says "refused" until the vote, which is correct if it were committed before then.
 	first := newRow(c, stateRefused)
@@ -202,7 +202,7 @@ func (p *Participant) openAndRun(ctx context.Context, c *Call, b *openBranch) (E
 	if !inserted {
 		return *refusedExecution(ReasonBranchEnded, ""), nil
 	}
-	b.mark = mark
+	b.localID = mark
 	if below, err := p.isForgotten(work, b.transaction, c); err != nil || below {
 		return *refusedExecution(ReasonBranchEnded, forgottenReason), err
 	}
@@ -211,7 +211,7 @@ func (p *Participant) openAndRun(ctx context.Context, c *Call, b *openBranch) (E
 
 // executeNext executes further operations. If they fail, only they are undone.
 func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
-	work, cancel := b.during(ctx)
+	work, cancel := b.workContext(ctx)
 	defer cancel()
 	if _, err := b.transaction.ExecContext(work, `SAVEPOINT `+savepoint); err != nil {
 		return p.lost(c, b, err)
@@ -236,13 +236,13 @@ func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (
 	return Execution{}, err
 }
 
-// errEndedMeanwhile is returned by work that a rollback interrupted. The retry is refused.
-var errEndedMeanwhile = fmt.Errorf("%w: the branch was ended concurrently", ErrOverloaded)
+// errEndedConcurrently is returned by work that a rollback interrupted. The retry is refused.
+var errEndedConcurrently = fmt.Errorf("%w: the branch was ended concurrently", ErrOverloaded)
 
 // lost returns the refusal for a local transaction that cannot continue.
 func (p *Participant) lost(c *Call, b *openBranch, err error) (Execution, error) {
 	if b.ended.Err() != nil {
-		return Execution{}, fmt.Errorf("%w: %w", errEndedMeanwhile, err)
+		return Execution{}, fmt.Errorf("%w: %w", errEndedConcurrently, err)
 	}
 	p.log.Warn("an open branch was lost", "service", p.cfg.Service, "transaction", b.key.transaction, "branch", b.key.branch, "error", c.Redact(err))
 	return *refusedExecution(ReasonExecutionLost, "the open transaction was lost"), nil
@@ -257,9 +257,9 @@ func (p *Participant) refusalFor(err error) *Execution {
 		}
 		return refusedExecution(ReasonExecutionRefused, no.reason)
 	}
-	verdict := p.verdict(err)
+	verdict := p.refusalReason(err)
 	switch {
-	case errors.Is(err, errEndedInside):
+	case errors.Is(err, errTxEndedEarly):
 		return refusedExecution(ReasonExecutionLost, verdict)
 	case verdict == "":
 		return nil
@@ -279,8 +279,8 @@ func (p *Participant) run(ctx context.Context, c *Call, b *openBranch) (Executio
 		}
 	}()
 	x, err := p.runAll(ctx, c, b)
-	if err == nil && x.Executed && p.cfg.Dialect.endsInside { // otherwise it is enough to check at prepare
-		err = p.stillInside(ctx, b.transaction, c, stateRefused)
+	if err == nil && x.Executed && p.cfg.Dialect.mayEndTxEarly { // otherwise it is enough to check at prepare
+		err = p.checkTxOpen(ctx, b.transaction, c, stateRefused)
 	}
 	err = b.guard.explain(ctx, err)
 	done = true

@@ -21,10 +21,10 @@ func (p *Participant) Finish(ctx context.Context, c *Call) (Outcome, error) {
 }
 
 func (p *Participant) finish(ctx context.Context, c *Call) (Outcome, error) {
-	if err := p.ours(ctx, c); err != nil {
+	if err := p.checkCall(ctx, c); err != nil {
 		return "", err
 	}
-	p.forget.note(c) // only after ours: another cluster's watermark does not apply here
+	p.forget.observe(c) // only after ours: another cluster's watermark does not apply here
 	if p.executor != nil && (c.Phase == PhaseRollback || p.open.has(c)) {
 		b, err := p.open.enter(ctx, c, c.Phase == PhaseRollback)
 		if err != nil {
@@ -57,15 +57,15 @@ func (p *Participant) finish(ctx context.Context, c *Call) (Outcome, error) {
 			if err := work(ctx, tx, c.branch(operations)); err != nil {
 				return false, fmt.Errorf("%s handler: %w", c.Phase, err)
 			}
-			err := p.stillInside(ctx, tx, c, state)
+			err := p.checkTxOpen(ctx, tx, c, state)
 			return err == nil, err
 		}
 		var write bool
 		outcome, write, err = p.finishOther(ctx, tx, c)
 		return write, err
 	})
-	if err == nil && outcome == OutcomeCommitted && !p.alone.Load() {
-		err = p.replicated(ctx)
+	if err == nil && outcome == OutcomeCommitted && !p.noStandby.Load() {
+		err = p.awaitReplication(ctx)
 	}
 	if err != nil {
 		return "", err
@@ -80,7 +80,7 @@ func (p *Participant) leavePrepared(ctx context.Context, tx *sql.Tx, c *Call, st
 	var alone bool
 	err = tx.QueryRowContext(ctx, p.queries.finish, state, int64(c.Term), c.Token, c.Token, time.Now().UnixMilli(),
 		c.Transaction, c.Branch, int64(c.Term), c.Token, c.Token).Scan(&encoded, &alone)
-	p.alone.Store(alone) // false for a repeated call
+	p.noStandby.Store(alone) // false for a repeated call
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return nil, false, nil
@@ -135,7 +135,7 @@ func (p *Participant) finishOther(ctx context.Context, tx *sql.Tx, c *Call) (o O
 // reported as "committed" if it was one-phase, and otherwise as "prepared", which is compatible with
 // either decision. See Resource.
 func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
-	if err := p.meant(c); err != nil {
+	if err := p.checkIdentity(c); err != nil {
 		return "", err
 	}
 	if p.native != nil {
@@ -153,7 +153,7 @@ func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
 		return err
 	})
 	if err == nil && r != nil {
-		err = p.replicated(ctx) // if its wait was canceled, a commit is visible before the standbys have it
+		err = p.awaitReplication(ctx) // if its wait was canceled, a commit is visible before the standbys have it
 	}
 	switch {
 	case err != nil:
@@ -178,7 +178,7 @@ func (p *Participant) InDoubt(ctx context.Context, transaction string, branch ui
 	}
 	var list []InDoubt
 	err := p.onPrimary(ctx, func(conn *sql.Conn) error {
-		rows, err := conn.QueryContext(ctx, p.queries.inDoubt, transaction, transaction, branch, p.places, p.places+1<<placeBits-1, limit)
+		rows, err := conn.QueryContext(ctx, p.queries.inDoubt, transaction, transaction, branch, p.scopeBase, p.scopeBase+1<<scopeBits-1, limit)
 		if err != nil {
 			return err
 		}

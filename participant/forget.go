@@ -27,7 +27,7 @@ type forgetter struct {
 
 const (
 	forgetBatchRows = 500    // rows deleted per local transaction
-	forgetLookRows  = 10_000 // rows scanned per query, outside a transaction
+	forgetScanRows  = 10_000 // rows scanned per query, outside a transaction
 )
 
 func (f *forgetter) start(p *Participant) {
@@ -43,8 +43,8 @@ func (f *forgetter) close() {
 	<-f.end
 }
 
-// note remembers the call's forgotten_below if it is the highest.
-func (f *forgetter) note(c *Call) {
+// observe remembers the call's forgotten_below if it is the highest.
+func (f *forgetter) observe(c *Call) {
 	if c.ForgottenBelow == "" || c.Shards == 0 {
 		return
 	}
@@ -71,8 +71,8 @@ func (f *forgetter) wakeUp() {
 // or that any process has stored in the database. The caller must have looked for the row first. For a
 // forgotten action it also returns an error, because it is no longer known whether the action ran.
 func (p *Participant) isForgotten(ctx context.Context, tx *sql.Tx, c *Call) (bool, error) {
-	shards, shard, place := int64(c.Shards), int64(c.Shard), p.place(c)
-	if c.Shards == 0 && !p.acts {
+	shards, shard, place := int64(c.Shards), int64(c.Shard), p.scope(c)
+	if c.Shards == 0 && !p.runsActions {
 		if p.native == nil {
 			return false, nil
 		}
@@ -81,12 +81,12 @@ func (p *Participant) isForgotten(ctx context.Context, tx *sql.Tx, c *Call) (boo
 	p.forget.mu.Lock()
 	below := c.Transaction < p.forget.seen[home{c.Shard, c.Shards}]
 	p.forget.mu.Unlock()
-	if below && !p.acts {
+	if below && !p.runsActions {
 		return true, nil
 	}
 	query, args := p.queries.readForgotten, []any{shards, shard, place}
-	if p.acts {
-		query, args = p.queries.readForgottenAction, []any{p.places, int64(randA(c.Transaction))}
+	if p.runsActions {
+		query, args = p.queries.readForgottenAction, []any{p.scopeBase, int64(randA(c.Transaction))}
 	}
 	var forgotten sql.NullString
 	err := tx.QueryRowContext(ctx, query, args...).Scan(&forgotten)
@@ -94,7 +94,7 @@ func (p *Participant) isForgotten(ctx context.Context, tx *sql.Tx, c *Call) (boo
 		return false, fmt.Errorf("read watermark: %w", err)
 	}
 	below = below || c.Transaction < forgotten.String
-	if below && p.acts {
+	if below && p.runsActions {
 		return true, fmt.Errorf("%w: %s", ErrStale, forgottenReason)
 	}
 	return below, nil
@@ -113,7 +113,7 @@ func (f *forgetter) run(ctx context.Context) {
 			from, known := f.done[h]
 			f.mu.Unlock()
 			if !known {
-				from = unknownMark
+				from = unknownProgress
 			}
 			if err := f.p.deleteForgotten(ctx, h, from, below); err != nil {
 				if ctx.Err() == nil {
@@ -165,10 +165,10 @@ type mark struct {
 }
 
 const (
-	// workedOff takes the place of the shard count in the rows that record how far deletion has
+	// progressShards takes the place of the shard count in the rows that record how far deletion has
 	// progressed.
-	workedOff   = -5
-	unknownMark = "?" // progress is unknown, and must be read from the database
+	progressShards  = -5
+	unknownProgress = "?" // progress is unknown, and must be read from the database
 )
 
 // deleteForgotten raises the shard's watermark and deletes the rows below it. The range below from was
@@ -184,20 +184,20 @@ func (p *Participant) deleteForgotten(ctx context.Context, h home, from, below s
 			return err == nil, err
 		})
 	}
-	place, old := p.placeOf(h), int64(h.shard)
+	place, old := p.shardScope(h), int64(h.shard)
 	err := step(func(ctx context.Context, tx *sql.Tx) error {
-		if from == unknownMark {
+		if from == unknownProgress {
 			var gone sql.NullString
-			if err := tx.QueryRowContext(ctx, p.queries.readForgotten, workedOff, place, place).Scan(&gone); err != nil {
+			if err := tx.QueryRowContext(ctx, p.queries.readForgotten, progressShards, place, place).Scan(&gone); err != nil {
 				return err
 			}
 			from = gone.String
 		}
-		marks := []mark{{int64(h.shards), place, below}, {workedOff, place, from}}
-		switch alone, err := p.isAlone(ctx, tx); {
+		marks := []mark{{int64(h.shards), place, below}, {progressShards, place, from}}
+		switch alone, err := p.isOnlyService(ctx, tx); {
 		case err != nil:
 			return err
-		case p.acts: // older versions have no actions, so their places are numbered by shard
+		case p.runsActions: // older versions have no actions, so their scopes are numbered by shard
 		case alone: // older versions use one watermark for all services, and their rows name no service
 			marks = append(marks, mark{int64(h.shards), old, below})
 		default:
@@ -237,12 +237,12 @@ func (p *Participant) deleteForgotten(ctx context.Context, h home, from, below s
 	return nil
 }
 
-// forgettable returns the arguments of the condition forgotten. Rows whose place is independent of the
+// forgettable returns the arguments of the condition forgotten. Rows whose scope is independent of the
 // shard count, those of older versions and of actions, are matched by range.
 func (p *Participant) forgettable(from, to, below string, place int64, shards uint32, shard int64) []any {
 	first := int64(0)
-	if p.acts {
-		first = p.places
+	if p.runsActions {
+		first = p.scopeBase
 	}
 	return []any{from, to, below, place, first, first + maxShards - 1, shards, shard}
 }
@@ -253,7 +253,7 @@ func (p *Participant) findForgotten(ctx context.Context, from, below string, pla
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.Limits.CallTimeout)
 	defer cancel()
 	err = p.onPrimary(ctx, func(conn *sql.Conn) (err error) {
-		if to, err = p.page(ctx, conn, from, below, forgetLookRows); err != nil {
+		if to, err = p.page(ctx, conn, from, below, forgetScanRows); err != nil {
 			return err
 		}
 		err = conn.QueryRowContext(ctx, p.queries.find, p.forgettable(from, to, below, place, shards, old)...).Scan(&first)

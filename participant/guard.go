@@ -28,14 +28,14 @@ var guards struct {
 
 // guard blocks commits on one connection. It has no effect if the driver has no commit hook.
 type guard struct {
-	raised atomic.Bool // commits are blocked
-	struck atomic.Bool // a commit was attempted since the guard was raised
+	armed   atomic.Bool // commits are blocked
+	tripped atomic.Bool // a commit was attempted since the guard was raised
 }
 
-// refuses is the commit hook. It reports whether to reject the commit.
-func (g *guard) refuses() bool {
-	if g.raised.Load() {
-		g.struck.Store(true)
+// rejectsCommit is the commit hook. It reports whether to reject the commit.
+func (g *guard) rejectsCommit() bool {
+	if g.armed.Load() {
+		g.tripped.Store(true)
 		return true
 	}
 	return false
@@ -46,7 +46,7 @@ const maxGuards = 1024
 
 // guard blocks commits on conn until lower is called. It returns nil if the database needs no guard.
 func (p *Participant) guard(conn *sql.Conn) (*guard, error) {
-	if !p.cfg.Dialect.endsInside {
+	if !p.cfg.Dialect.mayEndTxEarly {
 		return nil, nil //nolint:nilnil // lower and explain accept a nil guard
 	}
 	var of *guard
@@ -65,20 +65,20 @@ func (p *Participant) guard(conn *sql.Conn) (*guard, error) {
 		}
 		of = &guard{}
 		guards.by[raw] = of
-		hookCommits(raw, of.refuses)
+		hookCommits(raw, of.rejectsCommit)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	of.struck.Store(false)
-	of.raised.Store(true)
+	of.tripped.Store(false)
+	of.armed.Store(true)
 	return of, nil
 }
 
-func (g *guard) lower() {
+func (g *guard) disarm() {
 	if g != nil {
-		g.raised.Store(false)
+		g.armed.Store(false)
 	}
 }
 
@@ -95,59 +95,59 @@ func hookCommits(raw any, refused func() bool) {
 		return
 	}
 	register.Call([]reflect.Value{reflect.MakeFunc(hook, func([]reflect.Value) []reflect.Value {
-		answer := reflect.New(hook.Out(0)).Elem()
+		result := reflect.New(hook.Out(0)).Elem()
 		if refused() {
-			answer.SetInt(1) // the commit becomes a rollback
+			result.SetInt(1) // the commit becomes a rollback
 		}
-		return []reflect.Value{answer}
+		return []reflect.Value{result}
 	})})
 }
 
-// explain wraps an error of the work in errEndedInside if it was caused by the premature end of the
+// explain wraps an error of the work in errTxEndedEarly if it was caused by the premature end of the
 // local transaction, unless ctx has ended.
 func (g *guard) explain(ctx context.Context, err error) error {
-	if ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || err != nil && g != nil && g.struck.Load()) {
-		return fmt.Errorf("%w: %w", errEndedInside, err)
+	if ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || err != nil && g != nil && g.tripped.Load()) {
+		return fmt.Errorf("%w: %w", errTxEndedEarly, err)
 	}
 	return err
 }
 
-// errEndedInside means that the local transaction ended while the service was working in it.
-var errEndedInside = errors.New("the local transaction ended during the service's work, along with its writes: " +
+// errTxEndedEarly means that the local transaction ended while the service was working in it.
+var errTxEndedEarly = errors.New("the local transaction ended during the service's work, along with its writes: " +
 	"caused by RAISE(ROLLBACK), ON CONFLICT ROLLBACK, an interrupted statement, a full disk, or a COMMIT or ROLLBACK issued by the service")
 
-// stillInside returns errEndedInside unless tx is still the transaction in which the package wrote
+// checkTxOpen returns errTxEndedEarly unless tx is still the transaction in which the package wrote
 // state to the branch's row before calling the service.
-func (p *Participant) stillInside(ctx context.Context, tx *sql.Tx, c *Call, state string) error {
-	inside, err := p.cfg.Dialect.inside(ctx, tx, p.table, c, state)
+func (p *Participant) checkTxOpen(ctx context.Context, tx *sql.Tx, c *Call, state string) error {
+	inside, err := p.cfg.Dialect.txOpen(ctx, tx, p.table, c, state)
 	switch {
 	case errors.Is(err, sql.ErrTxDone), err == nil && !inside:
-		return errEndedInside
+		return errTxEndedEarly
 	case err != nil:
 		return fmt.Errorf("check the local transaction: %w", err)
 	}
 	return nil
 }
 
-func sqliteInside(ctx context.Context, tx *sql.Tx, table string, c *Call, state string) (inside bool, err error) {
+func sqliteTxOpen(ctx context.Context, tx *sql.Tx, table string, c *Call, state string) (inside bool, err error) {
 	err = tx.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM `+table+` WHERE txn = ? AND branch = ? AND state = ?)`,
 		c.Transaction, c.Branch, state).Scan(&inside)
 	return inside, err
 }
 
-// postgresInside does not read the row, because at SERIALIZABLE that would conflict with branches whose
+// postgresTxOpen does not read the row, because at SERIALIZABLE that would conflict with branches whose
 // rows are adjacent. It checks for a transaction id instead: a transaction that has written has one,
 // and a standalone statement that has not written has none.
-func postgresInside(ctx context.Context, tx *sql.Tx, _ string, _ *Call, _ string) (inside bool, err error) {
+func postgresTxOpen(ctx context.Context, tx *sql.Tx, _ string, _ *Call, _ string) (inside bool, err error) {
 	err = tx.QueryRowContext(ctx, `SELECT pg_current_xact_id_if_assigned() IS NOT NULL`).Scan(&inside)
 	return inside, err
 }
 
-// verdict returns why a prepare's error is a no vote, or "" if it is not. A local transaction that
+// refusalReason returns why a prepare's error is a no vote, or "" if it is not. A local transaction that
 // ended prematurely counts as a no, because it would most likely do so on every attempt.
-func (p *Participant) verdict(err error) string {
-	if errors.Is(err, errEndedInside) {
-		return errEndedInside.Error()
+func (p *Participant) refusalReason(err error) string {
+	if errors.Is(err, errTxEndedEarly) {
+		return errTxEndedEarly.Error()
 	}
-	return p.cfg.Dialect.verdict(err)
+	return p.cfg.Dialect.refusalReason(err)
 }

@@ -181,7 +181,7 @@ func TestSQLiteServiceCommitsItself(t *testing.T) {
 
 // PostgreSQL ends no transaction by itself. A service that does so gets no yes for work that
 // has no row.
-func endsInside(t *testing.T, s *postgres) {
+func mayEndTxEarly(t *testing.T, s *postgres) {
 	db := openPostgres(t, s.database(t))
 	ends := true
 	end := func(ctx context.Context, tx *sql.Tx, _ participant.Branch) error {

@@ -68,8 +68,8 @@ func (l Limits) withDefaults() Limits {
 // according to the zero Trust. If the key file cannot be read, the handler rejects all calls.
 func NewHandler(service string, r Resource, l Limits, log *slog.Logger) http.Handler {
 	log = cmp.Or(log, slog.Default())
-	if p, has := r.(interface{ ownDoor() *door }); has {
-		return newBinding(service, r, l, log, p.ownDoor())
+	if p, has := r.(interface{ ownAuthenticator() *authenticator }); has {
+		return newBinding(service, r, l, log, p.ownAuthenticator())
 	}
 	h, err := Trust{}.Handler(service, r, l, log)
 	if err != nil {
@@ -81,23 +81,23 @@ func NewHandler(service string, r Resource, l Limits, log *slog.Logger) http.Han
 	return h
 }
 
-func (p *Participant) ownDoor() *door { return p.door }
+func (p *Participant) ownAuthenticator() *authenticator { return p.auth }
 
 // Handler is like NewHandler, but authenticates calls with t. It fails if the keys cannot be read.
 func (t Trust) Handler(service string, r Resource, l Limits, log *slog.Logger) (http.Handler, error) {
 	log = cmp.Or(log, slog.Default())
-	d, err := newDoor(service, t, log)
+	d, err := newAuthenticator(service, t, log)
 	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	return newBinding(service, r, l, log, d), nil
 }
 
-func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *door) *binding {
+func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *authenticator) *binding {
 	l = l.withDefaults()
 	d.warnIfOpen()
 	return &binding{
-		service: service, resource: r, limits: l, log: log, door: d,
+		service: service, resource: r, limits: l, log: log, auth: d,
 		// The limits are separate so that a flood of prepares cannot starve the calls that end branches,
 		// and executes that wait for an open branch's rows cannot starve that branch's prepare.
 		executes: make(chan struct{}, l.MaxInFlight),
@@ -111,7 +111,7 @@ type binding struct {
 	resource                   Resource
 	limits                     Limits
 	log                        *slog.Logger
-	door                       *door
+	auth                       *authenticator
 	executes, prepares, others chan struct{}
 }
 
@@ -121,7 +121,7 @@ type executing interface {
 }
 
 func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !h.door.admits(w, r) {
+	if !h.auth.checkCaller(w, r) {
 		return
 	}
 	route := path.Base(r.URL.Path)
@@ -157,13 +157,13 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
 	default:
-		h.answerError(w, route, nil, fmt.Errorf("%w: %d calls in flight", ErrOverloaded, cap(slots)))
+		h.writeError(w, route, nil, fmt.Errorf("%w: %d calls in flight", ErrOverloaded, cap(slots)))
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), h.limits.CallTimeout)
 	defer cancel()
 	if route == "in-doubt" {
-		if h.door.signed(w, r, nil, true) && h.door.about(w, r, signature.InDoubt) {
+		if h.auth.checkSignature(w, r, nil, true) && h.auth.checkSubject(w, r, signature.InDoubt) {
 			h.inDoubt(ctx, w, r)
 		}
 		return
@@ -183,7 +183,7 @@ func (h *binding) readBody(w http.ResponseWriter, r *http.Request) []byte {
 		fail(w, http.StatusUnsupportedMediaType, "Content-Type is not application/json")
 		return nil
 	}
-	if h.door.keys != nil { // the call holds a slot before it is authenticated, and must not keep it indefinitely
+	if h.auth.keys != nil { // the call holds a slot before it is authenticated, and must not keep it indefinitely
 		control := http.NewResponseController(w)
 		_ = control.SetReadDeadline(time.Now().Add(h.limits.CallTimeout)) // if unsupported, the server's timeouts apply
 	}
@@ -203,7 +203,7 @@ func (h *binding) readBody(w http.ResponseWriter, r *http.Request) []byte {
 // readCall authenticates and parses a call. On failure it writes the error response and returns nil.
 func (h *binding) readCall(w http.ResponseWriter, r *http.Request, phase Phase) *Call {
 	body := h.readBody(w, r)
-	if body == nil || !h.door.signed(w, r, body, phase == PhasePrepare || phase == PhaseExecute) {
+	if body == nil || !h.auth.checkSignature(w, r, body, phase == PhasePrepare || phase == PhaseExecute) {
 		return nil
 	}
 	c, err := parseCall(body, h.limits.MaxOperations)
@@ -214,7 +214,7 @@ func (h *binding) readCall(w http.ResponseWriter, r *http.Request, phase Phase) 
 		fail(w, http.StatusBadRequest, fmt.Sprintf("phase: %q, but this is the path of %s", clip(string(c.Phase), 32), phase))
 	case c.Service != h.service:
 		fail(w, http.StatusMisdirectedRequest, fmt.Sprintf("service: %q, but this is %q", clip(c.Service, 128), h.service))
-	case h.door.about(w, r, c.subject()):
+	case h.auth.checkSubject(w, r, c.subject()):
 		return c
 	}
 	return nil
@@ -229,7 +229,7 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 	case PhasePrepare:
 		v, err := h.resource.Prepare(ctx, c)
 		if err != nil {
-			h.answerError(w, string(c.Phase), c, err)
+			h.writeError(w, string(c.Phase), c, err)
 			return
 		}
 		reply(w, http.StatusOK, struct {
@@ -243,14 +243,14 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 	case PhaseStatus:
 		o, err := h.resource.Status(ctx, c)
 		if err != nil {
-			h.answerError(w, string(c.Phase), c, err)
+			h.writeError(w, string(c.Phase), c, err)
 			return
 		}
 		reply(w, http.StatusOK, outcomeBody{o})
 	default:
 		o, err := h.resource.Finish(ctx, c)
 		if err != nil {
-			h.answerError(w, string(c.Phase), c, err)
+			h.writeError(w, string(c.Phase), c, err)
 			return
 		}
 		wanted, status := OutcomeCommitted, http.StatusConflict
@@ -276,7 +276,7 @@ func (h *binding) execute(ctx context.Context, w http.ResponseWriter, c *Call) {
 	}
 	switch {
 	case err != nil:
-		h.answerError(w, string(c.Phase), c, err)
+		h.writeError(w, string(c.Phase), c, err)
 	case x.Executed:
 		reply(w, http.StatusOK, struct {
 			Executed  bool              `json:"executed"`
@@ -318,7 +318,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	list, err := h.resource.InDoubt(ctx, transaction, branch, limit)
 	if err != nil {
-		h.answerError(w, "in-doubt", nil, err)
+		h.writeError(w, "in-doubt", nil, err)
 		return
 	}
 	page := struct {
@@ -342,7 +342,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	reply(w, http.StatusOK, page)
 }
 
-func (h *binding) answerError(w http.ResponseWriter, route string, c *Call, err error) {
+func (h *binding) writeError(w http.ResponseWriter, route string, c *Call, err error) {
 	var id string
 	if c != nil {
 		id = fmt.Sprintf("%s/%d", c.Transaction, c.Branch)
@@ -351,11 +351,11 @@ func (h *binding) answerError(w http.ResponseWriter, route string, c *Call, err 
 	case errors.Is(err, ErrStale):
 		fail(w, http.StatusPreconditionFailed, err.Error())
 	case errors.Is(err, ErrOverloaded):
-		told := c.Redact(err)
-		h.log.Debug("participant call deferred", "service", h.service, "call", route, "branch", id, "error", told)
+		message := c.Redact(err)
+		h.log.Debug("participant call deferred", "service", h.service, "call", route, "branch", id, "error", message)
 		// No Retry-After: most of these causes end within milliseconds, and the header's smallest
 		// value, a second, would replace the coordinator's much shorter backoff.
-		fail(w, http.StatusServiceUnavailable, told)
+		fail(w, http.StatusServiceUnavailable, message)
 	case errors.Is(err, ErrCluster), errors.Is(err, ErrIdentity):
 		h.log.Error("participant call rejected", "service", h.service, "call", route, "branch", id, "error", err)
 		fail(w, http.StatusMisdirectedRequest, err.Error())

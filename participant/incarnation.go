@@ -36,18 +36,18 @@ func (c *Call) incarnation() string {
 	return digits
 }
 
-// incarnationHome returns the key of the assent_watermark row that stores a cluster's incarnation.
+// incarnationKey returns the key of the assent_watermark row that stores a cluster's incarnation.
 // It cannot collide with a real shard.
-func incarnationHome(cluster string) (shards, shard int64) {
+func incarnationKey(cluster string) (shards, shard int64) {
 	n, _ := strconv.ParseInt(cluster[:min(len(cluster), 12)], 16, 64) // the caller has validated cluster
 	return -2, n
 }
 
-// current rejects calls that are intended for other data or come from a replaced incarnation. This
+// checkIncarnation rejects calls that are intended for other data or come from a replaced incarnation. This
 // process learns of a new incarnation from its calls. It reads what other processes have stored in the
 // database when a cluster first calls it.
-func (p *Participant) current(ctx context.Context, c *Call) error {
-	if err := p.meant(c); err != nil {
+func (p *Participant) checkIncarnation(ctx context.Context, c *Call) error {
+	if err := p.checkIdentity(c); err != nil {
 		return err
 	}
 	own := c.incarnation()
@@ -69,10 +69,10 @@ func (p *Participant) current(ctx context.Context, c *Call) error {
 	return nil
 }
 
-// surelyCurrent reports, without querying the database, whether the call is intended for this data and
+// knownCurrent reports, without querying the database, whether the call is intended for this data and
 // comes from the highest incarnation that this process has seen.
-func (p *Participant) surelyCurrent(c *Call) bool {
-	if p.meant(c) != nil {
+func (p *Participant) knownCurrent(c *Call) bool {
+	if p.checkIdentity(c) != nil {
 		return false
 	}
 	own := c.incarnation()
@@ -86,7 +86,7 @@ func (p *Participant) surelyCurrent(c *Call) bool {
 
 // raiseIncarnation makes an incarnation durable before caching it, and returns the highest one.
 func (p *Participant) raiseIncarnation(ctx context.Context, cluster, own string) (highest string, err error) {
-	shards, shard := incarnationHome(cluster)
+	shards, shard := incarnationKey(cluster)
 	err = p.transact(ctx, p.bookkeeping, func(tx *sql.Tx) (bool, error) {
 		if _, err := tx.ExecContext(ctx, p.queries.insertForgotten, shards, shard, own); err != nil {
 			return false, err

@@ -42,7 +42,7 @@ func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) 
 	if !validID(transaction) {
 		return fmt.Errorf("participant: %q is not a UUIDv7 in canonical form", clip(transaction, 64))
 	}
-	if !p.cfg.answersForMarks() {
+	if !p.cfg.hasMarkCheck() {
 		return errors.New("participant: the coordinator has no way to check the mark: add Marked() to Config.Actions")
 	}
 	yes, err := p.actions.mark(ctx, tx, &Call{Phase: phaseDo, Transaction: transaction}, stateCommitted)
@@ -55,7 +55,7 @@ func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) 
 	return nil
 }
 
-func (cfg *Config) answersForMarks() bool {
+func (cfg *Config) hasMarkCheck() bool {
 	for _, a := range cfg.Actions { // in any order: one is enough
 		if a.marked {
 			return true
@@ -92,17 +92,17 @@ func (p *Participant) mark(ctx context.Context, tx *sql.Tx, c *Call, state strin
 // isMarked handles a call of the check.
 func (p *Participant) isMarked(ctx context.Context, c *Call) (Vote, error) {
 	return Carry(ctx, p, c, func(ctx context.Context) (Vote, error) {
-		if err := p.ours(ctx, c); err != nil {
+		if err := p.checkCall(ctx, c); err != nil {
 			return Vote{}, err
 		}
-		p.forget.note(c)
+		p.forget.observe(c)
 		yes := false
 		err := p.transact(ctx, p.bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
 			yes, err = p.mark(ctx, tx, c, stateRefused)
 			return err == nil, err
 		})
-		if err == nil && !p.alone.Load() {
-			err = p.replicated(ctx)
+		if err == nil && !p.noStandby.Load() {
+			err = p.awaitReplication(ctx)
 		}
 		switch {
 		case err != nil:

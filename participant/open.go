@@ -17,7 +17,7 @@ import (
 //	             │  ▲  │
 //	             │  │  └─► rollback, idle limit, lost connection, Close: ROLLBACK
 //	             ▼  │
-//	            aside: ROLLBACK to unblock others; replayed on the next call. See aside.go
+//	            suspended: ROLLBACK to unblock others; replayed on the next call. See suspend.go
 //
 // Only the call that holds a branch's turn works on it. A rollback cancels running work instead of
 // waiting for it. Nothing here is durable. The outcome row, the first write of the open transaction,
@@ -25,14 +25,14 @@ import (
 type openBranches struct {
 	p *Participant
 
-	mu       sync.Mutex
-	branches map[branchKey]*openBranch // branches that are open or have a call in progress
-	open     int                       // number of open branches
-	conns    int                       // number of branches that hold a connection
-	calm     int64                     // the pool's WaitCount when it last had a free connection
-	patience time.Duration             // idle time before a branch steps aside
-	closed   bool
-	expiring sync.WaitGroup
+	mu            sync.Mutex
+	branches      map[branchKey]*openBranch // branches that are open or have a call in progress
+	open          int                       // number of open branches
+	conns         int                       // number of branches that hold a connection
+	idleWaitCount int64                     // the pool's WaitCount when it last had a free connection
+	suspendDelay  time.Duration             // idle time before a branch is suspended
+	closed        bool
+	expiring      sync.WaitGroup
 }
 
 // openBranch is a branch that is open or has a call in progress.
@@ -48,15 +48,15 @@ type openBranch struct {
 	home  home               // the transaction's home shard
 
 	// Owned by the holder of the turn.
-	transaction *sql.Tx // nil if the branch is not open or has stepped aside
-	aside       bool    // the executed operations must be replayed
+	transaction *sql.Tx // nil if the branch is not open or is suspended
+	suspended   bool    // the executed operations must be replayed
 	conn        *sql.Conn
 	ended       context.Context    //nolint:containedctx // canceled by stop
-	abandon     context.CancelFunc // discards the connection
+	discardConn context.CancelFunc // discards the connection
 	release     func()             // releases Participant.writer
 	guard       *guard             // guards conn; may be nil
 	id          string             // identifies this execution to the coordinator
-	mark        string             // the database's id of the local transaction; see insertRow
+	localID     string             // the database's id of the local transaction; see insertRow
 	operations  []json.RawMessage
 	results     []json.RawMessage // one for each of operations
 	digests     [][]byte          // the running digest after each of operations
@@ -68,7 +68,7 @@ type openBranch struct {
 var errClosing = fmt.Errorf("%w: the participant is closing", ErrOverloaded)
 
 func (o *openBranches) start(p *Participant) {
-	o.p, o.branches, o.patience = p, make(map[branchKey]*openBranch), asideAfter
+	o.p, o.branches, o.suspendDelay = p, make(map[branchKey]*openBranch), suspendAfter
 }
 
 func (o *openBranches) count() int {
@@ -110,13 +110,13 @@ func (o *openBranches) enter(ctx context.Context, c *Call, ends bool) (*openBran
 	case <-ctx.Done():
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		o.dismiss(b)
+		o.dropUser(b)
 		return nil, ctx.Err()
 	}
 }
 
 // isOpen reports whether the branch has executed operations whose results are still valid.
-func (b *openBranch) isOpen() bool { return b.transaction != nil || b.aside }
+func (b *openBranch) isOpen() bool { return b.transaction != nil || b.suspended }
 
 // interrupt cancels the work running in a branch that c rolls back, unless c is stale. It reports
 // whether the branch is open.
@@ -136,18 +136,18 @@ func (o *openBranches) interrupt(c *Call) bool {
 // leave passes the turn to the next call and restarts the branch's idle time.
 func (o *openBranches) leave(b *openBranch) {
 	b.used = time.Now()
-	o.pass(b)
+	o.handOver(b)
 }
 
-// pass passes the turn to the next call.
-func (o *openBranches) pass(b *openBranch) {
+// handOver passes the turn to the next call.
+func (o *openBranches) handOver(b *openBranch) {
 	if b.isOpen() {
 		next := o.p.cfg.OpenIdle - time.Since(b.used)
-		if b.transaction != nil && o.p.cfg.stepsAside() {
-			next = min(next, o.asideAfter())
+		if b.transaction != nil && o.p.cfg.suspendsIdleBranches() {
+			next = min(next, o.suspendAfter())
 		}
 		if b.idle == nil {
-			b.idle = time.AfterFunc(next, func() { o.look(b) })
+			b.idle = time.AfterFunc(next, func() { o.checkIdle(b) })
 		} else {
 			b.idle.Reset(next)
 		}
@@ -155,11 +155,11 @@ func (o *openBranches) pass(b *openBranch) {
 	<-b.turn
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.dismiss(b)
+	o.dropUser(b)
 }
 
-// dismiss removes a user, and deletes the branch if it is unused and not open. o.mu must be held.
-func (o *openBranches) dismiss(b *openBranch) {
+// dropUser removes a user, and deletes the branch if it is unused and not open. o.mu must be held.
+func (o *openBranches) dropUser(b *openBranch) {
 	if b.users--; b.users == 0 && b.stop == nil {
 		delete(o.branches, b.key)
 	}
@@ -192,7 +192,7 @@ func (o *openBranches) begin(ctx context.Context, b *openBranch, c *Call) error 
 
 // beginTransaction begins the local transaction of a branch that is open.
 func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch) error {
-	ctx, cancel := b.during(ctx)
+	ctx, cancel := b.workContext(ctx)
 	defer cancel()
 	var err error
 	if b.release, err = o.p.takeWriter(ctx); err != nil {
@@ -207,8 +207,8 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch) erro
 	// The transaction's context must outlive the call. It is never canceled while the connection is
 	// healthy, because that would discard the connection.
 	var life context.Context
-	life, b.abandon = context.WithCancel(context.Background())
-	inTime := context.AfterFunc(ctx, b.abandon)
+	life, b.discardConn = context.WithCancel(context.Background())
+	inTime := context.AfterFunc(ctx, b.discardConn)
 	b.transaction, err = b.conn.BeginTx(life, o.p.opened)
 	if !inTime() && err == nil {
 		err = ctx.Err()
@@ -218,11 +218,11 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch) erro
 
 // commit commits the local transaction. It may have committed even if an error is returned.
 func (b *openBranch) commit(ctx context.Context) error {
-	defer context.AfterFunc(ctx, b.abandon)()
+	defer context.AfterFunc(ctx, b.discardConn)()
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	b.guard.lower()
+	b.guard.disarm()
 	if err := b.transaction.Commit(); err != nil {
 		return &commitError{err}
 	}
@@ -245,9 +245,9 @@ func (o *openBranches) reserve(b *openBranch, c *Call) error {
 	return nil
 }
 
-// during returns a context for work in the branch's local transaction. It is canceled when ctx is, or
+// workContext returns a context for work in the branch's local transaction. It is canceled when ctx is, or
 // when the branch ends.
-func (b *openBranch) during(ctx context.Context) (context.Context, context.CancelFunc) {
+func (b *openBranch) workContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	detach := context.AfterFunc(b.ended, cancel)
 	return ctx, func() {
@@ -271,7 +271,7 @@ func (o *openBranches) end(b *openBranch) {
 	o.open--
 	b.stop()
 	b.stop, b.term, b.token = nil, 0, ""
-	b.ended, b.idle, b.aside = nil, nil, false
+	b.ended, b.idle, b.suspended = nil, nil, false
 	b.id = ""
 	b.operations, b.results, b.digests, b.bytes = nil, nil, nil, 0
 }
@@ -279,26 +279,26 @@ func (o *openBranches) end(b *openBranch) {
 // endTransaction rolls back the local transaction and releases its resources.
 func (o *openBranches) endTransaction(b *openBranch) {
 	if b.transaction != nil {
-		late := time.AfterFunc(o.p.cfg.Limits.CallTimeout, b.abandon)
+		late := time.AfterFunc(o.p.cfg.Limits.CallTimeout, b.discardConn)
 		_ = b.transaction.Rollback() // fails only if the connection is lost or the transaction has ended
 		late.Stop()
 	}
-	if b.abandon != nil {
-		b.abandon()
+	if b.discardConn != nil {
+		b.discardConn()
 	}
-	b.guard.lower()
+	b.guard.disarm()
 	if b.conn != nil {
 		o.disconnect(b.conn)
 	}
 	if b.release != nil {
 		b.release()
 	}
-	b.transaction, b.conn, b.guard, b.abandon, b.release, b.mark = nil, nil, nil, nil, nil, ""
+	b.transaction, b.conn, b.guard, b.discardConn, b.release, b.localID = nil, nil, nil, nil, nil, ""
 }
 
-// look runs when the idle timer fires. It ends a branch that has been idle for too long, or makes it
+// checkIdle runs when the idle timer fires. It ends a branch that has been idle for too long, or makes it
 // step aside if it blocks other calls.
-func (o *openBranches) look(b *openBranch) {
+func (o *openBranches) checkIdle(b *openBranch) {
 	o.mu.Lock()
 	if o.closed || o.branches[b.key] != b {
 		o.mu.Unlock()
@@ -309,12 +309,12 @@ func (o *openBranches) look(b *openBranch) {
 	o.mu.Unlock()
 	defer o.expiring.Done()
 	b.turn <- struct{}{}
-	defer o.pass(b)
+	defer o.handOver(b)
 	switch idle := time.Since(b.used); {
 	case b.isOpen() && idle >= o.p.cfg.OpenIdle:
 		o.expire(b)
-	case b.transaction != nil && idle >= o.asideAfter() && o.p.cfg.stepsAside() && o.wanted():
-		o.stepAside(b)
+	case b.transaction != nil && idle >= o.suspendAfter() && o.p.cfg.suspendsIdleBranches() && o.hasWaiters():
+		o.suspend(b)
 	}
 }
 

@@ -20,13 +20,13 @@ func (p *Participant) prepareOpen(ctx context.Context, c *Call, b *openBranch) (
 			p.open.end(b)
 		}
 	}()
-	v, ended, err := Vote{}, refused(c, ReasonExecutionLost+": "+errOtherResults.Error(), true), p.comeBack(ctx, c, b)
+	v, ended, err := Vote{}, refused(c, ReasonExecutionLost+": "+errReplayDiverged.Error(), true), p.resume(ctx, c, b)
 	switch {
 	case err == nil:
 		v, ended, err = p.workOpen(ctx, c, b)
-	case errors.Is(err, errOtherResults):
+	case errors.Is(err, errReplayDiverged):
 		err = nil
-	default: // the branch stays aside
+	default: // the branch stays suspended
 		done = true
 		return Vote{}, err
 	}
@@ -53,7 +53,7 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v V
 	if c.Executed != len(b.operations) || c.Mismatch() != "" || b.digestWith(c.Operations) != c.Digest || c.Execution != "" && c.Execution != b.id {
 		return Vote{}, refused(c, lostReason, true), nil
 	}
-	work, cancel := b.during(ctx)
+	work, cancel := b.workContext(ctx)
 	defer cancel()
 	whole := *c
 	whole.Operations = append(slices.Clip(b.operations), c.Operations...)
@@ -62,10 +62,10 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v V
 		return v, ended, err
 	}
 	r := p.preparedRow(&whole)
-	r.say(&v)
+	r.applyVote(&v)
 	r.token, r.term = max(b.token, r.token), max(b.term, r.term)
 	if p.native != nil {
-		commit, err := p.native.conclude(work, b.transaction, &whole, b.mark, &r, true)
+		commit, err := p.native.conclude(work, b.transaction, &whole, b.localID, &r, true)
 		if err != nil {
 			return Vote{}, nil, err
 		}
@@ -93,7 +93,7 @@ func (p *Participant) settle(ctx context.Context, b *openBranch, r *row) error {
 	}
 	list := p.cfg.Dialect.list
 	done, err := b.transaction.ExecContext(ctx, p.queries.settle, r.state, r.digest, r.opCount, r.onePhase, r.token, int64(r.term),
-		list(operations), list(results), r.note(), time.Now().UnixMilli(), b.key.transaction, b.key.branch)
+		list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli(), b.key.transaction, b.key.branch)
 	if err != nil {
 		return fmt.Errorf("record the vote: %w", err)
 	}

@@ -38,8 +38,8 @@ type row struct {
 // retryableMark is the only element of results in the row of a retryable refusal.
 const retryableMark = `"retryable"`
 
-// note returns the value of the reason column.
-func (r *row) note() string {
+// reasonColumn returns the value of the reason column.
+func (r *row) reasonColumn() string {
 	if r.state == statePrepared {
 		return r.cluster
 	}
@@ -75,7 +75,7 @@ func plainQueries() queries {
 		settle: `UPDATE assent_outcome SET state = ?, digest = ?, op_count = ?, one_phase = ?, token = ?, term = ?,
 			operations = ?, results = ?, reason = ?, updated_ms = ? WHERE txn = ? AND branch = ?`,
 		inDoubt: `SELECT txn, branch, updated_ms, coalesce(reason, '') FROM assent_outcome
-			WHERE state = 'prepared' AND (txn > ? OR (txn = ? AND branch > ?)) AND (home < ` + oldPlaceEnd + ` OR home BETWEEN ? AND ?)
+			WHERE state = 'prepared' AND (txn > ? OR (txn = ? AND branch > ?)) AND (home < ` + legacyScopeEnd + ` OR home BETWEEN ? AND ?)
 			ORDER BY txn, branch LIMIT ?`,
 		readForgotten:       `SELECT max(forgotten) FROM assent_watermark WHERE shards = ? AND shard IN (?, ?)`,
 		readForgottenAction: `SELECT max(w.forgotten) FROM assent_watermark w WHERE ` + ofAction,
@@ -89,9 +89,9 @@ func plainQueries() queries {
 }
 
 // forgotten matches the rows that may be deleted in a range of transaction ids.
-const forgotten = `txn >= ? AND txn <= ? AND txn < ? AND (home = ? OR home BETWEEN ? AND ? AND home % ` + oldPlaceEnd + ` % ? = ?) AND state <> 'prepared'`
+const forgotten = `txn >= ? AND txn <= ? AND txn < ? AND (home = ? OR home BETWEEN ? AND ? AND home % ` + legacyScopeEnd + ` % ? = ?) AND state <> 'prepared'`
 
-// ofAction matches an action's watermark, given its service's first place and the shard bits of its id.
+// ofAction matches an action's watermark, given its service's first scope and the shard bits of its id.
 const ofAction = `w.shards > 0 AND w.shard = ? + ? % nullif(w.shards, 0)`
 
 // finishQuery builds the statement that ends a prepared row. from goes between SET and WHERE, and alone
@@ -133,8 +133,8 @@ func (p *Participant) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r row)
 	list := p.cfg.Dialect.list
 	var alone bool
 	err = tx.QueryRowContext(ctx, p.queries.insert, c.Transaction, c.Branch, r.state, r.digest, r.opCount, r.onePhase,
-		r.token, int64(r.term), p.place(c), list(operations), list(results), r.note(), time.Now().UnixMilli()).Scan(&mark, &alone)
-	p.alone.Store(alone) // false for a repeated call
+		r.token, int64(r.term), p.scope(c), list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli()).Scan(&mark, &alone)
+	p.noStandby.Store(alone) // false for a repeated call
 	switch {
 	case err == nil:
 		return mark, true, nil

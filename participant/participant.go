@@ -65,34 +65,34 @@ type Config struct {
 // for concurrent use, and several processes may share the database. A database serves only one
 // coordinator cluster.
 type Participant struct {
-	cfg      Config
-	log      *slog.Logger
-	door     *door
-	queries  queries
-	preparer Preparer
-	executor Executor // nil if the service executes nothing before prepare
-	works    works
-	open     openBranches
-	native   *native       // nil unless the dialect is PostgreSQLPrepared
-	scripts  scripts       // set only with native
-	writer   chan struct{} // semaphore for this process's single write transaction; nil if not needed
-	waiting  *atomic.Int64 // number of calls waiting for writer
-	forget   forgetter
-	alone    atomic.Bool // commitsAlone, as of the last local transaction
+	cfg       Config
+	log       *slog.Logger
+	auth      *authenticator
+	queries   queries
+	preparer  Preparer
+	executor  Executor // nil if the service executes nothing before prepare
+	jobs      jobTracker
+	open      openBranches
+	native    *native       // nil unless the dialect is PostgreSQLPrepared
+	scripts   scripts       // set only with native
+	writer    chan struct{} // semaphore for this process's single write transaction; nil if not needed
+	waiting   *atomic.Int64 // number of calls waiting for writer
+	forget    forgetter
+	noStandby atomic.Bool // noStandbyCondition, as of the last local transaction
 
-	actions *Participant                       // runs the service's actions; nil if it has none
-	acts    bool                               // this is another Participant's actions
-	table   string                             // the table of outcome rows
-	bind    func(context.Context, *Call) error // rejects other clusters' calls; nil if the database is not bound to one
+	actions     *Participant                       // runs the service's actions; nil if it has none
+	runsActions bool                               // this is another Participant's actions
+	table       string                             // the table of outcome rows
+	bind        func(context.Context, *Call) error // rejects other clusters' calls; nil if the database is not bound to one
 
-	places       int64 // the service's first place; see places.go
+	scopeBase    int64 // the service's first scope; see scope.go
 	incarnations incarnations
 	identity     string // the identity of the data; see identity.go
 
-	working     transacting    // local transactions that run the service's work
+	working     txPolicy       // local transactions that run the service's work
 	opened      *sql.TxOptions // those that execute it before prepare
-	bookkeeping transacting    // those that do not run it
-	background  transacting    // likewise, when no call is waiting for them
+	bookkeeping txPolicy       // those that do not run it
+	background  txPolicy       // likewise, when no call is waiting for them
 }
 
 var _ Resource = (*Participant)(nil)
@@ -103,7 +103,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
-	door, err := newDoor(cfg.Service, Trust{Keys: cfg.Keys, KeysFile: cfg.KeysFile, CallerNames: cfg.CallerNames}, cfg.Logger)
+	auth, err := newAuthenticator(cfg.Service, Trust{Keys: cfg.Keys, KeysFile: cfg.KeysFile, CallerNames: cfg.CallerNames}, cfg.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
@@ -116,29 +116,29 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		}
 	}
 	p := &Participant{
-		cfg: cfg, log: cfg.Logger, door: door, queries: cfg.Dialect.queries(bounds{cfg.LockTimeout, cfg.StatementTimeout}), preparer: cfg.Preparer,
-		working:     transacting{options: cfg.Dialect.options(cfg.Isolation), maxTries: maxTries},
+		cfg: cfg, log: cfg.Logger, auth: auth, queries: cfg.Dialect.queries(timeouts{cfg.LockTimeout, cfg.StatementTimeout}), preparer: cfg.Preparer,
+		working:     txPolicy{options: cfg.Dialect.options(cfg.Isolation), maxAttempts: maxAttempts},
 		opened:      cfg.Dialect.options(sql.LevelReadCommitted),
-		bookkeeping: transacting{options: cfg.Dialect.options(sql.LevelReadCommitted), maxTries: maxTries},
-		background:  transacting{options: cfg.Dialect.options(sql.LevelReadCommitted), maxTries: maxTries, patient: true},
+		bookkeeping: txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts},
+		background:  txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts, background: true},
 	}
 	p.waiting, p.table = new(atomic.Int64), outcomeTable
 	if cfg.Handler != nil {
 		p.preparer = cfg.Handler
 	}
-	p.places = firstPlace(cfg.Service)
+	p.scopeBase = firstScope(cfg.Service)
 	p.executor, _ = p.preparer.(Executor)
-	p.works.start(p)
+	p.jobs.start(p)
 	p.open.start(p)
 	if cfg.Dialect.singleWriter {
 		p.writer = make(chan struct{}, 1)
 	}
-	making, schema := p.bookkeeping, cfg.Dialect.schema
-	making.maxTries = maxTriesToMake
+	schemaPolicy, schema := p.bookkeeping, cfg.Dialect.schema
+	schemaPolicy.maxAttempts = maxSchemaAttempts
 	if len(cfg.Actions) > 0 { // only if needed, because the role may lack the right to create tables
 		schema = append(slices.Clip(schema), cfg.Dialect.actionSchema()...)
 	}
-	err = p.transact(ctx, making, func(tx *sql.Tx) (bool, error) {
+	err = p.transact(ctx, schemaPolicy, func(tx *sql.Tx) (bool, error) {
 		for _, statement := range schema {
 			if _, err := tx.ExecContext(ctx, statement); err != nil {
 				return false, err
@@ -149,10 +149,10 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if err != nil {
 		return nil, fmt.Errorf("participant: create tables: %w", err)
 	}
-	if err := p.identify(ctx); err != nil {
+	if err := p.loadIdentity(ctx); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
-	if err := p.join(ctx); err != nil {
+	if err := p.recordService(ctx); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	if cfg.Dialect.checkTables != nil {
@@ -161,14 +161,14 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		}
 	}
 	if cfg.Dialect.prepared {
-		p.working.maxTries = maxTriesToPrepare
+		p.working.maxAttempts = maxPrepareAttempts
 		if p.native, err = newNative(ctx, p); err != nil {
 			return nil, fmt.Errorf("participant: %w", err)
 		}
 		p.scripts, p.bind = p.makeScripts(), p.native.bind
 	}
 	if len(cfg.Actions) > 0 {
-		p.actions = p.ofActions()
+		p.actions = p.newActionRunner()
 		p.actions.forget.start(p.actions)
 	}
 	p.forget.start(p)
@@ -238,9 +238,9 @@ func (p *Participant) Close() {
 	if p.actions != nil {
 		p.actions.Close()
 	}
-	p.works.stop() // first: a job may hold one open branch's turn while it waits for another's resources
+	p.jobs.stop() // first: a job may hold one open branch's turn while it waits for another's resources
 	p.open.close()
-	p.works.running.Wait()
+	p.jobs.running.Wait()
 	p.forget.close()
 }
 
@@ -254,37 +254,37 @@ func (p *Participant) Handler() http.Handler {
 }
 
 const (
-	maxTries           = 50
-	maxTriesToMake     = 600 // for creating tables: another process may be building a large index
-	firstPause         = time.Millisecond
-	longPause          = 100 * time.Millisecond
+	maxAttempts        = 50
+	maxSchemaAttempts  = 600 // for creating tables: another process may be building a large index
+	initialBackoff     = time.Millisecond
+	maxBackoff         = 100 * time.Millisecond
 	defaultLockTimeout = 2 * time.Second
 
 	defaultMaxOpenBranches = 32
 	defaultOpenIdle        = 30 * time.Second
 )
 
-// transacting configures how a local transaction is run.
-type transacting struct {
-	options  *sql.TxOptions
-	maxTries int
-	patient  bool // no call waits for it, so open branches need not step aside
+// txPolicy configures how a local transaction is run.
+type txPolicy struct {
+	options     *sql.TxOptions
+	maxAttempts int
+	background  bool // no call waits for it, so open branches need not be suspended
 }
 
 // transact runs f in a local transaction, and retries in a new one after a retryable error. f reports
 // whether to commit, and an error rolls back. If the commit itself fails, the transaction may still have
 // committed. That is safe: no definite response was sent, and the next call finds the row.
-func (p *Participant) transact(ctx context.Context, how transacting, f func(tx *sql.Tx) (commit bool, err error)) error {
+func (p *Participant) transact(ctx context.Context, policy txPolicy, f func(tx *sql.Tx) (commit bool, err error)) error {
 	take := p.takeWriter
-	if how.patient {
-		take = p.takeWriterPatiently
+	if policy.background {
+		take = p.takeWriterInBackground
 	}
 	release, err := take(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	return p.again(ctx, how.maxTries, func() error { return p.transactOnce(ctx, how.options, f) })
+	return p.retry(ctx, policy.maxAttempts, func() error { return p.transactOnce(ctx, policy.options, f) })
 }
 
 // takeWriter acquires p.writer, if the database has a single writer.
@@ -293,11 +293,11 @@ func (p *Participant) takeWriter(ctx context.Context) (release func(), err error
 		p.waiting.Add(1)
 		defer p.waiting.Add(-1)
 	}
-	return p.takeWriterPatiently(ctx)
+	return p.takeWriterInBackground(ctx)
 }
 
-// takeWriterPatiently is like takeWriter, but does not make open branches step aside.
-func (p *Participant) takeWriterPatiently(ctx context.Context) (release func(), err error) {
+// takeWriterInBackground is like takeWriter, but does not make open branches be suspended.
+func (p *Participant) takeWriterInBackground(ctx context.Context) (release func(), err error) {
 	if p.writer == nil {
 		return func() {}, nil
 	}
@@ -309,10 +309,10 @@ func (p *Participant) takeWriterPatiently(ctx context.Context) (release func(), 
 	}
 }
 
-// again runs f, and retries it with backoff after a retryable error, up to maxTries attempts.
-func (p *Participant) again(ctx context.Context, maxTries int, f func() error) error {
-	pause := firstPause
-	for try := 1; ; try++ {
+// retry runs f, and retries it with backoff after a retryable error, up to maxAttempts attempts.
+func (p *Participant) retry(ctx context.Context, maxAttempts int, f func() error) error {
+	backoff := initialBackoff
+	for attempt := 1; ; attempt++ {
 		err := f()
 		switch {
 		case err == nil:
@@ -321,19 +321,19 @@ func (p *Participant) again(ctx context.Context, maxTries int, f func() error) e
 			return fmt.Errorf("%w: a lock was not granted in time: %w", ErrOverloaded, err)
 		case !p.cfg.Dialect.retryable(err) && !errors.Is(err, errRaced):
 			return err
-		case try == maxTries:
-			return fmt.Errorf("%w: the database was busy %d times: %w", ErrOverloaded, try, err)
+		case attempt == maxAttempts:
+			return fmt.Errorf("%w: the database was busy %d times: %w", ErrOverloaded, attempt, err)
 		}
-		if ended := rest(ctx, &pause); ended != nil {
+		if ended := sleepBackoff(ctx, &backoff); ended != nil {
 			return fmt.Errorf("%w; the database was busy: %w", ended, err)
 		}
 	}
 }
 
-// rest sleeps before a retry, with jitter, and doubles the backoff.
-func rest(ctx context.Context, pause *time.Duration) error {
-	timer := time.NewTimer(*pause/2 + rand.N(*pause))
-	*pause = min(2**pause, longPause)
+// sleepBackoff sleeps before a retry, with jitter, and doubles the backoff.
+func sleepBackoff(ctx context.Context, backoff *time.Duration) error {
+	timer := time.NewTimer(*backoff/2 + rand.N(*backoff))
+	*backoff = min(2**backoff, maxBackoff)
 	select {
 	case <-timer.C:
 		return nil
@@ -354,7 +354,7 @@ func (p *Participant) transactOnce(ctx context.Context, options *sql.TxOptions, 
 		if err != nil {
 			return err
 		}
-		defer guard.lower()
+		defer guard.disarm()
 		tx, err := conn.BeginTx(ctx, options)
 		if err != nil {
 			return err
@@ -363,7 +363,7 @@ func (p *Participant) transactOnce(ctx context.Context, options *sql.TxOptions, 
 		commit, err := f(tx)
 		err = guard.explain(ctx, err)
 		if err == nil && commit {
-			guard.lower()
+			guard.disarm()
 			if err = tx.Commit(); err != nil {
 				err = &commitError{err}
 			}

@@ -32,21 +32,21 @@ import (
 //	}
 func PostgreSQL() Dialect {
 	return Dialect{
-		name:        "PostgreSQL",
-		schema:      []string{postgresSchema},
-		queries:     func(b bounds) queries { return postgresQueries(b.lock, b, "") },
-		options:     func(level sql.IsolationLevel) *sql.TxOptions { return &sql.TxOptions{Isolation: level} },
-		list:        postgresList,
-		retryable:   postgresRetryable,
-		lockTimeout: func(err error) bool { return sqlState(err) == lockNotAvailable },
-		verdict:     postgresVerdict,
-		inside:      postgresInside,
-		probe:       `SELECT ` + keepDurable,
-		standby:     `SELECT pg_is_in_recovery()`,
-		replicated:  postgresReplicated,
-		check:       checkPostgres,
-		advise:      adviseOnEncoding,
-		checkTables: checkNothingPrepared,
+		name:          "PostgreSQL",
+		schema:        []string{postgresSchema},
+		queries:       func(b timeouts) queries { return postgresQueries(b.lock, b, "") },
+		options:       func(level sql.IsolationLevel) *sql.TxOptions { return &sql.TxOptions{Isolation: level} },
+		list:          postgresList,
+		retryable:     postgresRetryable,
+		lockTimeout:   func(err error) bool { return sqlState(err) == lockNotAvailable },
+		refusalReason: postgresRefusalReason,
+		txOpen:        postgresTxOpen,
+		probe:         `SELECT ` + keepDurable,
+		standby:       `SELECT pg_is_in_recovery()`,
+		replicated:    postgresReplicated,
+		check:         checkPostgres,
+		advise:        adviseOnEncoding,
+		checkTables:   checkNothingPrepared,
 	}
 }
 
@@ -93,8 +93,8 @@ func serverMessage(err error) string {
 	return ""
 }
 
-// postgresVerdict returns why a prepare's error is a no vote, or "" if it is not.
-func postgresVerdict(err error) string {
+// postgresRefusalReason returns why a prepare's error is a no vote, or "" if it is not.
+func postgresRefusalReason(err error) string {
 	var failed *commitError
 	switch state := sqlState(err); {
 	case state == abortedTransaction:
@@ -164,14 +164,14 @@ END $$`
 // transaction that wrote the branch's row, and work bounds everything after it. The statements set
 // these timeouts themselves, which saves a round trip and works behind a pooler that assigns each
 // transaction a different session. remember is an extra item for the insert's FROM clause.
-func postgresQueries(insertWait time.Duration, work bounds, remember string) queries {
+func postgresQueries(insertWait time.Duration, work timeouts, remember string) queries {
 	q := plainQueries()
 	q.insert = `INSERT INTO assent_outcome
 		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms)
 		SELECT ?::text, ?::bigint, ?::text, ?::text, ?::bigint, ?::boolean, ?::text, ?::bigint, ?::bigint, ?::bytea, ?::bytea, ?::text, ?::bigint
 		FROM ` + setLockTimeout(insertWait) + remember + `
-		ON CONFLICT DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + commitsAlone
-	q.finish = finishQuery("FROM "+work.set(), commitsAlone)
+		ON CONFLICT DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + noStandbyCondition
+	q.finish = finishQuery("FROM "+work.set(), noStandbyCondition)
 	// Without the lock, a duplicate call could write back stale state after the branch has moved on.
 	q.lock = readQuery + ` FOR UPDATE`
 	// If the lookup of the row sees a deletion, this query must see the raised watermark. At read
@@ -195,7 +195,7 @@ func setLockTimeout(wait time.Duration) string {
 }
 
 // set returns FROM items that set both timeouts, like setLockTimeout.
-func (b bounds) set() string {
+func (b timeouts) set() string {
 	set := setLockTimeout(b.lock)
 	if b.statement > 0 {
 		set += fmt.Sprintf(" CROSS JOIN set_config('statement_timeout', '%dms', true) assent_statement", max(b.statement.Milliseconds(), 1))

@@ -81,12 +81,12 @@ func (n *native) settle(c *Call, r *row) (string, error) {
 		return "", err
 	}
 	query := strings.Replace(plainQueries().settle, "assent_outcome", n.outcomes, 1)
-	return spelledOut(query, r.state, r.digest, r.opCount, r.onePhase, r.token, int64(r.term), operations, results,
-		r.note(), time.Now().UnixMilli(), c.Transaction, c.Branch), nil
+	return inlineArgs(query, r.state, r.digest, r.opCount, r.onePhase, r.token, int64(r.term), operations, results,
+		r.reasonColumn(), time.Now().UnixMilli(), c.Transaction, c.Branch), nil
 }
 
-// spelledOut inlines a query's arguments, because a multi-statement query cannot have parameters.
-func spelledOut(query string, args ...any) string {
+// inlineArgs inlines a query's arguments, because a multi-statement query cannot have parameters.
+func inlineArgs(query string, args ...any) string {
 	var b strings.Builder
 	for i, part := range strings.Split(query, "?") {
 		if i > 0 {

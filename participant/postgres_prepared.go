@@ -53,8 +53,8 @@ import (
 func PostgreSQLPrepared() Dialect {
 	d := PostgreSQL()
 	d.name, d.prepared = "PostgreSQL with prepared transactions", true
-	d.queries = func(b bounds) queries { return postgresQueries(min(b.lock, duplicateWait), b, rememberRole) }
-	d.verdict = preparedVerdict
+	d.queries = func(b timeouts) queries { return postgresQueries(min(b.lock, duplicateWait), b, rememberRole) }
+	d.refusalReason = preparedRefusalReason
 	d.check = checkPrepared
 	d.checkTables = checkNothingReserved
 	return d
@@ -63,9 +63,9 @@ func PostgreSQLPrepared() Dialect {
 const (
 	// duplicateWait is short because a prepared branch keeps its row locked. A call that is blocked on
 	// the row should soon check whether that is the cause.
-	duplicateWait     = 100 * time.Millisecond
-	maxTriesToPrepare = 5  // attempts within one call after serialization failures; see conflict.go
-	maxTriesToFinish  = 10 // attempts while another session is preparing or ending the branch
+	duplicateWait      = 100 * time.Millisecond
+	maxPrepareAttempts = 5  // attempts within one call after serialization failures; see conflict.go
+	maxFinishAttempts  = 10 // attempts while another session is preparing or ending the branch
 )
 
 // native holds branches as PostgreSQL prepared transactions.
@@ -82,7 +82,7 @@ type native struct {
 	p        *Participant
 	outcomes string                 // the schema-qualified name of the outcome table
 	cluster  atomic.Pointer[string] // the cluster that the database is bound to; nil if not known yet
-	held     memory
+	held     preparedCache
 }
 
 // prepare executes the branch and prepares it, or repeats its vote.
@@ -117,7 +117,7 @@ func (n *native) repeat(ctx context.Context, c *Call) (v Vote, found bool, err e
 		return Vote{}, true, fmt.Errorf("%w: the branch was prepared with one_phase=false", ErrStale)
 	}
 	// A branch appears in pg_prepared_xacts before its PREPARE has reached the standbys.
-	if err := n.p.replicated(ctx); err != nil {
+	if err := n.p.awaitReplication(ctx); err != nil {
 		return Vote{}, true, err
 	}
 	return Vote{Vote: "yes", Results: n.held.results(c)}, true, nil
@@ -125,8 +125,8 @@ func (n *native) repeat(ctx context.Context, c *Call) (v Vote, found bool, err e
 
 // finish commits or rolls back the branch, or returns its outcome if it has ended.
 func (n *native) finish(ctx context.Context, c *Call) (Outcome, error) {
-	pause := firstPause
-	for try := 1; ; try++ {
+	backoff := initialBackoff
+	for attempt := 1; ; attempt++ {
 		outcome, err := n.finishOnce(ctx, c)
 		switch {
 		case err == nil:
@@ -136,10 +136,10 @@ func (n *native) finish(ctx context.Context, c *Call) (Outcome, error) {
 		case !errors.Is(err, errBranchBusy):
 			return "", err
 		}
-		if try == maxTriesToFinish {
+		if attempt == maxFinishAttempts {
 			return "", err
 		}
-		if ended := rest(ctx, &pause); ended != nil {
+		if ended := sleepBackoff(ctx, &backoff); ended != nil {
 			return "", fmt.Errorf("%w; last: %w", ended, err)
 		}
 	}
@@ -165,7 +165,7 @@ func (n *native) finishOnce(ctx context.Context, c *Call) (Outcome, error) {
 		}
 	}
 	if ended && c.Phase == PhaseCommit {
-		return OutcomeCommitted, n.p.replicated(ctx)
+		return OutcomeCommitted, n.p.awaitReplication(ctx)
 	}
 	// The row records how the branch ended. A rollback leaves a tombstone.
 	var outcome Outcome
@@ -174,7 +174,7 @@ func (n *native) finishOnce(ctx context.Context, c *Call) (Outcome, error) {
 		return write, err
 	})
 	if err == nil && outcome == OutcomeCommitted {
-		err = n.p.replicated(ctx)
+		err = n.p.awaitReplication(ctx)
 	}
 	return outcome, err
 }
@@ -275,7 +275,7 @@ func (n *native) list(ctx context.Context, prefix string) ([]heldBranch, error) 
 
 // bind binds the database to the first cluster that calls, and rejects calls from any other.
 func (n *native) bind(ctx context.Context, c *Call) error {
-	if err := n.p.meant(c); err != nil {
+	if err := n.p.checkIdentity(c); err != nil {
 		return err
 	}
 	switch {
@@ -330,9 +330,9 @@ func parseGID(gid string) (transaction string, branch uint32, ours bool) {
 	return parts[2], uint32(number), true
 }
 
-// preparedVerdict returns why a prepare's error is a no vote, or "" if it is not.
-func preparedVerdict(err error) string {
-	if reason := postgresVerdict(err); reason != "" {
+// preparedRefusalReason returns why a prepare's error is a no vote, or "" if it is not.
+func preparedRefusalReason(err error) string {
+	if reason := postgresRefusalReason(err); reason != "" {
 		return reason
 	}
 	state := sqlState(err)

@@ -60,7 +60,7 @@ func TestPostgreSQL(t *testing.T) {
 		{"killed between prepare and commit", killed},
 		{"unsafe servers are refused", unsafeServers},
 		{"no free slot is a no", noFreeSlot},
-		{"a service ends the local transaction", endsInside},
+		{"a service ends the local transaction", mayEndTxEarly},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(t, s) })
 	}

@@ -15,7 +15,7 @@ const maxResultsBytes = 512_000
 // Prepare executes the branch, or repeats its vote. See Resource.
 func (p *Participant) Prepare(ctx context.Context, c *Call) (Vote, error) {
 	return Carry(ctx, p, c, func(ctx context.Context) (Vote, error) {
-		if err := p.ours(ctx, c); err != nil {
+		if err := p.checkCall(ctx, c); err != nil {
 			return Vote{}, err
 		}
 		if p.native != nil {
@@ -27,16 +27,16 @@ func (p *Participant) Prepare(ctx context.Context, c *Call) (Vote, error) {
 
 // prepare executes the branch, or repeats its vote. It returns a yes only once that is durable.
 func (p *Participant) prepare(ctx context.Context, c *Call) (Vote, error) {
-	v, err := p.prepareHere(ctx, c)
-	if err == nil && v.Vote == "yes" && !p.alone.Load() {
-		if err := p.replicated(ctx); err != nil {
+	v, err := p.prepareLocal(ctx, c)
+	if err == nil && v.Vote == "yes" && !p.noStandby.Load() {
+		if err := p.awaitReplication(ctx); err != nil {
 			return Vote{}, err
 		}
 	}
 	return v, err
 }
 
-func (p *Participant) prepareHere(ctx context.Context, c *Call) (Vote, error) {
+func (p *Participant) prepareLocal(ctx context.Context, c *Call) (Vote, error) {
 	if p.executor != nil && (c.Executed > 0 || p.open.has(c)) {
 		b, err := p.open.enter(ctx, c, false)
 		if err != nil {
@@ -74,7 +74,7 @@ func (p *Participant) prepareHere(ctx context.Context, c *Call) (Vote, error) {
 // work executes the branch in a local transaction, and commits that or prepares it in the database.
 // If ended is not nil, the work was rolled back and the caller must record that row.
 func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, err error) {
-	p.forget.note(c)
+	p.forget.observe(c)
 	mismatch := c.Mismatch()
 	wrong := mismatch
 	if c.Executed > 0 { // they were executed elsewhere, or have been lost
@@ -107,12 +107,12 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 			return false, err
 		}
 		last := r
-		last.say(&v)
+		last.applyVote(&v)
 		isNew := last.state != r.state || len(v.Results) > 0
 		if p.native != nil {
 			return p.native.conclude(ctx, tx, c, mark, &last, isNew)
 		}
-		if err := p.stillInside(ctx, tx, c, r.state); err != nil {
+		if err := p.checkTxOpen(ctx, tx, c, r.state); err != nil {
 			return false, err
 		}
 		if isNew {
@@ -120,7 +120,7 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 			if err != nil {
 				return false, err
 			}
-			if _, err := tx.ExecContext(ctx, p.queries.vote, last.state, p.cfg.Dialect.list(encoded), last.note(), c.Transaction, c.Branch); err != nil {
+			if _, err := tx.ExecContext(ctx, p.queries.vote, last.state, p.cfg.Dialect.list(encoded), last.reasonColumn(), c.Transaction, c.Branch); err != nil {
 				return false, fmt.Errorf("record results: %w", err)
 			}
 		}
@@ -140,14 +140,14 @@ func (p *Participant) preparedRow(c *Call) row {
 	if c.OnePhase || p.native != nil { // a prepared transaction's row is invisible until it commits
 		r.state = stateCommitted
 	}
-	if !c.OnePhase && p.native != nil || p.acts {
+	if !c.OnePhase && p.native != nil || p.runsActions {
 		r.operations = nil // never passed to a handler again
 	}
 	return r
 }
 
-// say updates the row for a vote of yes, or of read_only from ReadOnlyCommit.
-func (r *row) say(v *Vote) {
+// applyVote updates the row for a vote of yes, or of read_only from ReadOnlyCommit.
+func (r *row) applyVote(v *Vote) {
 	r.results = v.Results
 	if v.Vote == "read_only" {
 		r.state = stateReadOnly
@@ -210,7 +210,7 @@ func (p *Participant) handle(ctx context.Context, tx *sql.Tx, c *Call) ([]json.R
 	b := c.branch(c.Operations)
 	var results []json.RawMessage
 	var err error
-	if p.acts {
+	if p.runsActions {
 		results, err = c.action.perform(ctx, tx, c)
 	} else {
 		results, err = p.preparer.Prepare(ctx, tx, b)
@@ -272,7 +272,7 @@ func (p *Participant) repeat(ctx context.Context, tx *sql.Tx, c *Call, mismatch 
 		return v, nil
 	case mismatch != "":
 		return Vote{Vote: "no", Reason: mismatch}, nil
-	case p.acts && c.Digest != r.digest: // a no would claim that the action had no effect
+	case p.runsActions && c.Digest != r.digest: // a no would claim that the action had no effect
 		return Vote{}, fmt.Errorf("%w: the action was run with a different payload", ErrStale)
 	case c.Digest != r.digest || c.Executed+c.Count != r.opCount:
 		return Vote{Vote: "no", Reason: otherOperations}, nil

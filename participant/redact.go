@@ -85,9 +85,9 @@ func appendQuoted(found []string, text string, value any) []string {
 	case json.Number:
 		return appendQuoted(found, text, v.String())
 	case string:
-		for _, spelt := range []string{v, strconv.Quote(v)} {
-			if len(v) >= minHiddenBytes && strings.Contains(text, spelt) {
-				found = append(found, spelt)
+		for _, form := range []string{v, strconv.Quote(v)} {
+			if len(v) >= minHiddenBytes && strings.Contains(text, form) {
+				found = append(found, form)
 			}
 		}
 	}

@@ -115,11 +115,11 @@ func (p *Participant) Registration(baseURL string) Registration {
 }
 
 const (
-	registerTryTimeout = 5 * time.Second
-	registerFirstPause = 100 * time.Millisecond
-	registerLongPause  = 5 * time.Second
-	maxServiceBytes    = 1 << 20
-	registrationCheck  = 30 * time.Second
+	registerAttemptTimeout    = 5 * time.Second
+	registerInitialBackoff    = 100 * time.Millisecond
+	registerMaxBackoff        = 5 * time.Second
+	maxServiceBytes           = 1 << 20
+	registrationCheckInterval = 30 * time.Second
 )
 
 // Register registers this participant with the coordinator; see the function Register.
@@ -155,10 +155,10 @@ func Register(ctx context.Context, client *http.Client, coordinatorURL, service 
 // RegisterAt is like Register, but uses the caller's nodes. It logs what it is waiting for to their logger.
 func RegisterAt(ctx context.Context, nodes *discovery.Nodes, service string, r Registration) error {
 	err := r.register(ctx, nodes, service, func(err error) bool {
-		return definite(err) || isRefused(err, discovery.ReasonServiceDraining) && !served(ctx, r.address())
+		return isDefinite(err) || isRejected(err, discovery.ReasonServiceDraining) && !served(ctx, r.address())
 	})
-	var refused *refusedError
-	if errors.As(err, &refused) && refused.answer.Status == http.StatusOK && ctx.Err() == nil {
+	var rejected *rejectedError
+	if errors.As(err, &rejected) && rejected.response.Status == http.StatusOK && ctx.Err() == nil {
 		nodes.Logger().WarnContext(ctx, "assent: the service is being removed and is not being served yet: register it again after the removal", "service", service)
 		return nil
 	}
@@ -193,21 +193,21 @@ func served(ctx context.Context, endpoint string) bool {
 
 // register retries until the registration is accepted, ctx ends or giveUp returns true.
 func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool) error {
-	said := ""
-	for pause := registerFirstPause; ; pause = min(2*pause, registerLongPause) {
-		err := r.registerMost(ctx, nodes, service, standing{})
+	logged := ""
+	for backoff := registerInitialBackoff; ; backoff = min(2*backoff, registerMaxBackoff) {
+		err := r.registerCompatible(ctx, nodes, service, registrationState{})
 		if err == nil {
 			return nil
 		}
 		if giveUp(err) {
 			return fmt.Errorf("register %s: %w", service, err)
 		}
-		var refused *refusedError
-		if errors.As(err, &refused) && refused.text != said {
-			said = refused.text
-			nodes.Logger().WarnContext(ctx, "assent: the service is not registered yet", "service", service, "error", said)
+		var rejected *rejectedError
+		if errors.As(err, &rejected) && rejected.text != logged {
+			logged = rejected.text
+			nodes.Logger().WarnContext(ctx, "assent: the service is not registered yet", "service", service, "error", logged)
 		}
-		timer := time.NewTimer(pause/2 + rand.N(pause/2))
+		timer := time.NewTimer(backoff/2 + rand.N(backoff/2))
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
@@ -217,19 +217,19 @@ func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, ser
 	}
 }
 
-// registerMost registers with as many of the optional fields as the coordinator accepts, dropping the
+// registerCompatible registers with as many of the optional fields as the coordinator accepts, dropping the
 // newest first. It stops with an error rather than register what is in place already.
-func (r *Registration) registerMost(ctx context.Context, nodes *discovery.Nodes, service string, now standing) error {
-	less := *r
-	err := less.registerOnce(ctx, nodes, service)
-	tooNew := isRefused(err, discovery.ReasonUnknownField) || isRefused(err, discovery.ReasonUpgradePending)
-	if tooNew && less.HTTP.InDoubt != "" && (!now.registered || !now.identified) {
-		less.HTTP.InDoubt = ""
-		err = less.registerOnce(ctx, nodes, service)
+func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registrationState) error {
+	reduced := *r
+	err := reduced.registerOnce(ctx, nodes, service)
+	tooNew := isRejected(err, discovery.ReasonUnknownField) || isRejected(err, discovery.ReasonUpgradePending)
+	if tooNew && reduced.HTTP.InDoubt != "" && (!now.registered || !now.identified) {
+		reduced.HTTP.InDoubt = ""
+		err = reduced.registerOnce(ctx, nodes, service)
 	}
-	if isRefused(err, discovery.ReasonUnknownField) && less.Identity != "" && !now.registered {
-		less.Identity = ""
-		err = less.registerOnce(ctx, nodes, service)
+	if isRejected(err, discovery.ReasonUnknownField) && reduced.Identity != "" && !now.registered {
+		reduced.Identity = ""
+		err = reduced.registerOnce(ctx, nodes, service)
 	}
 	return err
 }
@@ -243,24 +243,24 @@ func (r *Registration) registerMost(ctx context.Context, nodes *discovery.Nodes,
 // registry or a failing gateway, and logs it to the logger of nodes. A service that is being removed is
 // left alone until it is gone, and an unreachable coordinator is tried again later. Fields that the
 // coordinator was too old for are added once it accepts them.
-func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration, every time.Duration, told func()) error {
+func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration, every time.Duration, onRegistered func()) error {
 	if every <= 0 {
-		every = registrationCheck
+		every = registrationCheckInterval
 	}
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	giveUp := func(err error) bool { // another cluster's registry says nothing about this service
-		return errors.Is(err, ErrCluster) || hopeless(err) && !lookUp(ctx, nodes, service, &r).mayYield(err)
+		return errors.Is(err, ErrCluster) || isPermanent(err) && !lookUp(ctx, nodes, service, &r).mayBeAcceptedLater(err)
 	}
-	for now := (standing{}); ; now = lookUp(ctx, nodes, service, &r) {
+	for now := (registrationState{}); ; now = lookUp(ctx, nodes, service, &r) {
 		var err error
 		switch {
 		case !now.registered:
-			if err = r.register(ctx, nodes, service, giveUp); err == nil && told != nil {
-				told()
+			if err = r.register(ctx, nodes, service, giveUp); err == nil && onRegistered != nil {
+				onRegistered()
 			}
 		case !now.identified || now.unswept: // the coordinator was too old for a field, and may have been upgraded
-			if err = r.registerMost(ctx, nodes, service, now); !giveUp(err) {
+			if err = r.registerCompatible(ctx, nodes, service, now); !giveUp(err) {
 				err = nil
 			}
 		}
@@ -285,8 +285,8 @@ func IsRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r
 	return lookUp(ctx, nodes, service, &r).registered
 }
 
-// standing is the state of a service's registration.
-type standing struct {
+// registrationState is the state of a service's registration.
+type registrationState struct {
 	registered bool // see IsRegistered
 	identified bool // its identity is registered, or it has none
 	unswept    bool // it is registered without its in-doubt URL
@@ -294,20 +294,20 @@ type standing struct {
 	draining   bool // it is being removed
 }
 
-// mayYield reports whether the rejected registration may be accepted once the service has no open
+// mayBeAcceptedLater reports whether the rejected registration may be accepted once the service has no open
 // transactions or has been removed. Its isolation, capabilities and identity cannot change before then.
-func (s standing) mayYield(err error) bool {
-	var refused *refusedError
-	return s.draining || s.known && errors.As(err, &refused) && refused.answer.Reason == discovery.ReasonInvalidService && refused.answer.Details["field"] == ""
+func (s registrationState) mayBeAcceptedLater(err error) bool {
+	var rejected *rejectedError
+	return s.draining || s.known && errors.As(err, &rejected) && rejected.response.Reason == discovery.ReasonInvalidService && rejected.response.Details["field"] == ""
 }
 
-func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Registration) standing {
-	ctx, cancel := context.WithTimeout(ctx, registerTryTimeout)
+func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Registration) registrationState {
+	ctx, cancel := context.WithTimeout(ctx, registerAttemptTimeout)
 	defer cancel()
-	well := standing{registered: true, identified: true}
-	answer, err := nodes.Do(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/services/" + url.PathEscape(service), MaxBytes: maxServiceBytes})
+	healthy := registrationState{registered: true, identified: true}
+	response, err := nodes.Do(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/services/" + url.PathEscape(service), MaxBytes: maxServiceBytes})
 	if err != nil {
-		return well
+		return healthy
 	}
 	var now struct {
 		State        string
@@ -316,18 +316,18 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 		Identity     string
 		Actions      map[string]ActionEndpoints
 	}
-	if json.Unmarshal(answer.Body, &now) != nil {
-		return well // a proxy's response
+	if json.Unmarshal(response.Body, &now) != nil {
+		return healthy // a proxy's response
 	}
-	if answer.Status == http.StatusNotFound {
-		return standing{registered: answer.Refusal().Reason != discovery.ReasonNotFound}
+	if response.Status == http.StatusNotFound {
+		return registrationState{registered: response.Refusal().Reason != discovery.ReasonNotFound}
 	}
-	if answer.Status != http.StatusOK {
-		return well
+	if response.Status != http.StatusOK {
+		return healthy
 	}
-	if well.known = true; now.State == "draining" {
-		well.draining = true
-		return well
+	if healthy.known = true; now.State == "draining" {
+		healthy.draining = true
+		return healthy
 	}
 	want := slices.Clone(r.Capabilities)
 	if len(want) == 0 {
@@ -344,7 +344,7 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	acts := maps.EqualFunc(now.Actions, r.Actions, func(a, b ActionEndpoints) bool {
 		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone
 	})
-	return standing{
+	return registrationState{
 		registered: prepares && acts && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
 		identified: now.Identity != "" || r.Identity == "",
 		unswept:    unswept,
@@ -362,81 +362,81 @@ func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes,
 	}
 	body, err := json.Marshal(r)
 	if err != nil {
-		return &refusedError{text: err.Error()}
+		return &rejectedError{text: err.Error()}
 	}
-	answer, err := nodes.Do(ctx, &discovery.Request{
-		Method: http.MethodPut, Path: "/v1/services/" + url.PathEscape(service), Body: body, Wait: registerTryTimeout, Cluster: own,
+	response, err := nodes.Do(ctx, &discovery.Request{
+		Method: http.MethodPut, Path: "/v1/services/" + url.PathEscape(service), Body: body, Wait: registerAttemptTimeout, Cluster: own,
 	})
 	switch {
 	case own != "" && errors.Is(err, discovery.ErrOtherCluster): // that cluster could not finish any branch that it began here
-		return &refusedError{is: ErrCluster, text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
+		return &rejectedError{is: ErrCluster, text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
 			"(specify the nodes of the former; if it is permanently gone, bind the database to the latter: assent agent rebind)", own, nodes, nodes.Cluster())}
 	case err != nil:
 		return err
-	case answer.Status >= 200 && answer.Status <= 299:
-		return stillThere(answer)
+	case response.Status >= 200 && response.Status <= 299:
+		return checkNotDraining(response)
 	}
-	refused := answer.Refusal()
-	e := &refusedError{answer: *refused, text: refused.Error()}
-	if refused.Reason == discovery.ReasonIdentityMismatch {
+	rejected := response.Refusal()
+	e := &rejectedError{response: *rejected, text: rejected.Error()}
+	if rejected.Reason == discovery.ReasonIdentityMismatch {
 		e.is = ErrIdentity
 	}
 	return e
 }
 
-// stillThere turns a successful response into an error if the service is being removed. The coordinator
+// checkNotDraining turns a successful response into an error if the service is being removed. The coordinator
 // has adopted the new endpoints, but the service will soon be gone.
-func stillThere(answer *discovery.Answer) error {
+func checkNotDraining(response *discovery.Answer) error {
 	var now struct {
 		State string
 		Open  int `json:"open_transactions"`
 	}
-	if json.Unmarshal(answer.Body, &now) == nil && now.State == "draining" {
-		return &refusedError{
-			answer: discovery.RefusedError{Status: http.StatusOK, Reason: discovery.ReasonServiceDraining},
-			text:   fmt.Sprintf("the service is being removed and is waiting for %d open transactions; it will be registered again after the removal", now.Open),
+	if json.Unmarshal(response.Body, &now) == nil && now.State == "draining" {
+		return &rejectedError{
+			response: discovery.RefusedError{Status: http.StatusOK, Reason: discovery.ReasonServiceDraining},
+			text:     fmt.Sprintf("the service is being removed and is waiting for %d open transactions; it will be registered again after the removal", now.Open),
 		}
 	}
 	return nil
 }
 
-// refusedError is a registration that was not accepted.
-type refusedError struct {
-	answer discovery.RefusedError // its Status is 0 if no request was sent
-	text   string
-	is     error // the sentinel for errors.Is; may be nil
+// rejectedError is a registration that was not accepted.
+type rejectedError struct {
+	response discovery.RefusedError // its Status is 0 if no request was sent
+	text     string
+	is       error // the sentinel for errors.Is; may be nil
 }
 
-func (e *refusedError) Error() string { return e.text }
-func (e *refusedError) Unwrap() error { return e.is }
+func (e *rejectedError) Error() string { return e.text }
+func (e *rejectedError) Unwrap() error { return e.is }
 
-func isRefused(err error, reason string) bool {
-	var refused *refusedError
-	return errors.As(err, &refused) && refused.answer.Reason == reason
+func isRejected(err error, reason string) bool {
+	var rejected *rejectedError
+	return errors.As(err, &rejected) && rejected.response.Reason == reason
 }
 
-// hopeless reports whether an error is permanent, whatever changes at the coordinator or in the network.
-func hopeless(err error) bool {
-	var refused *refusedError
-	if !errors.As(err, &refused) {
+// isPermanent reports whether an error is permanent, whatever changes at the coordinator or in the network.
+func isPermanent(err error) bool {
+	var rejected *rejectedError
+	if !errors.As(err, &rejected) {
 		return errors.Is(err, discovery.ErrClosed)
 	}
-	switch refused.answer.Status {
+	switch rejected.response.Status {
 	case 0:
 		return true
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
-		return refused.answer.Reason != "" && refused.answer.Reason != discovery.ReasonUnknownField // otherwise it comes from a proxy or an older version
+		return rejected.response.Reason != "" && rejected.response.Reason != discovery.ReasonUnknownField // otherwise it comes from a proxy or an older version
 	}
-	return refused.is != nil
+	return rejected.is != nil
 }
 
-// definite reports whether a retry would get the same error.
-func definite(err error) bool {
-	var refused *refusedError
-	if !errors.As(err, &refused) {
+// isDefinite reports whether a retry would get the same error.
+func isDefinite(err error) bool {
+	var rejected *rejectedError
+	if !errors.As(err, &rejected) {
 		return errors.Is(err, discovery.ErrClosed)
 	}
-	answer := &refused.answer
-	return answer.Status == 0 ||
-		answer.Status >= 400 && answer.Status <= 499 && answer.Reason != discovery.ReasonServiceDraining && !answer.Temporary()
+	response := &rejected.response
+	return response.Status == 0 ||
+		response.Status >= 400 && response.Status <= 499 && response.Reason != discovery.ReasonServiceDraining && !response.Temporary()
 }

@@ -25,17 +25,17 @@ const keepDurable = `set_config('synchronous_commit', CASE
 		WHEN current_setting('client_min_messages') IN ('error', 'fatal', 'panic') THEN 'warning'
 		ELSE current_setting('client_min_messages') END, true)`
 
-// commitsAlone is an SQL condition: the session's commits are durable on return and involve no standby.
-const commitsAlone = `current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'`
+// noStandbyCondition is an SQL condition: the session's commits are durable on return and involve no standby.
+const noStandbyCondition = `current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'`
 
 // postgresReplicated waits for the standbys. It locks a row, which is written to the WAL, so its commit
 // must be replicated. It does nothing if there are no standbys.
 const postgresReplicated = `SELECT ` + keepDurable + ` FROM assent_watermark
-	WHERE shards = 0 AND shard = 0 AND NOT (` + commitsAlone + `) FOR KEY SHARE`
+	WHERE shards = 0 AND shard = 0 AND NOT (` + noStandbyCondition + `) FOR KEY SHARE`
 
-// replicated waits until everything committed or prepared so far is as durable as the server's
+// awaitReplication waits until everything committed or prepared so far is as durable as the server's
 // configuration requires.
-func (p *Participant) replicated(ctx context.Context) error {
+func (p *Participant) awaitReplication(ctx context.Context) error {
 	if p.cfg.Dialect.replicated == "" {
 		return nil
 	}

@@ -45,10 +45,10 @@ func (s *Script) Guard(n int) (expression, probe string, params [][]byte) {
 // go through Prepare instead: it is the first call of its cluster or incarnation, it is one-phase, its
 // operations do not match or were executed earlier, or its branch is already prepared or forgotten.
 func (p *Participant) Script(c *Call) (Script, bool) {
-	if p.native == nil || c.OnePhase || c.Executed > 0 || c.Shards == 0 || c.Mismatch() != "" || !p.native.serves(c) || !p.surelyCurrent(c) || p.native.held.has(c) {
+	if p.native == nil || c.OnePhase || c.Executed > 0 || c.Shards == 0 || c.Mismatch() != "" || !p.native.serves(c) || !p.knownCurrent(c) || p.native.held.has(c) {
 		return Script{}, false
 	}
-	p.forget.note(c)
+	p.forget.observe(c)
 	p.forget.mu.Lock()
 	below := c.Transaction < p.forget.seen[home{c.Shard, c.Shards}]
 	p.forget.mu.Unlock()
@@ -60,10 +60,10 @@ func (p *Participant) Script(c *Call) (Script, bool) {
 		Begin: p.scripts.begin,
 		Insert: Statement{p.scripts.insert, [][]byte{
 			[]byte(c.Transaction), number(int64(c.Branch)), []byte(stateCommitted), []byte(c.Digest), number(int64(c.Count)), []byte("false"),
-			[]byte(c.Token), number(int64(c.Term)), number(p.place(c)), nil, nil, []byte(""), number(time.Now().UnixMilli()),
+			[]byte(c.Token), number(int64(c.Term)), number(p.scope(c)), nil, nil, []byte(""), number(time.Now().UnixMilli()),
 		}},
 		End:   "PREPARE TRANSACTION '" + gidOf(c) + "'",
-		guard: [][]byte{number(int64(c.Shards)), number(int64(c.Shard)), []byte(c.Transaction), number(p.place(c))},
+		guard: [][]byte{number(int64(c.Shards)), number(int64(c.Shard)), []byte(c.Transaction), number(p.scope(c))},
 		probe: p.scripts.probe,
 	}
 	script.Settle = Statement{p.scripts.settle, script.guard}
@@ -83,10 +83,10 @@ func (p *Participant) Prepared(c *Call) { p.native.held.add(c, nil) }
 // prepared. It returns false if the call must go through Finish instead. If the statement succeeds, the
 // outcome is OutcomeCommitted. Otherwise call Finish.
 func (p *Participant) CommitScript(c *Call) (string, bool) {
-	if p.native == nil || c.Phase != PhaseCommit || !p.native.serves(c) || !p.surelyCurrent(c) {
+	if p.native == nil || c.Phase != PhaseCommit || !p.native.serves(c) || !p.knownCurrent(c) {
 		return "", false
 	}
-	p.forget.note(c)
+	p.forget.observe(c)
 	gid := p.native.held.take(c)
 	if gid == "" {
 		return "", false
@@ -105,7 +105,7 @@ type scripts struct{ begin, insert, probe, settle string }
 func (p *Participant) makeScripts() scripts {
 	s := scripts{
 		begin:  "BEGIN ISOLATION LEVEL " + p.cfg.Isolation.String(),
-		insert: insertScript + bounds{p.cfg.LockTimeout, p.cfg.StatementTimeout}.set() + rememberRole,
+		insert: insertScript + timeouts{p.cfg.LockTimeout, p.cfg.StatementTimeout}.set() + rememberRole,
 	}
 	if p.cfg.Isolation > sql.LevelReadCommitted {
 		// All statements share one snapshot. As in readForgotten, the probe fails the transaction if the

@@ -84,9 +84,9 @@ func (m Middleware) Handler(next http.Handler) http.Handler {
 			fail(w, http.StatusBadRequest, TransactionHeader+" is not a valid transaction id")
 			return
 		}
-		answer := &joinedAnswer{ResponseWriter: w, transaction: named[0]}
-		defer answer.mark() // in case the service writes nothing
-		w, ctx = answer, unanswered.Listen(ctx, named[0], func() { answer.unanswered.Store(true) })
+		response := &joinedResponse{ResponseWriter: w, transaction: named[0]}
+		defer response.mark() // in case the service writes nothing
+		w, ctx = response, unanswered.Listen(ctx, named[0], func() { response.unanswered.Store(true) })
 		if m.Enlist != nil {
 			if err := m.Enlist(ctx, named[0]); err != nil {
 				var e interface{ Permanent() bool }

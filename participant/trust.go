@@ -41,12 +41,12 @@ const (
 
 	// maxClockOffset bounds the clock skew of the signature of a call that begins work. Calls that end
 	// work or follow a commit are accepted at any time, so that skew cannot leave a transaction in doubt.
-	maxClockOffset = time.Hour
-	denialsEvery   = time.Minute // rate limit, so that unauthenticated callers cannot flood the log
+	maxClockOffset    = time.Hour
+	denialLogInterval = time.Minute // rate limit, so that unauthenticated callers cannot flood the log
 )
 
-// door authenticates calls. Its checks write the error response and return false if they reject a call.
-type door struct {
+// authenticator authenticates calls. Its checks write the error response and return false if they reject a call.
+type authenticator struct {
 	keys  func() []signature.Key // nil if calls need no signature
 	names []string
 	log   *slog.Logger
@@ -55,8 +55,8 @@ type door struct {
 	denied atomic.Pointer[time.Time] // when a denial was last logged
 }
 
-func newDoor(service string, t Trust, log *slog.Logger) (*door, error) {
-	d := &door{names: slices.Clone(t.CallerNames), log: log.With("service", service)}
+func newAuthenticator(service string, t Trust, log *slog.Logger) (*authenticator, error) {
+	d := &authenticator{names: slices.Clone(t.CallerNames), log: log.With("service", service)}
 	var err error
 	switch listed := len(t.Keys) > 0; {
 	case listed && t.KeysFile != "", t.KeysFunc != nil && (listed || t.KeysFile != ""):
@@ -90,7 +90,7 @@ func parseKeys(texts []string) (keys []signature.Key, err error) {
 	return keys, nil
 }
 
-func (d *door) warnIfOpen() {
+func (d *authenticator) warnIfOpen() {
 	if d.keys == nil && len(d.names) == 0 {
 		d.warned.Do(func() {
 			d.log.Warn("assent: the service has no key, so it accepts calls from any client that can reach it; " +
@@ -99,10 +99,10 @@ func (d *door) warnIfOpen() {
 	}
 }
 
-// admits runs the checks that do not need the body.
-func (d *door) admits(w http.ResponseWriter, r *http.Request) bool {
+// checkCaller runs the checks that do not need the body.
+func (d *authenticator) checkCaller(w http.ResponseWriter, r *http.Request) bool {
 	switch {
-	case len(d.names) > 0 && !d.knows(r):
+	case len(d.names) > 0 && !d.hasAllowedCert(r):
 		return d.deny(w, r, http.StatusForbidden, errors.New("the call has no client certificate that this service accepts: see the nodes' --participant-cert"))
 	case d.keys != nil && !signature.Present(r.Header):
 		return d.deny(w, r, http.StatusUnauthorized, signature.ErrMissing)
@@ -110,7 +110,7 @@ func (d *door) admits(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-func (d *door) knows(r *http.Request) bool {
+func (d *authenticator) hasAllowedCert(r *http.Request) bool {
 	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
 		return false
 	}
@@ -122,9 +122,9 @@ func (d *door) knows(r *http.Request) bool {
 	})
 }
 
-// signed verifies the body's signature before the body is parsed. If recent is set, it also checks the
+// checkSignature verifies the body's signature before the body is parsed. If recent is set, it also checks the
 // signature's time.
-func (d *door) signed(w http.ResponseWriter, r *http.Request, body []byte, recent bool) bool {
+func (d *authenticator) checkSignature(w http.ResponseWriter, r *http.Request, body []byte, recent bool) bool {
 	if d.keys == nil {
 		return true
 	}
@@ -135,8 +135,8 @@ func (d *door) signed(w http.ResponseWriter, r *http.Request, body []byte, recen
 	return err == nil || d.deny(w, r, http.StatusUnauthorized, err)
 }
 
-// about verifies that the call was signed for the subject s, and not for some other request.
-func (d *door) about(w http.ResponseWriter, r *http.Request, s signature.Subject) bool {
+// checkSubject verifies that the call was signed for the subject s, and not for some other request.
+func (d *authenticator) checkSubject(w http.ResponseWriter, r *http.Request, s signature.Subject) bool {
 	if d.keys == nil {
 		return true
 	}
@@ -144,9 +144,9 @@ func (d *door) about(w http.ResponseWriter, r *http.Request, s signature.Subject
 	return err == nil || d.deny(w, r, http.StatusUnauthorized, err)
 }
 
-func (d *door) deny(w http.ResponseWriter, r *http.Request, status int, why error) bool {
+func (d *authenticator) deny(w http.ResponseWriter, r *http.Request, status int, why error) bool {
 	now, last := time.Now(), d.denied.Load()
-	if (last == nil || now.Sub(*last) >= denialsEvery) && d.denied.CompareAndSwap(last, &now) {
+	if (last == nil || now.Sub(*last) >= denialLogInterval) && d.denied.CompareAndSwap(last, &now) {
 		d.log.Warn("rejected a call that could not be authenticated as the coordinator's; further rejections are logged once a minute", "from", r.RemoteAddr, "error", why)
 	}
 	w.Header().Set("WWW-Authenticate", signature.Challenge)

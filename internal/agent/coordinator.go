@@ -19,8 +19,8 @@ type coordinator struct {
 }
 
 const (
-	coordinatorTimeout   = 10 * time.Second
-	maxCoordinatorAnswer = 4 << 20
+	coordinatorTimeout     = 10 * time.Second
+	maxCoordinatorResponse = 4 << 20
 )
 
 func newCoordinator(s *Settings, log *slog.Logger) (*coordinator, error) {
@@ -35,19 +35,19 @@ func newCoordinator(s *Settings, log *slog.Logger) (*coordinator, error) {
 
 func (c *coordinator) close() { c.nodes.Close() }
 
-// ask sends a request and decodes a 200 response into answer. Any other status is returned as a
+// request sends a request and decodes a 200 response into answer. Any other status is returned as a
 // *discovery.RefusedError. The request goes only to a node of the transaction's cluster.
-func (c *coordinator) ask(ctx context.Context, t transaction, method, path string, answer any) error {
+func (c *coordinator) request(ctx context.Context, t transaction, method, path string, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 	defer cancel()
-	got, err := c.nodes.Do(ctx, &discovery.Request{Key: t.id, Cluster: t.cluster, Method: method, Path: path, MaxBytes: maxCoordinatorAnswer})
+	resp, err := c.nodes.Do(ctx, &discovery.Request{Key: t.id, Cluster: t.cluster, Method: method, Path: path, MaxBytes: maxCoordinatorResponse})
 	switch {
 	case err != nil:
 		return fmt.Errorf("query the coordinator: %w", err)
-	case got.Status != http.StatusOK:
-		return got.Refusal()
+	case resp.Status != http.StatusOK:
+		return resp.Refusal()
 	}
-	if err := json.Unmarshal(got.Body, answer); err != nil {
+	if err := json.Unmarshal(resp.Body, result); err != nil {
 		return fmt.Errorf("the coordinator's response: %w", err)
 	}
 	return nil
@@ -70,13 +70,13 @@ func (c *coordinator) abort(ctx context.Context, t transaction) (string, error) 
 }
 
 func (c *coordinator) stateOf(ctx context.Context, t transaction, method, path string) (string, error) {
-	var told struct{ State string }
-	err := c.ask(ctx, t, method, path, &told)
-	var refused *discovery.RefusedError
-	if !errors.As(err, &refused) {
-		return told.State, err
+	var body struct{ State string }
+	err := c.request(ctx, t, method, path, &body)
+	var rejected *discovery.RefusedError
+	if !errors.As(err, &rejected) {
+		return body.State, err
 	}
-	switch refused.Reason {
+	switch rejected.Reason {
 	case discovery.ReasonNotFound:
 		return "", nil
 	case discovery.ReasonIDExpired:
@@ -86,5 +86,5 @@ func (c *coordinator) stateOf(ctx context.Context, t transaction, method, path s
 	case discovery.ReasonClusterHeld: // nothing was recorded; an operator has yet to release the cluster
 		return "held", nil
 	}
-	return "", fmt.Errorf("the coordinator responded with %d %s", refused.Status, cmp.Or(refused.Reason, refused.Message))
+	return "", fmt.Errorf("the coordinator responded with %d %s", rejected.Status, cmp.Or(rejected.Reason, rejected.Message))
 }

@@ -37,11 +37,11 @@ func newMetrics() *Metrics {
 		hazards:     counter("hazards", "Times a sweep found a prepared branch whose transaction had committed or expired. An operator must investigate."),
 	}
 	m.Votes("yes", "read_only", "retried")
-	for _, answer := range []string{
+	for _, response := range []string{
 		"executed", "error", participant.ReasonExecutionLost, participant.ReasonExecutionRefused, participant.ReasonExecutionConflict,
 		participant.ReasonExecutionMismatch, participant.ReasonExecutionLimit, participant.ReasonBranchEnded,
 	} {
-		m.executes.WithLabelValues(answer)
+		m.executes.WithLabelValues(response)
 	}
 	return m
 }

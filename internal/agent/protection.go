@@ -54,7 +54,7 @@ func (p *Protection) TLS(log *slog.Logger) (*tls.Config, error) {
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return latest.Fresh(), nil }}, nil
 }
 
-const maxAuthoritiesBytes = 16 << 20
+const maxCABytes = 16 << 20
 
 func (p *Protection) readTLS() (*tls.Config, error) {
 	cert, err := typed.KeyPair(p.TLSCert, p.TLSKey)
@@ -66,7 +66,7 @@ func (p *Protection) readTLS() (*tls.Config, error) {
 	if p.CallerCA == "" {
 		return c, nil
 	}
-	pem, err := typed.ReadFile(p.CallerCA, maxAuthoritiesBytes)
+	pem, err := typed.ReadFile(p.CallerCA, maxCABytes)
 	if err != nil {
 		return nil, fmt.Errorf("--caller-ca: %w", err)
 	}

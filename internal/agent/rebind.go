@@ -23,18 +23,18 @@ type Binding struct {
 // Binding returns the database's current binding.
 func (a *Agent) Binding(ctx context.Context) (*Binding, error) {
 	b := &Binding{}
-	var there struct{ Cluster string }
-	err := a.coord.ask(ctx, transaction{}, http.MethodGet, "/v1/cluster", &there)
-	var refused *discovery.RefusedError
+	var status struct{ Cluster string }
+	err := a.coord.request(ctx, transaction{}, http.MethodGet, "/v1/cluster", &status)
+	var rejected *discovery.RefusedError
 	switch {
-	case errors.As(err, &refused):
+	case errors.As(err, &rejected):
 		return nil, fmt.Errorf("the coordinator did not report its cluster id: %w", err)
 	case err != nil:
 		return nil, err
-	case there.Cluster == "":
+	case status.Cluster == "":
 		return nil, errors.New("the coordinator did not report its cluster id")
 	}
-	b.Coordinator = there.Cluster
+	b.Coordinator = status.Cluster
 	if b.Cluster, err = a.db.Cluster(ctx); err != nil {
 		return nil, fmt.Errorf("read which cluster the database belongs to: %w", err)
 	}

@@ -39,8 +39,8 @@ type Server struct {
 	failed chan error
 }
 
-// databaseRetry is the delay between attempts to reach a database.
-const databaseRetry = time.Second
+// openRetryDelay is the delay between attempts to reach a database.
+const openRetryDelay = time.Second
 
 // Start listens and opens the database, waiting while it is unreachable. If ctx is done first, Start returns
 // ctx's error.
@@ -59,11 +59,11 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 		l, scheme = tls.NewListener(l, secure), "https://"
 	}
 	base := cmp.Or(s.Advertise, scheme+l.Addr().String())
-	reached, err := url.Parse(base)
+	advertised, err := url.Parse(base)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("--advertise: %w", err), l.Close())
 	}
-	agent, err := openPatiently(ctx, s, base+path, p)
+	agent, err := openWithRetry(ctx, s, base+path, p)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
@@ -73,13 +73,13 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	mux := http.NewServeMux()
-	mux.Handle(path+"/", p.Guard(served, reached.Host))
+	mux.Handle(path+"/", p.Guard(served, advertised.Host))
 	if !p.Private {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(p.Registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second}))
 	}
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintln(w, "ok") })
 	a := &Server{
-		Agent: agent, URL: base, Host: reached.Host, failed: make(chan error, 1),
+		Agent: agent, URL: base, Host: advertised.Host, failed: make(chan error, 1),
 		server: &http.Server{
 			Handler: mux, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
 			ErrorLog: slog.NewLogLogger(p.Logger.Handler(), slog.LevelWarn),
@@ -93,30 +93,30 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 // path is the URL prefix of the coordinator's calls.
 const path = "/assent"
 
-// openPatiently calls Open, and retries while the database is unreachable.
-func openPatiently(ctx context.Context, s *Settings, baseURL string, p *Process) (*Agent, error) {
+// openWithRetry calls Open, and retries while the database is unreachable.
+func openWithRetry(ctx context.Context, s *Settings, baseURL string, p *Process) (*Agent, error) {
 	for {
 		a, err := Open(ctx, s, baseURL, p.Registry, p.Logger)
-		var away *UnreachableError
+		var unreachable *UnreachableError
 		switch {
 		case ctx.Err() != nil: // stopped during startup
 			if a != nil {
 				a.Close()
 			}
 			return nil, ctx.Err()
-		case !errors.As(err, &away):
+		case !errors.As(err, &unreachable):
 			return a, err
 		}
 		p.Logger.Warn("the database is not responding; retrying", "service", s.Service, "error", err)
 		select {
-		case <-time.After(databaseRetry):
+		case <-time.After(openRetryDelay):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// patience is how long calls in flight have to finish when the agent shuts down.
-const patience = 5 * time.Second
+// shutdownTimeout is how long calls in flight have to finish when the agent shuts down.
+const shutdownTimeout = 5 * time.Second
 
 // Run registers the agent and sweeps until ctx is done, and then closes the agent. It returns early if the
 // coordinator rejects the registration permanently.
@@ -137,7 +137,7 @@ func (a *Server) Run(ctx context.Context) error {
 			err = errors.Join(err, swept)
 		}
 	}
-	wait, stop := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	wait, stop := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer stop()
 	err = errors.Join(err, a.server.Shutdown(wait))
 	a.Close()

@@ -40,9 +40,9 @@ func (a *Agent) sweepForever(ctx context.Context) {
 
 // Sweep runs a single sweep.
 func (a *Agent) Sweep(ctx context.Context) error {
-	look, cancel := context.WithTimeout(ctx, databaseTimeout)
+	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	branches, err := a.db.InDoubt(look, "", 0, maxSweepBranches)
+	branches, err := a.db.InDoubt(queryCtx, "", 0, maxSweepBranches)
 	if err != nil {
 		return err
 	}
@@ -80,9 +80,9 @@ func (a *Agent) Sweep(ctx context.Context) error {
 
 // settle queries the coordinator about a suspected orphan, and rolls it back if its transaction has aborted.
 func (a *Agent) settle(ctx context.Context, b participant.InDoubt) error {
-	look, cancel := context.WithTimeout(ctx, databaseTimeout)
+	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	cluster, err := a.db.Cluster(look)
+	cluster, err := a.db.Cluster(queryCtx)
 	if err != nil {
 		return fmt.Errorf("read the cluster's name: %w", err)
 	}

@@ -118,7 +118,7 @@ func arguments(node *yaml.Node) (args []string, lines map[string]int, err error)
 	lines = map[string]int{}
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		name := node.Content[i]
-		if _, twice := lines[name.Value]; twice {
+		if _, duplicate := lines[name.Value]; duplicate {
 			return nil, nil, fmt.Errorf("line %d: %q is set twice", name.Line, name.Value)
 		}
 		text, err := scalar(name.Value, node.Content[i+1])

@@ -222,26 +222,26 @@ func (s *Serve) AfterApply(ctx *kong.Context) error {
 		}
 	}
 	s.Notes = append(s.Notes, Unread(ctx)...)
-	if meant, err := typed.Path(s.Data); err == nil && meant != s.Data { // a directory with the literal name exists
-		return s.choose(meant)
+	if suggestion, err := typed.Path(s.Data); err == nil && suggestion != s.Data { // a directory with the literal name exists
+		return s.choose(suggestion)
 	}
 	return nil
 }
 
 // choose picks the data directory when both the literal name and its expansion, meant, are possible. Earlier
 // versions used the literal name, so it may already hold data.
-func (s *Serve) choose(meant string) error {
+func (s *Serve) choose(suggestion string) error {
 	holds := func(dir string) bool {
 		_, err := os.Stat(filepath.Join(dir, "identity.json"))
 		return err == nil
 	}
 	switch {
 	case !holds(s.Data):
-		s.Data = meant
-	case holds(meant):
-		return fmt.Errorf("--data %q can mean the directory with that literal name or %s, and both contain a log: specify the absolute path of one", s.Data, meant)
+		s.Data = suggestion
+	case holds(suggestion):
+		return fmt.Errorf("--data %q can mean the directory with that literal name or %s, and both contain a log: specify the absolute path of one", s.Data, suggestion)
 	default:
-		s.Notes = append(s.Notes, fmt.Sprintf("the data is in a directory literally named %q; to keep it in %s, stop the process and move it", s.Data, meant))
+		s.Notes = append(s.Notes, fmt.Sprintf("the data is in a directory literally named %q; to keep it in %s, stop the process and move it", s.Data, suggestion))
 	}
 	return nil
 }
@@ -378,8 +378,8 @@ func (s *Serve) Founders() (map[string]string, error) {
 		if founders[name] != "" {
 			return nil, fmt.Errorf("--cluster names %q twice", name)
 		}
-		for other, theirs := range founders {
-			if theirs == addr {
+		for other, peerAddress := range founders {
+			if peerAddress == addr {
 				return nil, fmt.Errorf("--cluster gives %s and %s the same address, %s: specify the address at which the other nodes reach each one", min(name, other), max(name, other), addr)
 			}
 		}

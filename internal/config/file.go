@@ -77,7 +77,7 @@ func settings(text []byte) (map[string]setting, *yaml.Node, error) {
 	var section *yaml.Node
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		name, node := top.Content[i], top.Content[i+1]
-		if earlier, twice := values[name.Value]; twice {
+		if earlier, duplicate := values[name.Value]; duplicate {
 			return nil, nil, fmt.Errorf("line %d: %q is already set in line %d", name.Line, name.Value, earlier.line)
 		}
 		if name.Value == "agents" && section == nil {
@@ -136,7 +136,7 @@ func (f *file) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, err
 			return nil, nil //nolint:nilnil // as above
 		}
 	}
-	if typed.Blank(v.text) && !slices.Contains(blankMeansNone, flag.Name) {
+	if typed.Blank(v.text) && !slices.Contains(blankDisables, flag.Name) {
 		return nil, nil //nolint:nilnil // a blank value counts as unset
 	}
 	if rest, relative := strings.CutPrefix(v.text, Here+"/"); relative {
@@ -167,7 +167,7 @@ func (f *file) refuseBlank(ctx *kong.Context) error {
 // blankFlags returns the names of the command-line flags whose values are empty.
 func blankFlags(ctx *kong.Context) (names []string) {
 	for _, given := range ctx.Path {
-		if given.Flag == nil || slices.Contains(blankMeansNone, given.Flag.Name) {
+		if given.Flag == nil || slices.Contains(blankDisables, given.Flag.Name) {
 			continue
 		}
 		value := reflect.ValueOf(ctx.FlagValue(given.Flag))

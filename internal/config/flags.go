@@ -33,9 +33,9 @@ func Flags(databases ...agent.Kind) kong.Option {
 	})
 }
 
-// blankMeansNone lists the settings that a blank value turns off. For all others, blank counts as unset, so
+// blankDisables lists the settings that a blank value turns off. For all others, blank counts as unset, so
 // that a variable that was left empty by accident does not override the file.
-var blankMeansNone = []string{"grpc"}
+var blankDisables = []string{"grpc"}
 
 // guards lists the security settings, and the configuration file that may hold them. If one of them is
 // blank, the log warns that it counts as unset.
@@ -52,7 +52,7 @@ func settle(command *kong.Node) {
 		}
 		flag.Envs = slices.DeleteFunc(slices.Clone(flag.Envs), func(name string) bool {
 			text, set := os.LookupEnv(name)
-			return set && typed.Blank(text) && !slices.Contains(blankMeansNone, flag.Name)
+			return set && typed.Blank(text) && !slices.Contains(blankDisables, flag.Name)
 		})
 		flag.Tag.Envs = flag.Envs
 		route(flag.Value)
@@ -133,7 +133,7 @@ func networks(text string) (string, error) {
 // reader is a kong.Mapper that normalizes a value with meant before the wrapped mapper decodes it.
 type reader struct {
 	kong.Mapper
-	meant func(string) (string, error)
+	suggestion func(string) (string, error)
 }
 
 // Decode implements kong.Mapper.
@@ -141,12 +141,12 @@ func (r reader) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	token := ctx.Scan.Peek()
 	if token.IsValue() && (token.Type == kong.FlagValueToken || !ctx.Value.IsBool()) { // the token after a boolean flag is not its value
 		if text, ok := token.Value.(string); ok {
-			meant, err := r.meant(text)
+			suggestion, err := r.suggestion(text)
 			if err != nil {
 				return err
 			}
 			ctx.Scan.Pop()
-			ctx.Scan.PushTyped(meant, kong.FlagValueToken)
+			ctx.Scan.PushTyped(suggestion, kong.FlagValueToken)
 		}
 	}
 	return r.Mapper.Decode(ctx, target)

@@ -67,8 +67,8 @@ func (l Listener) String() string { return l.Name + " " + l.Address + " " + l.Re
 
 // Unprotected returns the listeners that lack authentication or encryption.
 func (s *Serve) Unprotected() (open []Listener) {
-	add := func(lacking bool, name, address, remedy string) {
-		if lacking && address != "" {
+	add := func(missing bool, name, address, remedy string) {
+		if missing && address != "" {
 			open = append(open, Listener{name, address, remedy})
 		}
 	}

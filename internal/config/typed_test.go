@@ -253,15 +253,15 @@ func TestDataDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	meant := filepath.Join(dir, "home", "d")
-	if s, err := parse(t, "--data=~/d"); err != nil || s.Data != meant || len(s.Notes) != 0 {
+	suggestion := filepath.Join(dir, "home", "d")
+	if s, err := parse(t, "--data=~/d"); err != nil || s.Data != suggestion || len(s.Notes) != 0 {
 		t.Errorf("%+v, %v", s, err)
 	}
 	holds("~/d")
-	if s, err := parse(t, "--data=~/d"); err != nil || s.Data != "~/d" || len(s.Notes) != 1 || !strings.Contains(s.Notes[0], meant) {
+	if s, err := parse(t, "--data=~/d"); err != nil || s.Data != "~/d" || len(s.Notes) != 1 || !strings.Contains(s.Notes[0], suggestion) {
 		t.Errorf("%+v, %v", s, err)
 	}
-	holds(meant)
+	holds(suggestion)
 	if s, err := parse(t, "--data=~/d"); err == nil || !strings.Contains(err.Error(), "both contain a log") {
 		t.Errorf("%+v, %v", s, err)
 	}

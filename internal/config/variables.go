@@ -16,9 +16,9 @@ import (
 // prefix starts the name of every environment variable of Assent.
 const prefix = "ASSENT_"
 
-// elsewhere lists the variables that belong to no flag. Package discovery reads the first eight, and test
+// usedElsewhere lists the variables that belong to no flag. Package discovery reads the first eight, and test
 // builds read the rest.
-var elsewhere = []string{
+var usedElsewhere = []string{
 	"ASSENT_ENDPOINTS", "ASSENT_ENDPOINTS_FILE", "ASSENT_URL", "ASSENT_ENDPOINTS_CA",
 	"ASSENT_TOKEN", "ASSENT_TOKEN_FILE", "ASSENT_CERT", "ASSENT_KEY",
 	"ASSENT_FAILPOINT", "ASSENT_HASH_CHECK_US", "ASSENT_CLOCK_AHEAD", "ASSENT_MUTANT",
@@ -32,7 +32,7 @@ var kubernetes = regexp.MustCompile(`^ASSENT_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_
 // their names, never their values. Commands other than serve may run in any user's shell, so they report
 // only near misses of their own variables.
 func Unread(command *kong.Context) (notes []string) {
-	known, own := elsewhere, elsewhere[:8]
+	known, own := usedElsewhere, usedElsewhere[:8]
 	for _, flag := range command.Selected().Flags {
 		own = append(own[:len(own):len(own)], flag.Envs...)
 	}
@@ -44,17 +44,17 @@ func Unread(command *kong.Context) (notes []string) {
 	})
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
-		spelt := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		normalized := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 		if typed.Blank(value) && command.Selected().Name == "serve" && slices.ContainsFunc(guards, func(flag string) bool { return variable(flag) == name }) {
 			notes = append(notes, fmt.Sprintf("the variable %s is blank and is treated as unset", name))
 		}
-		if typed.Blank(value) || !strings.HasPrefix(spelt, prefix) || slices.Contains(known, name) || kubernetes.MatchString(name) {
+		if typed.Blank(value) || !strings.HasPrefix(normalized, prefix) || slices.Contains(known, name) || kubernetes.MatchString(name) {
 			continue
 		}
-		meant := typed.Nearest(spelt, own)
+		suggestion := typed.Nearest(normalized, own)
 		switch {
-		case typed.Edits(spelt, meant) <= max(2, len(meant)/6):
-			notes = append(notes, fmt.Sprintf("the variable %s is set but not used: did you mean %s?", name, meant))
+		case typed.Edits(normalized, suggestion) <= max(2, len(suggestion)/6):
+			notes = append(notes, fmt.Sprintf("the variable %s is set but not used: did you mean %s?", name, suggestion))
 		case command.Selected().Name == "serve":
 			notes = append(notes, fmt.Sprintf("the variable %s is set but not used (assent serve --help lists the supported variables)", name))
 		}

@@ -101,14 +101,14 @@ func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
 		self.GRPC = apiAt(c, c.GRPC, l.grpc)
 	}
 	for _, a := range []struct {
-		api                   string
-		listener              net.Listener
-		told, flag, advertise string
+		api                         string
+		listener                    net.Listener
+		advertised, flag, advertise string
 	}{
 		{"REST", l.http, self.HTTP, "--http " + c.HTTP, "--advertise-http"},
 		{"gRPC", l.grpc, self.GRPC, "--grpc " + c.GRPC, "--advertise-grpc"},
 	} {
-		if a.told == "" && a.listener != nil {
+		if a.advertised == "" && a.listener != nil {
 			c.Logger.Warn("other machines cannot reach this API of the node, so no address is advertised for it", "api", a.api, "listening", a.flag,
 				"hint", "listen on an address of this machine, or on all with :PORT; or advertise a proxy's address with "+a.advertise)
 		}

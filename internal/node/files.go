@@ -21,20 +21,20 @@ type files struct {
 
 const (
 	// ownFiles covers the log's files other than tables, listeners, standard streams and agents.
-	ownFiles     = 64
-	leastTables  = 64
-	mostTables   = 256
-	mostPeers    = 4096
-	leastClients = 16
+	ownFiles   = 64
+	minTables  = 64
+	maxTables  = 256
+	maxPeers   = 4096
+	minClients = 16
 )
 
-// shareFiles divides up limit, reserving a quarter for outgoing calls to services and other nodes.
-func shareFiles(limit int, alone bool) files {
-	f := files{limit: limit, tables: min(max(limit/8, leastTables), mostTables)}
-	if !alone {
-		f.peers = min(limit/4, mostPeers)
+// budgetFiles divides up limit, reserving a quarter for outgoing calls to services and other nodes.
+func budgetFiles(limit int, standalone bool) files {
+	f := files{limit: limit, tables: min(max(limit/8, minTables), maxTables)}
+	if !standalone {
+		f.peers = min(limit/4, maxPeers)
 	}
-	f.clients = max(limit-limit/4-ownFiles-f.tables-f.peers, leastClients)
+	f.clients = max(limit-limit/4-ownFiles-f.tables-f.peers, minClients)
 	return f
 }
 

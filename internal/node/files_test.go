@@ -5,10 +5,10 @@ import "testing"
 // Every share is there at any usual limit, and together they are no more than it.
 func TestShareFiles(t *testing.T) {
 	for _, limit := range []int{256, 512, 1024, 4096, 65_536, 1_048_576} {
-		for _, alone := range []bool{true, false} {
-			f := shareFiles(limit, alone)
+		for _, standalone := range []bool{true, false} {
+			f := budgetFiles(limit, standalone)
 			calls := limit / 4
-			if sum := ownFiles + f.tables + f.peers + f.clients + calls; sum > limit+leastClients || f.clients < leastClients || f.tables < leastTables || alone != (f.peers == 0) {
+			if sum := ownFiles + f.tables + f.peers + f.clients + calls; sum > limit+minClients || f.clients < minClients || f.tables < minTables || standalone != (f.peers == 0) {
 				t.Errorf("%d files: %+v, %d in all", limit, f, sum)
 			}
 		}

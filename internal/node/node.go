@@ -103,7 +103,7 @@ func New(ctx context.Context, cfg Config) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Member{cfg: cfg, listeners: l, files: shareFiles(openFiles(), l.peer == nil), stopped: make(chan error, 1)}
+	m := &Member{cfg: cfg, listeners: l, files: budgetFiles(openFiles(), l.peer == nil), stopped: make(chan error, 1)}
 	if err := m.assemble(); err != nil {
 		_ = m.Close() // nothing has started yet
 		return nil, err
@@ -126,7 +126,7 @@ func (m *Member) assemble() error {
 	m.Agents = local.NewTransport()
 	m.Agents.Tracer, c.API.Exemplars = c.Node.Tracer, c.Node.Tracer != nil
 	m.caller = queue.New(c.Queue, m.Agents, rmhttp.New(c.Calls)) // the first transport that reaches a service is used
-	if err := m.introduce(); err != nil {
+	if err := m.setUpCluster(); err != nil {
 		return err
 	}
 	c.Registry.MustRegister(collector{m})
@@ -143,8 +143,8 @@ func (m *Member) assemble() error {
 	return err
 }
 
-// introduce creates the node's view of the cluster and its peer port.
-func (m *Member) introduce() error {
+// setUpCluster creates the node's view of the cluster and its peer port.
+func (m *Member) setUpCluster() error {
 	c := &m.cfg
 	self, err := announce(c, m.listeners, m.identity.Member)
 	if err != nil {
@@ -178,8 +178,8 @@ func (m *Member) introduce() error {
 // Stopped returns a channel that receives the error if the API stops unexpectedly.
 func (m *Member) Stopped() <-chan error { return m.stopped }
 
-// leaveTime is how long Shutdown waits for other nodes to take over this node's leaderships.
-const leaveTime = 3 * time.Second
+// leaveTimeout is how long Shutdown waits for other nodes to take over this node's leaderships.
+const leaveTimeout = 3 * time.Second
 
 // Shutdown transfers this node's leaderships, so that no request has to wait for an election, and lets
 // in-flight requests finish until ctx ends. Then it closes everything.
@@ -187,7 +187,7 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if m.API != nil {
 		m.API.Drain()
 	}
-	leaving, cancel := context.WithTimeout(ctx, leaveTime)
+	leaving, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	m.Leave(leaving)
 	var err error

@@ -12,14 +12,14 @@ import (
 
 var phases = map[string]rm.Phase{"prepare": rm.Prepare, "execute": rm.Execute, "commit": rm.Commit, "rollback": rm.Rollback, "status": rm.Status}
 
-// answer is a participant's response.
-type answer struct {
+// response is a participant's response.
+type response struct {
 	status int // 0 if there was no response
 	body   string
 	rm.Result
 }
 
-func (a answer) String() string {
+func (a response) String() string {
 	if a.status == 0 {
 		return a.Reason
 	}
@@ -36,9 +36,9 @@ func (e *env) reading(phase string, operations int) rmhttp.Reading {
 }
 
 // read interprets a response with the coordinator's own code.
-func read(by rmhttp.Reading, resp *http.Response) answer {
+func read(by rmhttp.Reading, resp *http.Response) response {
 	body, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
-	a := answer{status: resp.StatusCode, body: string(body)}
+	a := response{status: resp.StatusCode, body: string(body)}
 	switch {
 	case err != nil:
 		a.Reason = err.Error()
@@ -54,7 +54,7 @@ func read(by rmhttp.Reading, resp *http.Response) answer {
 // kind classifies the response in one word: yes, no, read_only (prepare), executed, refused
 // (execute), done, unknown, committed, rolled_back (finish: a contradiction), prepared (status),
 // or indefinite.
-func (a answer) kind() string {
+func (a response) kind() string {
 	if a.Kind == rm.Contradicts || a.Kind == rm.Known {
 		return a.Outcome.String()
 	}
@@ -62,7 +62,7 @@ func (a answer) kind() string {
 }
 
 // settled is like kind, but resolves a doubtful response with a status call, as the coordinator does.
-func (b *branch) settled(a answer, phase string) string {
+func (b *branch) settled(a response, phase string) string {
 	if p := phases[phase]; !b.env.suite.target.NoStatus && rm.Doubtful(p, &a.Result) {
 		word := b.env.post("status", 0, b.body("status"), b.key("status"))
 		a.Result = rm.Settled(p, &a.Result, &word.Result)

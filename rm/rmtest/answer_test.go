@@ -47,10 +47,10 @@ func TestSuiteReadsAnswersAsTheCoordinatorDoes(t *testing.T) {
 	finish := func(phase string, status int) bool {
 		return status == 200 && (phase == "commit" || phase == "rollback")
 	}
-	text := func(code int, answer string) func(string, int, string) (int, string) {
+	text := func(code int, response string) func(string, int, string) (int, string) {
 		return func(phase string, status int, body string) (int, string) {
 			if finish(phase, status) {
-				return code, answer
+				return code, response
 			}
 			return status, body
 		}

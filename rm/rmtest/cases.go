@@ -54,21 +54,21 @@ var baseCases = []conformance{
 	}},
 	{name: "concurrent duplicates execute once", run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
-		b.expectTogether(duplicates, "prepare", "yes")
+		b.expectConcurrently(duplicates, "prepare", "yes")
 		b.reserved(1)
-		b.expectTogether(duplicates, "commit", "done")
+		b.expectConcurrently(duplicates, "commit", "done")
 		b.effects(1)
 		r := e.branch(e.suite.target.Succeed)
 		r.expect("prepare", "yes")
-		r.expectTogether(duplicates, "rollback", "done")
+		r.expectConcurrently(duplicates, "rollback", "done")
 		r.effects(0)
 	}},
 	{name: "prepare racing rollback never stays prepared", run: func(e *env) {
 		for range 10 {
 			b := e.branch(e.suite.target.Succeed)
 			votes := make(chan map[string]int, 1)
-			go func() { votes <- b.together(4, "prepare") }()
-			b.expectTogether(4, "rollback", "done")
+			go func() { votes <- b.concurrently(4, "prepare") }()
+			b.expectConcurrently(4, "rollback", "done")
 			<-votes // either vote is valid, depending on whether the rollback came first
 			b.expect("prepare", "no")
 			b.status("rolled_back")
@@ -311,7 +311,7 @@ var baseCases = []conformance{
 	{name: "one-phase duplicates execute once", needs: onePhase, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.onePhase = true
-		b.expectTogether(duplicates, "prepare", "yes")
+		b.expectConcurrently(duplicates, "prepare", "yes")
 		b.effects(1)
 	}},
 	{name: "one-phase refusal is durable", needs: onePhase, run: func(e *env) {
@@ -340,10 +340,10 @@ var baseCases = []conformance{
 		ended.expect("commit", "done")
 		tombstone.expect("rollback", "done")
 		inDoubt.expect("prepare", "yes")
-		herald := e.branch(e.suite.target.Succeed)
-		herald.forgotten = floor(past.Add(time.Hour))
-		herald.expect("prepare", "yes")
-		herald.expect("rollback", "done")
+		watermarkCall := e.branch(e.suite.target.Succeed)
+		watermarkCall.forgotten = floor(past.Add(time.Hour))
+		watermarkCall.expect("prepare", "yes")
+		watermarkCall.expect("rollback", "done")
 		for range 2 {
 			for _, b := range []*branch{never, tombstone} {
 				b.expect("prepare", "no")

@@ -142,7 +142,7 @@ func (b *branch) body(phase string) []byte {
 }
 
 // call makes one call; it may be used from any goroutine.
-func (b *branch) call(phase string) answer {
+func (b *branch) call(phase string) response {
 	return b.env.post(phase, b.last-b.first, b.body(phase), b.key(phase))
 }
 
@@ -155,12 +155,12 @@ func (b *branch) key(phase string) string {
 }
 
 // post sends a call that carries the given number of operations.
-func (e *env) post(phase string, operations int, body []byte, key string) answer {
+func (e *env) post(phase string, operations int, body []byte, key string) response {
 	ctx, cancel := context.WithTimeout(context.Background(), e.suite.target.StepTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.suite.base+"/"+phase, bytes.NewReader(body))
 	if err != nil {
-		return answer{Result: rm.Result{Reason: err.Error()}}
+		return response{Result: rm.Result{Reason: err.Error()}}
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Accept-Encoding", "identity")
@@ -168,26 +168,26 @@ func (e *env) post(phase string, operations int, body []byte, key string) answer
 	e.sign(req.Header, key, body)
 	resp, err := e.suite.client.Do(req)
 	if err != nil {
-		return answer{Result: rm.Result{Reason: err.Error()}}
+		return response{Result: rm.Result{Reason: err.Error()}}
 	}
 	defer resp.Body.Close()
 	return read(e.reading(phase, operations), resp)
 }
 
 // expect makes a call whose response must be of one of the given kinds.
-func (b *branch) expect(phase string, kinds ...string) answer {
+func (b *branch) expect(phase string, kinds ...string) response {
 	b.env.Helper()
 	a := b.call(phase)
 	b.env.checkKind(a, b.settled(a, phase), phase, kinds...)
 	return a
 }
 
-func (e *env) check(a answer, phase string, kinds ...string) {
+func (e *env) check(a response, phase string, kinds ...string) {
 	e.Helper()
 	e.checkKind(a, a.kind(), phase, kinds...)
 }
 
-func (e *env) checkKind(a answer, got, phase string, kinds ...string) {
+func (e *env) checkKind(a response, got, phase string, kinds ...string) {
 	e.Helper()
 	for _, k := range kinds {
 		if got == k {
@@ -248,31 +248,31 @@ func (e *env) restart() {
 	e.suite.client.CloseIdleConnections()
 }
 
-// together makes n concurrent calls and counts their responses by kind. It retries after indefinite
+// concurrently makes n concurrent calls and counts their responses by kind. It retries after indefinite
 // responses, as the coordinator would.
-func (b *branch) together(n int, phase string) map[string]int {
-	const maxTries = 200
-	answers := make(chan string, n)
+func (b *branch) concurrently(n int, phase string) map[string]int {
+	const maxAttempts = 200
+	responses := make(chan string, n)
 	body, key := b.body(phase), b.key(phase)
 	for range n {
 		go func() {
 			kind := "indefinite"
-			for try := 0; kind == "indefinite" && try < maxTries; try++ {
+			for attempt := 0; kind == "indefinite" && attempt < maxAttempts; attempt++ {
 				kind = b.settled(b.env.post(phase, b.last-b.first, body, key), phase)
 			}
-			answers <- kind
+			responses <- kind
 		}()
 	}
 	kinds := make(map[string]int)
 	for range n {
-		kinds[<-answers]++
+		kinds[<-responses]++
 	}
 	return kinds
 }
 
-func (b *branch) expectTogether(n int, phase, kind string) {
+func (b *branch) expectConcurrently(n int, phase, kind string) {
 	b.env.Helper()
-	if got := b.together(n, phase); got[kind] != n {
+	if got := b.concurrently(n, phase); got[kind] != n {
 		b.env.Fatalf("%d concurrent %s calls returned %v; want all %q", n, phase, got, kind)
 	}
 }

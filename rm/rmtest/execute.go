@@ -15,7 +15,7 @@ func (b *branch) step(first, last int) *branch {
 }
 
 // execute executes the branch's next n payloads. The prepare then carries only the remaining ones.
-func (b *branch) execute(n int) answer {
+func (b *branch) execute(n int) response {
 	b.env.Helper()
 	a := b.step(b.executed, b.executed+n).expect("execute", "executed")
 	if len(a.Results) != n {
@@ -32,7 +32,7 @@ func (b *branch) refused(reasons ...string) {
 	b.env.checkRefused(b.call("execute"), reasons...)
 }
 
-func (e *env) checkRefused(a answer, reasons ...string) {
+func (e *env) checkRefused(a response, reasons ...string) {
 	e.Helper()
 	e.check(a, "execute", "refused")
 	got := a.Reason
@@ -55,7 +55,7 @@ func (b *branch) lost() {
 	b.checkLost(b.call("prepare"))
 }
 
-func (b *branch) checkLost(a answer) {
+func (b *branch) checkLost(a response) {
 	b.env.Helper()
 	b.env.check(a, "prepare", "no")
 	if !strings.HasPrefix(a.Reason, executionLost) {
@@ -99,7 +99,7 @@ var executeCases = []conformance{
 		if e.suite.target.Results != nil && compact(first.Results) == "null " {
 			e.Fatalf("an operation that should have a result returned none: %s", first)
 		}
-		again := func(a answer, from, to int) {
+		again := func(a response, from, to int) {
 			e.Helper()
 			r := b.step(from, to)
 			r.overridden["attempt"] = 2
@@ -117,11 +117,11 @@ var executeCases = []conformance{
 	}},
 	{name: "concurrent executes execute once", needs: executes, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
-		b.step(0, 1).expectTogether(duplicates, "execute", "executed")
+		b.step(0, 1).expectConcurrently(duplicates, "execute", "executed")
 		b.executed = 1
-		b.step(1, 2).expectTogether(duplicates, "execute", "executed")
+		b.step(1, 2).expectConcurrently(duplicates, "execute", "executed")
 		b.executed = 2
-		b.expectTogether(duplicates, "prepare", "yes")
+		b.expectConcurrently(duplicates, "prepare", "yes")
 		b.expect("commit", "done")
 		b.effects(2)
 	}},
@@ -153,8 +153,8 @@ var executeCases = []conformance{
 		}
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.execute(1)
-		inItsPlace := b.with(func(b *branch) { b.payloads = []json.RawMessage{e.suite.target.Succeed(b.marker + "-other")} })
-		inItsPlace.step(0, 1).refused()
+		replacement := b.with(func(b *branch) { b.payloads = []json.RawMessage{e.suite.target.Succeed(b.marker + "-other")} })
+		replacement.step(0, 1).refused()
 		b.expect("rollback", "done")
 		b.effects(0)
 	}},
@@ -200,10 +200,10 @@ var executeCases = []conformance{
 	{name: "execute racing rollback never stays open", needs: executes, run: func(e *env) {
 		for range 10 {
 			b := e.branch(e.suite.target.Succeed)
-			answers := make(chan map[string]int, 1)
-			go func() { answers <- b.step(0, 1).together(4, "execute") }()
-			b.expectTogether(4, "rollback", "done")
-			<-answers // either response is valid, depending on whether the rollback came first
+			responses := make(chan map[string]int, 1)
+			go func() { responses <- b.step(0, 1).concurrently(4, "execute") }()
+			b.expectConcurrently(4, "rollback", "done")
+			<-responses // either response is valid, depending on whether the rollback came first
 			b.step(0, 1).refused()
 			b.with(func(b *branch) { b.executed = 1 }).expect("prepare", "no")
 			b.status("rolled_back")
@@ -280,9 +280,9 @@ var executeCases = []conformance{
 	{name: "an execute of another open transaction is refused", needs: executes, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		if b.execute(1); b.execution != "" { // applies only if the participant returns execution ids
-			stranger := b.step(1, 2)
-			stranger.execution = "another"
-			stranger.refused(executionLost)
+			unknown := b.step(1, 2)
+			unknown.execution = "another"
+			unknown.refused(executionLost)
 		}
 		b.expect("rollback", "done")
 		b.effects(0)

@@ -137,7 +137,7 @@ func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	writeAnswer(w, m.answer(&c, phase))
+	writeAnswer(w, m.response(&c, phase))
 }
 
 func (m *model) list() modelAnswer {
@@ -163,7 +163,7 @@ func writeAnswer(w http.ResponseWriter, a modelAnswer) {
 	}
 }
 
-func (m *model) answer(c *modelCall, phase string) modelAnswer {
+func (m *model) response(c *modelCall, phase string) modelAnswer {
 	key := fmt.Sprintf("%s/%d", c.Transaction, c.Branch)
 	if m.bug == "one row per transaction" {
 		key = c.Transaction

@@ -30,8 +30,8 @@ func New(service string, r participant.Resource, log *slog.Logger) *Participant 
 	return &Participant{service: service, resource: r, log: log}
 }
 
-// ask dispatches a call to the resource.
-func (p *Participant) ask(ctx context.Context, c *rm.Call, mayReadOnly bool) rm.Result {
+// call dispatches a call to the resource.
+func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm.Result {
 	if c.Service != p.service {
 		return indefinite("the call is for another service")
 	}
@@ -79,8 +79,8 @@ type executing interface {
 }
 
 func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
-	r, can := p.resource.(executing)
-	if !can {
+	r, ok := p.resource.(executing)
+	if !ok {
 		return rm.Result{Kind: rm.Refused, Reason: participant.ReasonExecuteUnsupported}
 	}
 	call := translateWork(c, participant.PhaseExecute)
@@ -98,9 +98,9 @@ func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
 }
 
 // outcome runs a commit, rollback or status call, and interprets the outcome.
-func (p *Participant) outcome(ctx context.Context, c *rm.Call, phase participant.Phase, ask func(context.Context, *participant.Call) (participant.Outcome, error)) rm.Result {
+func (p *Participant) outcome(ctx context.Context, c *rm.Call, phase participant.Phase, invoke func(context.Context, *participant.Call) (participant.Outcome, error)) rm.Result {
 	call := translate(c, phase)
-	o, err := ask(ctx, call)
+	o, err := invoke(ctx, call)
 	if err != nil {
 		return p.failed(call, err)
 	}
@@ -134,8 +134,8 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	return rm.Result{Kind: rm.Known, Listing: l}
 }
 
-func indefinite(why string) rm.Result {
-	return rm.Result{Kind: rm.Indefinite, Reason: rm.Printable(why, rm.MaxReasonBytes)}
+func indefinite(reason string) rm.Result {
+	return rm.Result{Kind: rm.Indefinite, Reason: rm.Printable(reason, rm.MaxReasonBytes)}
 }
 
 // withResults adds results to r, unless they exceed the size limit that applies over HTTP.
@@ -168,17 +168,17 @@ func values(results []json.RawMessage) [][]byte {
 // failed logs an error and returns what the coordinator may learn of it. As over HTTP, the details of
 // an unexpected error stay in the log, because results are shown to clients.
 func (p *Participant) failed(c *participant.Call, err error) rm.Result {
-	level, told := slog.LevelError, "internal error, see the log of the service's agent"
+	level, message := slog.LevelError, "internal error, see the log of the service's agent"
 	switch {
 	case errors.Is(err, participant.ErrStale), errors.Is(err, participant.ErrOverloaded):
-		level, told = slog.LevelDebug, c.Redact(err)
+		level, message = slog.LevelDebug, c.Redact(err)
 	case errors.Is(err, participant.ErrCluster), errors.Is(err, participant.ErrIdentity):
-		told = err.Error()
+		message = err.Error()
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		level, told = slog.LevelWarn, "did not complete in time"
+		level, message = slog.LevelWarn, "did not complete in time"
 	}
 	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
-	return indefinite(told)
+	return indefinite(message)
 }
 
 // translateWork is translate for a call with operations.

@@ -53,7 +53,7 @@ func TestTranslates(t *testing.T) {
 	}
 	f := &fake{vote: participant.Vote{Vote: "yes", Results: []json.RawMessage{[]byte("8")}}, outcome: participant.OutcomeRolledBack}
 	p := New("bank", f, slog.New(slog.DiscardHandler))
-	if r := p.ask(t.Context(), c, false); r.Kind != rm.Yes || fmt.Sprintf("%s", r.Results) != "[8]" {
+	if r := p.call(t.Context(), c, false); r.Kind != rm.Yes || fmt.Sprintf("%s", r.Results) != "[8]" {
 		t.Errorf("%+v", r)
 	}
 	want := participant.Call{
@@ -73,7 +73,7 @@ func TestTranslates(t *testing.T) {
 		{rm.Status, participant.PhaseStatus, rm.Known},
 	} {
 		c.Phase = end.phase
-		if r := p.ask(t.Context(), c, false); r.Kind != end.kind || r.Kind != rm.Done && r.Outcome != rm.OutcomeRolledBack || f.got.Phase != end.seen {
+		if r := p.call(t.Context(), c, false); r.Kind != end.kind || r.Kind != rm.Done && r.Outcome != rm.OutcomeRolledBack || f.got.Phase != end.seen {
 			t.Errorf("%s: %+v, the resource saw %s", end.phase, r, f.got.Phase)
 		}
 	}
@@ -98,7 +98,7 @@ func TestExecute(t *testing.T) {
 	}
 	f := &executor{execution: participant.Execution{Executed: true, ID: "x2", Results: []json.RawMessage{nil, []byte("7")}}}
 	p := New("bank", f, slog.New(slog.DiscardHandler))
-	r := p.ask(t.Context(), c, false)
+	r := p.call(t.Context(), c, false)
 	if r.Kind != rm.Executed || r.Execution != "x2" || fmt.Sprintf("%s", r.Results) != "[null 7]" {
 		t.Errorf("%+v", r)
 	}
@@ -107,14 +107,14 @@ func TestExecute(t *testing.T) {
 		t.Errorf("the resource saw %+v", g)
 	}
 	f.execution = participant.Execution{Reason: "GONE", Message: "m", Retryable: true}
-	if r = p.ask(t.Context(), c, false); r.Kind != rm.Refused || r.Reason != "GONE" || r.Message != "m" || !r.Retryable {
+	if r = p.call(t.Context(), c, false); r.Kind != rm.Refused || r.Reason != "GONE" || r.Message != "m" || !r.Retryable {
 		t.Errorf("%+v", r)
 	}
-	if r = New("bank", &f.fake, nil).ask(t.Context(), c, false); r.Kind != rm.Refused || r.Reason != participant.ReasonExecuteUnsupported {
+	if r = New("bank", &f.fake, nil).call(t.Context(), c, false); r.Kind != rm.Refused || r.Reason != participant.ReasonExecuteUnsupported {
 		t.Errorf("%+v", r)
 	}
 	c.Phase, c.First, c.Executed = rm.Prepare, 0, 3
-	if r = p.ask(t.Context(), c, false); f.got.Executed != 3 || f.got.First != 0 || f.got.Execution != "x1" {
+	if r = p.call(t.Context(), c, false); f.got.Executed != 3 || f.got.First != 0 || f.got.Execution != "x1" {
 		t.Errorf("the resource saw %+v, %+v", f.got, r)
 	}
 }
@@ -122,8 +122,8 @@ func TestExecute(t *testing.T) {
 // TestErrors: what the database said of a failure is not told to clients.
 func TestErrors(t *testing.T) {
 	for _, c := range []struct {
-		err  error
-		told string
+		err     error
+		message string
 	}{
 		{errors.New("password=secret"), "internal error, see the log of the service's agent"},
 		{fmt.Errorf("%w: term 3", participant.ErrStale), participant.ErrStale.Error() + ": term 3"},
@@ -135,18 +135,18 @@ func TestErrors(t *testing.T) {
 		f := &executor{fake: fake{err: c.err}}
 		p := New("bank", f, slog.New(slog.DiscardHandler))
 		for _, phase := range []rm.Phase{rm.Prepare, rm.Execute, rm.Commit, rm.Rollback, rm.Status} {
-			r := p.ask(t.Context(), &rm.Call{Service: "bank", Phase: phase, Identity: "a"}, false)
-			if r.Kind != rm.Indefinite || r.Reason != c.told || f.got.Identity != "a" {
+			r := p.call(t.Context(), &rm.Call{Service: "bank", Phase: phase, Identity: "a"}, false)
+			if r.Kind != rm.Indefinite || r.Reason != c.message || f.got.Identity != "a" {
 				t.Errorf("%s: %v is told as %+v", phase, c.err, r)
 			}
 		}
 	}
 	p := New("bank", &fake{outcome: "new"}, nil)
-	if r := p.ask(t.Context(), &rm.Call{Service: "bank", Phase: rm.Status}, false); r.Kind != rm.Indefinite {
+	if r := p.call(t.Context(), &rm.Call{Service: "bank", Phase: rm.Status}, false); r.Kind != rm.Indefinite {
 		t.Errorf("an unknown outcome passed: %+v", r)
 	}
 	other := &fake{outcome: participant.OutcomeCommitted}
-	if r := New("bank", other, nil).ask(t.Context(), &rm.Call{Service: "other", Phase: rm.Commit}, false); r.Kind != rm.Indefinite || other.got != nil {
+	if r := New("bank", other, nil).call(t.Context(), &rm.Call{Service: "other", Phase: rm.Commit}, false); r.Kind != rm.Indefinite || other.got != nil {
 		t.Errorf("a call for another service: %+v", r)
 	}
 }

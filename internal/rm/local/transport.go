@@ -48,7 +48,7 @@ func (t *Transport) Serve(host string, p *Participant) {
 // Ask implements queue.Transport. The participant's context ends at the attempt's deadline. Ask waits
 // even for a participant that ignores this, since its work may still take effect. Actions are not
 // handled here: a participant.Resource has none, and anything else at its address is called over HTTP.
-func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, mine bool) {
+func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, handled bool) {
 	p := t.at(e.URL(c))
 	if p == nil || c.Phase.Acts() {
 		return r, false
@@ -58,10 +58,10 @@ func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	defer cancel()
 	defer func() {
 		if v := recover(); v != nil { // as an HTTP server would
-			r, mine = indefinite(fmt.Sprintf("the participant panicked: %v", v)), true
+			r, handled = indefinite(fmt.Sprintf("the participant panicked: %v", v)), true
 		}
 	}()
-	r = p.ask(ctx, c, e.ReadOnly)
+	r = p.call(ctx, c, e.ReadOnly)
 	if r.Kind == rm.Indefinite && ctx.Err() != nil && t.ctx.Err() == nil && a.Hurried() == "" {
 		r = rm.TimedOut(c.Phase, a.Timeout())
 	}

@@ -136,7 +136,7 @@ func TestActionsGoOverHTTP(t *testing.T) {
 	here, _, e := served(t, &fake{})
 	e.Actions = map[string]rm.Action{"book": {DoURL: "http://" + host + "/book", UndoURL: "http://" + host + "/cancel"}}
 	for _, phase := range []rm.Phase{rm.Do, rm.Undo} {
-		if r, mine := here.Ask(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: "book"}, &e); mine {
+		if r, handled := here.Ask(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: "book"}, &e); handled {
 			t.Errorf("%s: %+v", phase, r)
 		}
 	}

@@ -12,10 +12,10 @@ const (
 	maxHeldResultsBytes = 64 << 20
 )
 
-// memory caches the branches that this process prepared: their gids, which saves a query, and their
+// preparedCache caches the branches that this process prepared: their gids, which saves a query, and their
 // results, which are invisible in the database until the commit. It is only a hint, and evicts the
 // oldest entries at its limits.
-type memory struct {
+type preparedCache struct {
 	mu       sync.Mutex
 	branches map[branchKey]*list.Element
 	byAge    list.List // of *remembered, oldest first
@@ -27,7 +27,7 @@ type branchKey struct {
 	branch      uint32
 }
 
-type remembered struct {
+type cacheEntry struct {
 	key     branchKey
 	gid     string
 	results []json.RawMessage
@@ -36,8 +36,8 @@ type remembered struct {
 
 func keyOf(c *Call) branchKey { return branchKey{c.Transaction, c.Branch} }
 
-func (m *memory) add(c *Call, results []json.RawMessage) {
-	r := &remembered{key: keyOf(c), gid: gidOf(c), results: results}
+func (m *preparedCache) add(c *Call, results []json.RawMessage) {
+	r := &cacheEntry{key: keyOf(c), gid: gidOf(c), results: results}
 	for _, result := range results {
 		r.bytes += len(result)
 	}
@@ -56,39 +56,39 @@ func (m *memory) add(c *Call, results []json.RawMessage) {
 	}
 }
 
-func (m *memory) drop(e *list.Element) {
-	r := m.byAge.Remove(e).(*remembered) //nolint:forcetypeassert // the list holds no other type
+func (m *preparedCache) drop(e *list.Element) {
+	r := m.byAge.Remove(e).(*cacheEntry) //nolint:forcetypeassert // the list holds no other type
 	delete(m.branches, r.key)
 	m.bytes -= r.bytes
 }
 
-func (m *memory) has(c *Call) bool { return m.get(c) != nil }
+func (m *preparedCache) has(c *Call) bool { return m.get(c) != nil }
 
-func (m *memory) results(c *Call) []json.RawMessage {
+func (m *preparedCache) results(c *Call) []json.RawMessage {
 	if r := m.get(c); r != nil {
 		return r.results
 	}
 	return nil
 }
 
-func (m *memory) get(c *Call) *remembered {
+func (m *preparedCache) get(c *Call) *cacheEntry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if e := m.branches[keyOf(c)]; e != nil {
-		return e.Value.(*remembered) //nolint:forcetypeassert // as above
+		return e.Value.(*cacheEntry) //nolint:forcetypeassert // as above
 	}
 	return nil
 }
 
 // take removes the branch and returns its gid, or "" if it was not cached.
-func (m *memory) take(c *Call) string {
+func (m *preparedCache) take(c *Call) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.branches[keyOf(c)]
 	if e == nil {
 		return ""
 	}
-	gid := e.Value.(*remembered).gid //nolint:forcetypeassert // as above
+	gid := e.Value.(*cacheEntry).gid //nolint:forcetypeassert // as above
 	m.drop(e)
 	return gid
 }

@@ -13,38 +13,38 @@ import (
 // An open branch holds resources that other calls need: SQLite's only write lock, or the last
 // connection of a small pool. Its client may in turn wait for a key held by one of those other
 // transactions. Neither the database nor the coordinator can see that deadlock, so it would last until
-// a timeout. To prevent it, a branch that is idle while others wait "steps aside": its local
+// a timeout. To prevent it, a branch that is idle while others wait is "suspended": its local
 // transaction is rolled back, and its operations are replayed on its next call. If the results equal
 // those already returned, which the branch's lock keys should ensure, the branch continues. Otherwise
 // it is lost.
 
-// A branch steps aside after it has been idle for asideAfter. The delay grows to longAsideAfter when
+// A branch is suspended after it has been idle for suspendAfter. The delay grows to maxSuspendAfter when
 // replays fail, since a service's results may contain a timestamp or a random number.
 const (
-	asideAfter     = 50 * time.Millisecond
-	longAsideAfter = 3 * time.Second
+	suspendAfter    = 50 * time.Millisecond
+	maxSuspendAfter = 3 * time.Second
 )
 
-var errOtherResults = errors.New("this open branch yielded to other calls, and its operations returned different results when replayed")
+var errReplayDiverged = errors.New("this open branch yielded to other calls, and its operations returned different results when replayed")
 
-// stepsAside reports whether open branches can block all other calls, and so must step aside.
-func (cfg *Config) stepsAside() bool {
+// suspendsIdleBranches reports whether open branches can block all other calls, and so must be suspended.
+func (cfg *Config) suspendsIdleBranches() bool {
 	conns := cfg.DB.Stats().MaxOpenConnections
 	return cfg.Dialect.singleWriter || conns > 0 && conns <= cfg.MaxOpenBranches
 }
 
-// asideAfter returns how long a branch may be idle before it steps aside.
-func (o *openBranches) asideAfter() time.Duration {
+// suspendAfter returns how long a branch may be idle before it is suspended.
+func (o *openBranches) suspendAfter() time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.patience
+	return o.suspendDelay
 }
 
 // connect acquires a connection for a branch.
 func (o *openBranches) connect(ctx context.Context) (*sql.Conn, error) {
 	if pool := o.p.cfg.DB.Stats(); pool.InUse < pool.MaxOpenConnections {
 		o.mu.Lock()
-		o.calm = pool.WaitCount
+		o.idleWaitCount = pool.WaitCount
 		o.mu.Unlock()
 	}
 	conn, err := o.p.cfg.DB.Conn(ctx)
@@ -63,63 +63,63 @@ func (o *openBranches) disconnect(conn *sql.Conn) {
 	o.mu.Unlock()
 }
 
-// wanted reports whether other calls are waiting for resources that open branches hold. The pool
+// hasWaiters reports whether other calls are waiting for resources that open branches hold. The pool
 // reveals waiters only through WaitCount, which never decreases. Any waiter counted since the pool
 // last had a free connection may still be waiting.
-func (o *openBranches) wanted() bool {
+func (o *openBranches) hasWaiters() bool {
 	if o.p.waiting.Load() > 0 {
 		return true
 	}
 	pool := o.p.cfg.DB.Stats()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return pool.MaxOpenConnections > 0 && o.conns >= pool.MaxOpenConnections && pool.WaitCount > o.calm
+	return pool.MaxOpenConnections > 0 && o.conns >= pool.MaxOpenConnections && pool.WaitCount > o.idleWaitCount
 }
 
-// stepAside rolls back the branch's local transaction, so that other calls can proceed.
-func (o *openBranches) stepAside(b *openBranch) {
+// suspend rolls back the branch's local transaction, so that other calls can proceed.
+func (o *openBranches) suspend(b *openBranch) {
 	o.p.log.Debug("an open branch yields to other calls", "service", o.p.cfg.Service, "transaction", b.key.transaction, "branch", b.key.branch)
 	o.endTransaction(b)
-	b.aside = true
+	b.suspended = true
 }
 
-// comeBack replays the operations of a branch that has stepped aside. After errOtherResults the branch
-// is lost. After any other error it is still aside.
-func (p *Participant) comeBack(ctx context.Context, c *Call, b *openBranch) error {
-	if !b.aside {
+// resume replays the operations of a branch that is suspended. After errReplayDiverged the branch
+// is lost. After any other error it is still suspended.
+func (p *Participant) resume(ctx context.Context, c *Call, b *openBranch) error {
+	if !b.suspended {
 		return nil
 	}
-	err := p.again(ctx, p.working.maxTries, func() (err error) {
+	err := p.retry(ctx, p.working.maxAttempts, func() (err error) {
 		done := false
 		defer func() {
 			if !done || err != nil { // the service panicked or failed
 				p.open.endTransaction(b)
 			}
 		}()
-		err = p.executeAgain(ctx, c, b)
+		err = p.replay(ctx, c, b)
 		done = true
 		return err
 	})
 	if err == nil {
-		b.aside = false
+		b.suspended = false
 		return nil
 	}
 	if refusal := p.refusalFor(err); refusal != nil {
-		err = fmt.Errorf("%w: %s", errOtherResults, refusal.Message)
+		err = fmt.Errorf("%w: %s", errReplayDiverged, refusal.Message)
 	}
-	if errors.Is(err, errOtherResults) {
+	if errors.Is(err, errReplayDiverged) {
 		p.open.mu.Lock()
-		p.open.patience = min(4*p.open.patience, longAsideAfter)
+		p.open.suspendDelay = min(4*p.open.suspendDelay, maxSuspendAfter)
 		p.open.mu.Unlock()
 	}
 	return err
 }
 
-func (p *Participant) executeAgain(ctx context.Context, c *Call, b *openBranch) error {
+func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error {
 	if err := p.open.beginTransaction(ctx, b); err != nil {
 		return err
 	}
-	work, cancel := b.during(ctx)
+	work, cancel := b.workContext(ctx)
 	defer cancel()
 	first := newRow(c, stateRefused) // as in openAndRun
 	first.operations = nil
@@ -128,13 +128,13 @@ func (p *Participant) executeAgain(ctx context.Context, c *Call, b *openBranch) 
 		return err
 	}
 	if !inserted {
-		return fmt.Errorf("%w: the branch was ended", errOtherResults)
+		return fmt.Errorf("%w: the branch was ended", errReplayDiverged)
 	}
-	b.mark = mark
+	b.localID = mark
 	if below, err := p.isForgotten(work, b.transaction, c); err != nil {
 		return err
 	} else if below {
-		return fmt.Errorf("%w: %s", errOtherResults, forgottenReason)
+		return fmt.Errorf("%w: %s", errReplayDiverged, forgottenReason)
 	}
 	for i := range b.operations {
 		result, err := p.executeOne(work, c, b, b.operations[:i+1])
@@ -142,11 +142,11 @@ func (p *Participant) executeAgain(ctx context.Context, c *Call, b *openBranch) 
 			return err
 		}
 		if !bytes.Equal(result, b.results[i]) {
-			return errOtherResults
+			return errReplayDiverged
 		}
 	}
-	if p.cfg.Dialect.endsInside {
-		err = p.stillInside(work, b.transaction, c, stateRefused)
+	if p.cfg.Dialect.mayEndTxEarly {
+		err = p.checkTxOpen(work, b.transaction, c, stateRefused)
 	}
 	return b.guard.explain(work, err)
 }
