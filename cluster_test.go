@@ -27,7 +27,7 @@ import (
 
 // machine is one of a test's cluster, in this process.
 type machine struct {
-	*node.Member // its node; nil: it does not run
+	*node.Node // its node; nil: it does not run
 	name, dir    string
 	peer, http   string // addresses, which it keeps
 	tells        string // address that it tells clients, if not its own
@@ -70,7 +70,7 @@ func (m *machine) start(founders []*machine, join string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	var err error
-	if m.Member, err = node.New(ctx, cfg); err != nil {
+	if m.Node, err = node.New(ctx, cfg); err != nil {
 		return err
 	}
 	return m.Open(ctx)
@@ -78,12 +78,12 @@ func (m *machine) start(founders []*machine, join string) error {
 
 // kill ends a node without a word to anybody.
 func (m *machine) kill() error {
-	if m.Member == nil {
+	if m.Node == nil {
 		return nil
 	}
 	m.Port.Close() // first: the others hear nothing of its end
 	err := m.Close()
-	m.Member = nil
+	m.Node = nil
 	return err
 }
 
@@ -99,7 +99,7 @@ func await(t *testing.T, what string, ok func() bool) {
 
 // leads reports whether a node runs and leads a shard.
 func (m *machine) leads(shard uint32) bool {
-	return m.Member != nil && m.Node != nil && m.Node.Shard(shard).Leading
+	return m.Node != nil && m.Driver != nil && m.Driver.Shard(shard).Leading
 }
 
 // TestLeadersKilled: clients that were told of one node go on while leaders are killed, and
@@ -122,7 +122,7 @@ func TestLeadersKilled(t *testing.T) {
 	ready := func(want int) func() bool {
 		return func() bool {
 			for _, m := range members {
-				if m.Member == nil {
+				if m.Node == nil {
 					continue
 				}
 				v, err := m.Cluster(t.Context())

@@ -296,8 +296,8 @@ func (o *openBranches) endTransaction(b *openBranch) {
 	b.transaction, b.conn, b.guard, b.discardConn, b.release, b.localID = nil, nil, nil, nil, nil, ""
 }
 
-// checkIdle runs when the idle timer fires. It ends a branch that has been idle for too long, or makes it
-// step aside if it blocks other calls.
+// checkIdle runs when the idle timer fires. It ends a branch that has been idle for too long, or has it
+// suspended if it blocks other calls.
 func (o *openBranches) checkIdle(b *openBranch) {
 	o.mu.Lock()
 	if o.closed || o.branches[b.key] != b {

@@ -296,7 +296,7 @@ func (p *Participant) takeWriter(ctx context.Context) (release func(), err error
 	return p.takeWriterInBackground(ctx)
 }
 
-// takeWriterInBackground is like takeWriter, but does not make open branches be suspended.
+// takeWriterInBackground is like takeWriter, but does not cause open branches to be suspended.
 func (p *Participant) takeWriterInBackground(ctx context.Context) (release func(), err error) {
 	if p.writer == nil {
 		return func() {}, nil

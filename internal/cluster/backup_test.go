@@ -51,7 +51,7 @@ func (w *world) leads() string {
 	helloResult := ""
 	for shard := range w.shards {
 		m := w.leader(shard)
-		helloResult += fmt.Sprint(m.name, " in ", m.Node.Shard(shard).Term, "; ")
+		helloResult += fmt.Sprint(m.name, " in ", m.Driver.Shard(shard).Term, "; ")
 	}
 	return helloResult
 }

@@ -33,7 +33,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // machine is one of a test's cluster, in this process.
 type machine struct {
-	*node.Member // its node; nil: it does not run
+	*node.Node // its node; nil: it does not run
 	t            *testing.T
 	name         string
 	dir          string
@@ -108,7 +108,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	var err error
-	if m.Member, err = node.New(ctx, cfg); err != nil {
+	if m.Node, err = node.New(ctx, cfg); err != nil {
 		return err
 	}
 	if m.dies {
@@ -132,19 +132,19 @@ func (m *machine) onFatal(err error) {
 
 // stop ends a node without a word to the others.
 func (m *machine) stop() {
-	if m.Member == nil {
+	if m.Node == nil {
 		return
 	}
 	m.Port.Close() // first: it is gone for the others, as with a kill
 	if err := m.Close(); err != nil && m.fatal == nil {
 		m.t.Error(m.name, err)
 	}
-	m.Member = nil
+	m.Node = nil
 }
 
 // leads reports whether a node runs and leads a shard.
 func (m *machine) leads(shard uint32) bool {
-	return m.Member != nil && m.Node != nil && m.Node.Shard(shard).Leading
+	return m.Node != nil && m.Driver != nil && m.Driver.Shard(shard).Leading
 }
 
 // found starts founders together.
@@ -183,7 +183,7 @@ func (w *world) await(what string, ok func() bool) {
 	for deadline := time.Now().Add(30 * time.Second); !ok(); {
 		if time.Now().After(deadline) {
 			for _, m := range w.members {
-				if m.Member != nil {
+				if m.Node != nil {
 					v, err := m.Cluster(context.Background())
 					w.t.Logf("%s: %+v, %+v, %v", m.name, m.Health(), v, err)
 				}
@@ -212,7 +212,7 @@ func (w *world) leader(shard uint32) *machine {
 
 func (w *world) other(than *machine) *machine {
 	for _, m := range w.members {
-		if m != than && m.Member != nil {
+		if m != than && m.Node != nil {
 			return m
 		}
 	}

@@ -22,7 +22,7 @@ func TestReplicas(t *testing.T) {
 		return func() bool {
 			for _, m := range w.members {
 				v, err := m.Cluster(t.Context())
-				if err != nil || v.Replicas != n || m.Node.Replicas() != n || len(v.Shards[0].Voters) != n {
+				if err != nil || v.Replicas != n || m.Driver.Replicas() != n || len(v.Shards[0].Voters) != n {
 					return false
 				}
 			}

@@ -25,7 +25,7 @@ func TestSweepAcrossNodes(t *testing.T) {
 	w := newWorld(t, 3)
 	w.found("n1", "n2", "n3")
 	w.await("the log's level and spread-out leaders", func() bool {
-		return w.leader(0).Node.Level() >= txn.LevelDoubt && w.leader(0) != w.leader(1)
+		return w.leader(0).Driver.Level() >= txn.LevelDoubt && w.leader(0) != w.leader(1)
 	})
 	first := w.members[0]
 	foreign := driver.NewID().String()
@@ -35,7 +35,7 @@ func TestSweepAcrossNodes(t *testing.T) {
 	for shard := range w.shards {
 		id := driver.NewID().At(shard, w.shards).String()
 		prepared[id] = participant.InDoubt{Transaction: id, Branch: 1, Cluster: first.ClusterID()}
-		terms[id] = w.leader(shard).Node.Shard(shard).Term
+		terms[id] = w.leader(shard).Driver.Shard(shard).Term
 	}
 	service := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		mu.Lock()
@@ -114,9 +114,9 @@ func TestSweepAfterAHeldRestore(t *testing.T) {
 	w := restoreHeld(t, b, parts)
 	m := w.members[0]
 	held.Store(true)
-	m.Node.RequestSweep("bank")
+	m.Driver.RequestSweep("bank")
 	time.Sleep(time.Second) // several ticks of the sweep, in which nothing may happen
-	if r := m.Node.SweepReport(); len(r.Orphans) > 0 {
+	if r := m.Driver.SweepReport(); len(r.Orphans) > 0 {
 		t.Errorf("while held: %+v", r)
 	}
 	held.Store(false)
@@ -124,7 +124,7 @@ func TestSweepAfterAHeldRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.await("the branch is reported", func() bool {
-		r := m.Node.SweepReport()
+		r := m.Driver.SweepReport()
 		return len(r.Orphans) == 1 && r.Orphans[0].Cause == wire.OrphanExpired
 	})
 }

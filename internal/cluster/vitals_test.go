@@ -131,14 +131,14 @@ func TestDivergenceOutlivesTheReplica(t *testing.T) {
 
 	// A follower forgets a registration.
 	var before bytes.Buffer
-	snapshot, err := at.Node.Machine(0).Snapshot()
+	snapshot, err := at.Driver.Machine(0).Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	w.serve(at, "bank-a")
 	registered := at.Log.Group(0).Stats().LastIndex
-	w.await("it has the registration", func() bool { return faulty.Node.Shard(0).Applied >= registered })
-	if err := errors.Join(snapshot.Persist(&before), faulty.Node.Machine(0).Restore(&before)); err != nil {
+	w.await("it has the registration", func() bool { return faulty.Driver.Shard(0).Applied >= registered })
+	if err := errors.Join(snapshot.Persist(&before), faulty.Driver.Machine(0).Restore(&before)); err != nil {
 		t.Fatal(err)
 	}
 	w.await("it halts", func() bool { return len(faulty.fatal) > 0 })

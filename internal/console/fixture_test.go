@@ -51,10 +51,10 @@ func eventually(t *testing.T, what string, holds func() bool) {
 
 // world is a real cluster in the test's process. Make it before the tabs that look at it.
 type world struct {
-	*node.Member // the first node; its methods need no login
+	*node.Node // the first node; its methods need no login
 
 	t       *testing.T
-	nodes   []*node.Member    // n1, n2, ...
+	nodes   []*node.Node    // n1, n2, ...
 	config  node.Config       // of the last node
 	console string            // URL at the first node, with a slash at its end
 	tokens  map[string]string // by role, which is also the identity's name
@@ -106,7 +106,7 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 	return w
 }
 
-func (w *world) addNode(cfg node.Config) *node.Member {
+func (w *world) addNode(cfg node.Config) *node.Node {
 	m, err := node.New(w.t.Context(), cfg)
 	must(w.t, err)
 	w.t.Cleanup(func() { must(w.t, m.Close()) })
@@ -115,7 +115,7 @@ func (w *world) addNode(cfg node.Config) *node.Member {
 }
 
 func (w *world) awaitReady() {
-	w.Member, w.console = w.nodes[0], w.nodes[0].URL()+"/console/"
+	w.Node, w.console = w.nodes[0], w.nodes[0].URL()+"/console/"
 	eventually(w.t, "the cluster is ready", func() bool { return w.Health().Ready })
 }
 

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // agency is a node of two shards with a bank that prepares and a hotel that has actions.
 type agency struct {
 	*testing.T
-	m        *Member
+	m        *Node
 	services *httptest.Server
 
 	mu      sync.Mutex

@@ -57,7 +57,7 @@ func Listen(ctx context.Context, flag, address string) (net.Listener, error) {
 }
 
 // URL returns the URL at which this process can reach its own REST API.
-func (m *Member) URL() string {
+func (m *Node) URL() string {
 	host, port, err := net.SplitHostPort(m.HTTP.String())
 	if ip := net.ParseIP(host); err == nil && ip != nil && ip.IsUnspecified() {
 		return m.cfg.scheme() + net.JoinHostPort("127.0.0.1", port)

@@ -7,7 +7,7 @@ import (
 )
 
 // collector exports the node-wide gauges. It never waits for a shard or another node.
-type collector struct{ m *Member }
+type collector struct{ m *Node }
 
 var (
 	descShards      = prometheus.NewDesc("assent_shards", "Number of shards in the cluster.", nil, nil)

@@ -30,7 +30,7 @@ import (
 	"github.com/assent-tx/assent/internal/server"
 )
 
-// Config configures a Member. Data and Name are required; other zero values select the defaults.
+// Config configures a Node. Data and Name are required; other zero values select the defaults.
 type Config struct {
 	Data string // directory of the log; created if absent
 	Name string // permanent name of the node, recorded in the directory
@@ -65,18 +65,18 @@ type Config struct {
 	Unknown []string
 }
 
-// coordinator lets Member embed cluster.Cluster under a name that does not shadow one of its methods.
+// coordinator lets Node embed cluster.Cluster under a name that does not shadow one of its methods.
 type coordinator = cluster.Cluster
 
-// Member is a node of a cluster, possibly a single-node one. It reports not ready until Open returns.
-type Member struct {
+// Node is a node of a cluster, possibly a single-node one. It reports not ready until Open returns.
+type Node struct {
 	*coordinator
 	HTTP, GRPC net.Addr // the API's listen addresses; nil if not listening
 
 	API    *server.Server   // nil if there is no API
 	Agents *local.Transport // in-process agents, which are called without a connection
 	Port   *peer.Port       // nil for a standalone node
-	Node   *driver.Node     // nil before Open
+	Driver *driver.Node     // nil before Open
 	Log    *replog.Log      // nil before Open
 
 	cfg       Config
@@ -92,7 +92,7 @@ type Member struct {
 }
 
 // New listens and then claims the data directory, so a node that cannot listen leaves the data untouched.
-func New(ctx context.Context, cfg Config) (*Member, error) {
+func New(ctx context.Context, cfg Config) (*Node, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -103,7 +103,7 @@ func New(ctx context.Context, cfg Config) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Member{cfg: cfg, listeners: l, files: budgetFiles(openFiles(), l.peer == nil), stopped: make(chan error, 1)}
+	m := &Node{cfg: cfg, listeners: l, files: budgetFiles(openFiles(), l.peer == nil), stopped: make(chan error, 1)}
 	if err := m.assemble(); err != nil {
 		_ = m.Close() // nothing has started yet
 		return nil, err
@@ -111,7 +111,7 @@ func New(ctx context.Context, cfg Config) (*Member, error) {
 	return m, nil
 }
 
-func (m *Member) assemble() error {
+func (m *Node) assemble() error {
 	c, l := &m.cfg, m.listeners
 	c.API.Limits = m.files.limited(c.API.Limits, c.Logger)
 	l.peer = m.files.bound(l.peer, c.Logger)
@@ -144,7 +144,7 @@ func (m *Member) assemble() error {
 }
 
 // setUpCluster creates the node's view of the cluster and its peer port.
-func (m *Member) setUpCluster() error {
+func (m *Node) setUpCluster() error {
 	c := &m.cfg
 	self, err := announce(c, m.listeners, m.identity.Member)
 	if err != nil {
@@ -176,14 +176,14 @@ func (m *Member) setUpCluster() error {
 }
 
 // Stopped returns a channel that receives the error if the API stops unexpectedly.
-func (m *Member) Stopped() <-chan error { return m.stopped }
+func (m *Node) Stopped() <-chan error { return m.stopped }
 
 // leaveTimeout is how long Shutdown waits for other nodes to take over this node's leaderships.
 const leaveTimeout = 3 * time.Second
 
 // Shutdown transfers this node's leaderships, so that no request has to wait for an election, and lets
 // in-flight requests finish until ctx ends. Then it closes everything.
-func (m *Member) Shutdown(ctx context.Context) error {
+func (m *Node) Shutdown(ctx context.Context) error {
 	if m.API != nil {
 		m.API.Drain()
 	}
@@ -198,7 +198,7 @@ func (m *Member) Shutdown(ctx context.Context) error {
 }
 
 // Close stops the node immediately, without notifying its peers, and returns once everything has stopped.
-func (m *Member) Close() error {
+func (m *Node) Close() error {
 	m.once.Do(func() {
 		if m.API != nil {
 			m.API.Close()
@@ -212,8 +212,8 @@ func (m *Member) Close() error {
 		if m.Port != nil {
 			m.Port.Close()
 		}
-		if m.Node != nil {
-			m.Node.Close()
+		if m.Driver != nil {
+			m.Driver.Close()
 		} else if m.caller != nil {
 			m.caller.Close()
 		}

@@ -13,7 +13,7 @@ import (
 
 // Open makes this node part of a cluster if it is not already, then reads the log and starts applying it.
 // If Open fails or ctx ends first, the node is closed.
-func (m *Member) Open(ctx context.Context) error {
+func (m *Node) Open(ctx context.Context) error {
 	f, err := m.Found(ctx)
 	if err == nil {
 		err = m.follow(f)
@@ -27,7 +27,7 @@ func (m *Member) Open(ctx context.Context) error {
 
 // Found is the first half of Open. It starts serving, and determines which cluster the node belongs to,
 // bootstrapping or joining one if necessary.
-func (m *Member) Found(ctx context.Context) (cluster.Founding, error) {
+func (m *Node) Found(ctx context.Context) (cluster.Founding, error) {
 	f := cluster.Founded(m.identity)
 	m.Introduce(f)
 	if m.API != nil { // live, but not ready
@@ -70,14 +70,14 @@ func (m *Member) Found(ctx context.Context) (cluster.Founding, error) {
 // onlyJoins reports whether the node may only join a cluster and never bootstrap one.
 func (c *Config) onlyJoins() bool { return c.Join != "" && c.Founders[c.Name] == "" }
 
-func (m *Member) join(ctx context.Context) (cluster.Founding, error) {
+func (m *Node) join(ctx context.Context) (cluster.Founding, error) {
 	m.cfg.Logger.Info("joining a cluster", "asking", m.cfg.Join)
 	return m.Join(ctx, m.cfg.Join)
 }
 
 // follow opens the log and starts the shards that apply it.
-func (m *Member) follow(f cluster.Founding) error {
-	m.Node = driver.New(m.nodeConfig(f.Shards), m.caller, m.metrics)
+func (m *Node) follow(f cluster.Founding) error {
+	m.Driver = driver.New(m.nodeConfig(f.Shards), m.caller, m.metrics)
 	var err error
 	if m.Log, err = replog.Open(m.logConfig(f)); err != nil {
 		return err
@@ -89,14 +89,14 @@ func (m *Member) follow(f cluster.Founding) error {
 	if m.cfg.onlyJoins() && m.identity.Shards != 0 && !m.identity.Joined && len(m.identity.Founders) == 0 && len(members) < 2 {
 		return errors.New("it holds a cluster of its own, as after a restore: omit --join to keep using it; only a node with an empty directory can join another cluster")
 	}
-	if err := m.Node.Start(m.Log); err != nil {
+	if err := m.Driver.Start(m.Log); err != nil {
 		return err
 	}
-	m.Start(m.Node, m.Log)
+	m.Start(m.Driver, m.Log)
 	return nil
 }
 
-func (m *Member) nodeConfig(shards uint32) driver.Config {
+func (m *Node) nodeConfig(shards uint32) driver.Config {
 	c := m.cfg.Node
 	c.Name, c.Shards, c.Logger = m.cfg.Name, shards, m.cfg.Logger
 	c.Halting = m.Halting
@@ -113,7 +113,7 @@ func (m *Member) nodeConfig(shards uint32) driver.Config {
 	return c
 }
 
-func (m *Member) logConfig(f cluster.Founding) replog.Config {
+func (m *Node) logConfig(f cluster.Founding) replog.Config {
 	c := m.cfg.Log
 	c.Dir, c.NodeID, c.Logger = m.cfg.Data, m.cfg.Name, m.cfg.Logger
 	c.ClusterID, c.Incarnation, c.Founders, c.Replicas, c.Join = f.Cluster, f.Incarnation, f.Founders, f.Replicas, f.Join
@@ -126,7 +126,7 @@ func (m *Member) logConfig(f cluster.Founding) replog.Config {
 		}
 	}
 	for i := range f.Shards {
-		c.Machines = append(c.Machines, m.Node.Machine(i))
+		c.Machines = append(c.Machines, m.Driver.Machine(i))
 	}
 	if m.Port != nil {
 		c.Peers = m.Port

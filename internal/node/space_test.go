@@ -24,7 +24,7 @@ func TestStartsWithoutRoom(t *testing.T) {
 	a.called()
 
 	close(gaveBack)
-	a.await("false", func() any { return a.m.Node.LowSpace() })
+	a.await("false", func() any { return a.m.Driver.LowSpace() })
 	if got := ask[rest.Transaction](a, transactions, booking); got.State != "committed" {
 		t.Errorf("with room: %+v", got)
 	}

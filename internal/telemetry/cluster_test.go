@@ -29,7 +29,7 @@ import (
 // site is a cluster with the services bank and hotel over HTTP, and stock in the nodes' process.
 type site struct {
 	t          *testing.T
-	nodes      []*node.Member
+	nodes      []*node.Node
 	client     *assent.Client
 	log, calls lines
 	answers    sync.Map // by path, where they are not the usual ones
@@ -210,7 +210,7 @@ func TestTraceSurvivesFailover(t *testing.T) {
 	check(t, err)
 	var leader int
 	await(t, "a leader that has failed to commit", func() bool {
-		leader = slices.IndexFunc(s.nodes, func(m *node.Member) bool { return m.Node.Shard(0).Leading })
+		leader = slices.IndexFunc(s.nodes, func(m *node.Node) bool { return m.Driver.Shard(0).Leading })
 		return leader >= 0 && s.calls.with("/bank/commit") > 1
 	})
 	check(t, s.nodes[leader].Close())
