@@ -35,14 +35,14 @@ type Action struct {
 	// therefore runs after the commit.
 	Undo func(ctx context.Context, tx *sql.Tx, payload, result json.RawMessage) error
 
+	// Validate, if set, checks the payload of an action that will run after the commit, while the
+	// transaction can still abort. It must change nothing, and may be called several times or not at
+	// all. An error created by No aborts the transaction. Any other error, or no response within one
+	// second, lets the transaction proceed, so Do must not rely on Validate.
+	Validate func(ctx context.Context, payload json.RawMessage) error
+
 	marked bool // the action is the check for Mark; see Marked
 }
-
-// The phases of an action. They are not part of the contract for prepared branches.
-const (
-	phaseDo   Phase = "do"
-	phaseUndo Phase = "undo"
-)
 
 const (
 	outcomeTable = "assent_outcome"
@@ -134,7 +134,7 @@ func (a *Action) perform(ctx context.Context, tx *sql.Tx, c *Call) ([]json.RawMe
 
 // mayRefuse reports whether a refusal of the call is final and must be stored. An action that runs
 // after the commit is retried until it succeeds.
-func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil && !c.afterCommit }
+func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil && !c.AfterCommit }
 
 // undo undoes the call's action, or leaves a tombstone if it has not run.
 func (p *Participant) undo(ctx context.Context, c *Call) error {

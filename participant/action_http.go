@@ -41,7 +41,7 @@ func (h *binding) actionAt(at string, phase Phase) *Action {
 		return nil
 	}
 	a := r.action(path.Base(path.Dir(at)))
-	if a == nil || phase == phaseUndo && a.Undo == nil {
+	if a == nil || phase == PhaseUndo && a.Undo == nil {
 		return nil
 	}
 	return a
@@ -51,7 +51,7 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	body := h.readBody(w, r)
 	afterCommit := r.Header.Get("Assent-When") == "after_commit"
 	// Clock skew may fail a call only while the transaction can still abort.
-	recent := phase == phaseDo && a.Undo != nil && !afterCommit
+	recent := phase == PhaseDo && a.Undo != nil && !afterCommit
 	subject := signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: path.Base(path.Dir(r.URL.Path))}
 	if body == nil || !h.auth.checkSignature(w, r, body, recent) || !h.auth.checkSubject(w, r, subject) {
 		return
@@ -65,9 +65,9 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 		fail(w, http.StatusMisdirectedRequest, fmt.Sprintf("Assent-Service: %q, but this is %q", clip(c.Service, 128), h.service))
 		return
 	}
-	c.action, c.afterCommit = a, afterCommit
+	c.action, c.AfterCommit = a, afterCommit
 	resource := h.resource.(acting) //nolint:forcetypeassert // actionAt has checked it
-	if phase == phaseUndo {
+	if phase == PhaseUndo {
 		if err := resource.undo(ctx, c); err != nil {
 			h.writeError(w, string(phase), c, err)
 			return
@@ -124,7 +124,7 @@ func parseAction(h http.Header, phase Phase, body []byte) (*Call, error) {
 		return nil, err
 	}
 	payload := json.RawMessage(body)
-	if phase == phaseUndo {
+	if phase == PhaseUndo {
 		var undo struct{ Payload json.RawMessage }
 		if err := json.Unmarshal(body, &undo); err != nil {
 			return nil, fmt.Errorf("body: %w", err)

@@ -23,6 +23,13 @@ const (
 	PhaseExecute  Phase = "execute"
 )
 
+// The phases of an action.
+const (
+	PhaseDo       Phase = "do"
+	PhaseUndo     Phase = "undo"
+	PhaseValidate Phase = "validate"
+)
+
 // Call is a well-formed request from the coordinator.
 type Call struct {
 	Phase          Phase
@@ -47,8 +54,14 @@ type Call struct {
 	// transactions then cannot be part of a deadlock across databases.
 	MayWait bool
 
-	action      *Action // the action to do or undo; nil for a branch that is prepared
-	afterCommit bool    // the action runs after the commit
+	// Action is the name of the action to do, undo or validate, whose payload is Operations[0]. It is
+	// empty for a branch that is prepared.
+	Action string
+	// AfterCommit means that the action runs after the commit: the coordinator retries its do until it
+	// succeeds.
+	AfterCommit bool
+
+	action *Action // the Participant's definition of Action
 }
 
 // Mismatch returns why the call's operations do not match its count and digest, or "" if they do.

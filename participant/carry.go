@@ -125,7 +125,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 // enter waits for the branch's turn. A rollback first cancels the prepare or execute that holds the
 // turn, unless the rollback is stale.
 func (w *jobTracker) enter(ctx context.Context, c *Call) (*turn, error) {
-	ends := c.Phase == PhaseRollback || c.Phase == phaseUndo
+	ends := c.Phase == PhaseRollback || c.Phase == PhaseUndo
 	if ends {
 		if err := w.p.checkCall(ctx, c); err != nil { // a rejected call must not cancel anything
 			return nil, err
@@ -177,7 +177,7 @@ func (j *job) canceledBy(c *Call) bool {
 
 // undecided reports whether the call does the work of a branch that may still be rolled back.
 func (c *Call) undecided() bool {
-	return c.Phase == PhasePrepare || c.Phase == PhaseExecute || c.Phase == phaseDo
+	return c.Phase == PhasePrepare || c.Phase == PhaseExecute || c.Phase == PhaseDo
 }
 
 // begin creates the job of a call that holds the branch's turn.

@@ -135,12 +135,12 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "commit", "rollback", "status":
 	case "in-doubt":
 		method = http.MethodGet
-	case string(phaseDo), string(phaseUndo):
+	case string(PhaseDo), string(PhaseUndo):
 		if action = h.actionAt(r.URL.Path, Phase(route)); action == nil {
 			fail(w, http.StatusNotFound, "no such action: want actions/NAME/do, or undo if it can be undone")
 			return
 		}
-		if route == string(phaseDo) {
+		if route == string(PhaseDo) {
 			slots = h.prepares
 		}
 	default:

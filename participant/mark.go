@@ -45,7 +45,7 @@ func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) 
 	if !p.cfg.hasMarkCheck() {
 		return errors.New("participant: the coordinator has no way to check the mark: add Marked() to Config.Actions")
 	}
-	yes, err := p.actions.mark(ctx, tx, &Call{Phase: phaseDo, Transaction: transaction}, stateCommitted)
+	yes, err := p.actions.mark(ctx, tx, &Call{Phase: PhaseDo, Transaction: transaction}, stateCommitted)
 	if err == nil && !yes || errors.Is(err, ErrStale) {
 		err = ErrEnded
 	}

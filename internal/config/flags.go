@@ -130,10 +130,10 @@ func networks(text string) (string, error) {
 	return strings.Join(list, ","), nil
 }
 
-// reader is a kong.Mapper that normalizes a value with meant before the wrapped mapper decodes it.
+// reader is a kong.Mapper that normalizes a value with normalize before the wrapped mapper decodes it.
 type reader struct {
 	kong.Mapper
-	suggestion func(string) (string, error)
+	normalize func(string) (string, error)
 }
 
 // Decode implements kong.Mapper.
@@ -141,12 +141,12 @@ func (r reader) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	token := ctx.Scan.Peek()
 	if token.IsValue() && (token.Type == kong.FlagValueToken || !ctx.Value.IsBool()) { // the token after a boolean flag is not its value
 		if text, ok := token.Value.(string); ok {
-			suggestion, err := r.suggestion(text)
+			value, err := r.normalize(text)
 			if err != nil {
 				return err
 			}
 			ctx.Scan.Pop()
-			ctx.Scan.PushTyped(suggestion, kong.FlagValueToken)
+			ctx.Scan.PushTyped(value, kong.FlagValueToken)
 		}
 	}
 	return r.Mapper.Decode(ctx, target)
