@@ -128,6 +128,9 @@ func (c *Cluster) Handlers() map[string]peer.Handler {
 	for _, name := range level8Calls {
 		handlers[name+withLevel8] = handlers[name]
 	}
+	for _, name := range level9Calls {
+		handlers[name+withLevel9] = handlers[name]
+	}
 	for _, name := range ownedCalls {
 		handlers[withLogin(name)] = handlers[name]
 	}
@@ -165,7 +168,22 @@ const withLevel8 = "-level8"
 
 var level8Calls = []string{"put-service", "transactions"}
 
+// Versions below log level 9 would drop order keys and validate URLs.
+const withLevel9 = "-level9"
+
+var level9Calls = []string{"submit", "enlist", "put-service"}
+
+func operationsCall(name string, acts, ordered bool) string {
+	if ordered {
+		return name + withLevel9
+	}
+	return callName(name, acts)
+}
+
 func registrationCall(s *wire.ServiceSpec) string {
+	if s.Validates() {
+		return "put-service" + withLevel9
+	}
 	if s.Extended() {
 		return "put-service" + withLevel8
 	}
@@ -241,7 +259,7 @@ func (c *Cluster) Submit(ctx context.Context, s wire.Submission) (wire.Transacti
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	return at(ctx, c, shard, callName("submit", s.Acts()), s, doSubmit)
+	return at(ctx, c, shard, operationsCall("submit", s.Acts(), s.Ordered()), s, doSubmit)
 }
 
 // Transaction returns the current state of a transaction.
@@ -328,7 +346,7 @@ func (c *Cluster) Enlist(ctx context.Context, id string, s wire.Step) (wire.Tran
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	return at(ctx, c, shard, callName("enlist", s.Acts()), enlist{id, s}, doEnlist)
+	return at(ctx, c, shard, operationsCall("enlist", s.Acts(), s.Ordered()), enlist{id, s}, doEnlist)
 }
 
 // Commit requests the commit of an interactive transaction.

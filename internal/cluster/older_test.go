@@ -117,3 +117,25 @@ func TestLeaderBelowLevel8(t *testing.T) {
 		return err == nil
 	})
 }
+
+// A leader below log level 9 must reject order keys and validate URLs, which it would otherwise drop.
+func TestLeaderBelowLevel9(t *testing.T) {
+	w := newWorld(t, 1)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		w.add(name).lacks = []string{"submit-level9", "enlist-level9", "put-service-level9"}
+	}
+	w.startAll()
+	at := w.other(w.leader(0))
+	const url = "http://127.0.0.1:1/unused"
+	op := wire.Operation{Service: "mail", Action: "send", Payload: []byte("1"), Order: "order/17"}
+	for _, ctx := range []context.Context{t.Context(), as(t.Context(), "shop")} {
+		_, submit := at.Submit(ctx, wire.Submission{Operations: []wire.Operation{op}})
+		_, enlist := at.Enlist(ctx, driver.NewID().String(), wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op}}})
+		_, put := at.PutService(ctx, wire.ServiceSpec{Name: "mail", Actions: []wire.Action{{Name: "send", DoURL: url, ValidateURL: url, AnyBody: true}}})
+		for name, err := range map[string]error{"submit": submit, "enlist": enlist, "put-service": put} {
+			if code(err) != reason.UpgradePending || !strings.Contains(err.Error(), "does not support this request") {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+	}
+}

@@ -118,7 +118,7 @@ func afterLostAttempt(name string, err error) error {
 	if !errors.As(err, &rejection) {
 		return err
 	}
-	switch strings.TrimSuffix(strings.TrimSuffix(name, withActions), withLevel8) {
+	switch strings.TrimSuffix(strings.TrimSuffix(strings.TrimSuffix(name, withActions), withLevel8), withLevel9) {
 	case "submit", "begin", "enlist", "commit", "rollback", "resolve", "settle", "put-service", "delete-service", "treat-member", "set-replicas", "release":
 	default: // it is read-only, or part of a larger request that checks the current state
 		return err

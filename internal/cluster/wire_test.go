@@ -109,6 +109,7 @@ func TestWireIsWhole(t *testing.T) {
 	}
 	pinned["submit-as"], pinned["begin-as"], pinned["rollback-as"] = true, true, true
 	pinned["put-service-level8"], pinned["transactions-level8"] = true, true
+	pinned["submit-level9"], pinned["enlist-level9"], pinned["put-service-level9"] = true, true, true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {

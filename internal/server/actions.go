@@ -21,8 +21,8 @@ type operationNames map[string]uint32
 
 func operationField(i int, name string) string { return fmt.Sprintf("operations[%d].%s", i, name) }
 
-// order resolves the names in the operation's "after" list to indexes, and records its own name.
-func (names *operationNames) order(b *rest.OperationBody, i int, op *wire.Operation) error {
+// resolve converts the names in the operation's "after" list to indexes, and records its own name.
+func (names *operationNames) resolve(b *rest.OperationBody, i int, op *wire.Operation) error {
 	if b.After != nil {
 		op.After = make([]uint32, 0, len(b.After))
 	}
@@ -57,7 +57,7 @@ func (names *operationNames) order(b *rest.OperationBody, i int, op *wire.Operat
 // action validates the action fields of an operation and copies them to op. Whether the action has a
 // compensation (undo) is determined by the registry, not here.
 func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
-	op.Action, op.AfterCommit = b.Action, b.When == "after_commit"
+	op.Action, op.AfterCommit, op.Order = b.Action, b.When == "after_commit", b.Order
 	if b.Action == "" {
 		var field string
 		switch {
@@ -67,6 +67,8 @@ func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
 			field = "delay"
 		case b.Attempts != nil:
 			field = "attempts"
+		case b.Order != "":
+			field = "order"
 		default:
 			return nil
 		}
@@ -132,7 +134,7 @@ func actionsBody(m map[string]*assentv1.Action) (map[string]rest.Action, error) 
 		}
 		out[name] = rest.Action{
 			Do: a.GetDo(), Undo: a.GetUndo(), Tombstone: a.GetTombstone(), Refused: a.GetRefused(), Credential: a.GetCredential(), Timeout: timeout,
-			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(),
+			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(), Validate: a.GetValidate(),
 		}
 	}
 	return out, nil
@@ -143,7 +145,7 @@ func actionSpecs(m map[string]rest.Action) (list []wire.Action) {
 		a := m[name]
 		list = append(list, wire.Action{
 			Name: name, DoURL: a.Do, UndoURL: a.Undo, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: a.Timeout.Duration,
-			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody,
+			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.Validate,
 		})
 	}
 	return list
@@ -154,7 +156,7 @@ func actionsJSON(list []wire.Action) map[string]rest.Action {
 	for _, a := range list {
 		out[a.Name] = rest.Action{
 			Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: rest.NonZero(a.Timeout),
-			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody,
+			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, Validate: a.ValidateURL,
 		}
 	}
 	return out
@@ -165,7 +167,7 @@ func actionsProto(list []wire.Action) map[string]*assentv1.Action {
 	for _, a := range list {
 		out[a.Name] = &assentv1.Action{
 			Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential,
-			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody,
+			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, Validate: a.ValidateURL,
 		}
 		if a.Timeout != 0 {
 			out[a.Name].Timeout = durationpb.New(a.Timeout)

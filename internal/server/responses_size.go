@@ -48,7 +48,7 @@ func sizeOfTransaction(t *rest.Transaction) int {
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		n += branchBytes + len(b.Service) + len(b.LastError) + len(b.Resolution)
-		n += len(b.Action) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
+		n += len(b.Action) + len(b.Order) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
 	}
 	for _, key := range t.Releases {
 		n += len(key) + 3
@@ -69,7 +69,7 @@ func sizeOfServices(l *rest.ServiceList) (n int) {
 		n += serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) + len(s.HTTP.Status) + len(s.HTTP.Execute)
 		n += len(s.HTTP.InDoubt) + len(s.Health.LastError) + len(s.Health.MessageError)
 		for name, a := range s.Actions {
-			n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Credential) + 4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
+			n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) + 4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
 		}
 		for _, r := range s.Resources {
 			n += len(r) + 3

@@ -253,7 +253,7 @@ func serviceJSON(s *wire.Service) rest.Service {
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
-			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause,
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause, QueuedMessages: uint32(s.Health.QueuedMessages),
 			FailingMessages: uint32(s.Health.FailingMessages), MessagesFailingSince: rest.TimeOf(s.Health.MessagesFailingSince), MessageError: s.Health.MessageError,
 		},
 	}
@@ -273,7 +273,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
-			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause,
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause, QueuedMessages: uint32(s.Health.QueuedMessages),
 			FailingMessages: uint32(s.Health.FailingMessages), MessagesFailingSince: timestamp(s.Health.MessagesFailingSince), MessageError: utf8Only(s.Health.MessageError),
 		},
 	}

@@ -160,7 +160,7 @@ func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) 
 }
 
 // operationMessage is an operation of a submission or of a step.
-type operationMessage interface {
+type operationMessage interface { //nolint:interfacebloat // one getter for each field
 	proto.Message
 	GetService() string
 	GetPayload() []byte
@@ -171,13 +171,14 @@ type operationMessage interface {
 	GetAfter() *structpb.ListValue
 	GetDelay() *durationpb.Duration
 	GetAttempts() uint32
+	GetOrder() string
 }
 
 func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) {
 	if err := noUnknown(m, fmt.Sprintf("operations[%d]", i)); err != nil {
 		return b, err
 	}
-	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName()}
+	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName(), Order: m.GetOrder()}
 	if m.GetAttempts() != 0 {
 		b.Attempts = proto.Uint32(m.GetAttempts())
 	}
@@ -256,7 +257,7 @@ func operation(b *rest.OperationBody, i int, names *operationNames, op *wire.Ope
 	if err := action(b, i, op); err != nil {
 		return err
 	}
-	if err := names.order(b, i, op); err != nil {
+	if err := names.resolve(b, i, op); err != nil {
 		return err
 	}
 	var err error
@@ -384,6 +385,7 @@ func branchJSON(b *wire.Branch, depth int) rest.Branch {
 		ID: b.ID, Service: b.Service, State: b.State, Vote: b.Vote, Operations: b.Operations, Attempts: b.Attempts,
 		LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt), Action: b.Action, When: b.When, FailingSince: rest.TimeOf(b.FailingSince),
 		Results: results, Payloads: payloads, Result: result, ResultsOmitted: b.Withheld || b.Omitted || !resultsOK || !payloadsOK || !resultOK,
+		Order: b.Order, Queued: b.Queued,
 	}
 	if s := b.Settlement; s != nil {
 		out.Settlement = &rest.Settlement{Outcome: s.Outcome, Reason: s.Reason, At: rest.TimeOf(s.At)}
@@ -417,6 +419,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 			Operations: b.Operations, Attempts: b.Attempts, LastError: utf8Only(b.LastError),
 			Hazard: outcomes.values[b.Hazard], Resolution: utf8Only(b.Resolution), RetryAt: timestamp(b.RetryAt), Payloads: b.Payloads,
 			Action: b.Action, When: whens.values[b.When], Result: b.Result, ResultsOmitted: b.Withheld || b.Omitted, FailingSince: timestamp(b.FailingSince),
+			Order: b.Order, Queued: b.Queued,
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &assentv1.Settlement{Outcome: outcomes.values[s.Outcome], Reason: utf8Only(s.Reason), At: timestamp(s.At)}

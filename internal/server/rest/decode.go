@@ -63,7 +63,7 @@ func semanticError(err *json.SemanticError) error {
 var codeOfField = map[string]reason.Code{
 	"id": reason.InvalidID, "key": reason.InvalidKey,
 	"prepare": reason.InvalidURL, "commit": reason.InvalidURL, "rollback": reason.InvalidURL, "status": reason.InvalidURL,
-	"do": reason.InvalidURL, "undo": reason.InvalidURL, "execute": reason.InvalidURL, "in_doubt": reason.InvalidURL,
+	"do": reason.InvalidURL, "undo": reason.InvalidURL, "validate": reason.InvalidURL, "execute": reason.InvalidURL, "in_doubt": reason.InvalidURL,
 }
 
 // byteOrderMark is what some editors prepend to UTF-8. RFC 8259 allows a parser to ignore it.

@@ -37,6 +37,7 @@ type Action struct {
 	Undone     []uint32 `json:"undone,omitempty"`
 	Retry      []uint32 `json:"retry,omitempty"`
 	AnyBody    bool     `json:"any_body,omitzero"`
+	Validate   string   `json:"validate,omitzero"`
 }
 
 // ServiceLimits bound the calls to a service.
@@ -83,6 +84,7 @@ type ServiceHealth struct {
 	FailingMessages      uint32 `json:"failing_messages,omitzero"`
 	MessagesFailingSince Time   `json:"messages_failing_since,omitzero"`
 	MessageError         string `json:"message_error,omitzero"`
+	QueuedMessages       uint32 `json:"queued_messages,omitzero"`
 }
 
 // Waking is the response to POST /v1/services/{name}:wake.

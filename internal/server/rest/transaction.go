@@ -22,6 +22,7 @@ type OperationBody struct {
 	When     string   `json:"when,omitzero"`
 	Delay    Duration `json:"delay,omitzero"`
 	Attempts *uint32  `json:"attempts,omitzero"`
+	Order    string   `json:"order,omitzero"`
 }
 
 // RollbackBody is the empty body of POST /v1/transactions/{id}/rollback.
@@ -96,7 +97,9 @@ type Branch struct {
 	When   string         `json:"when,omitzero"` // before_commit, after_commit or check
 	Result jsontext.Value `json:"result,omitzero"`
 
-	FailingSince Time `json:"failing_since,omitzero"`
+	FailingSince Time   `json:"failing_since,omitzero"`
+	Order        string `json:"order,omitzero"`
+	Queued       bool   `json:"queued,omitzero"` // it waits for an earlier action with the same order key
 }
 
 // Retried is the response to POST /v1/transactions/{id}/branches/{branch}:retry.
