@@ -39,12 +39,12 @@ type Request struct {
 
 type request struct {
 	Request
-	key     string
-	busy    sync.Mutex         // serializes the calls of this request
-	stop    context.CancelFunc // cancels a running do when its undo arrives; nil before the first do
-	ending  bool               // an undo has arrived
-	result  json.RawMessage
-	refusal error // a stored refusal, which is permanent
+	key          string
+	busy         sync.Mutex         // serializes the calls of this request
+	stop         context.CancelFunc // cancels a running do when its undo arrives; nil before the first do
+	undoReceived bool               // an undo has arrived
+	result       json.RawMessage
+	refusal      error // a stored refusal, which is permanent
 }
 
 // Action adds an action that has an undo. Both succeed until the test sets other answers.
@@ -87,7 +87,7 @@ func (a *Action) AnswerUndo(answer Answer) { a.change(func() { a.undo = answer }
 
 // Requests returns the requests so far, in order of first arrival.
 func (a *Action) Requests() []Request {
-	list, _ := a.those(func(Request) bool { return true })
+	list, _ := a.matching(func(Request) bool { return true })
 	return list
 }
 
@@ -105,21 +105,21 @@ func (a *Action) Undone(n int) []Request {
 
 func (a *Action) await(what string, n int, is func(Request) bool) []Request {
 	a.t.Helper()
-	late := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
-		list, changed := a.those(is)
+		list, changed := a.matching(is)
 		if len(list) >= n {
 			return list
 		}
 		select {
 		case <-changed:
-		case <-late:
+		case <-timeout:
 			a.t.Fatalf("assenttest: %s has %s %d of its %d requests, want %d", a.name, what, len(list), len(a.Requests()), n)
 		}
 	}
 }
 
-func (a *Action) those(is func(Request) bool) (list []Request, changed chan struct{}) {
+func (a *Action) matching(is func(Request) bool) (list []Request, changed chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range a.requests {
@@ -190,7 +190,7 @@ func (a *Action) perform(ctx context.Context, r *request, payload json.RawMessag
 	a.change(func() {
 		r.Calls++
 		r.Payload, r.stop, answer = payload, stop, a.do
-		if r.ending {
+		if r.undoReceived {
 			answer = No("its undo arrived first")
 		}
 	})
@@ -214,7 +214,7 @@ func (a *Action) perform(ctx context.Context, r *request, payload json.RawMessag
 func (a *Action) revert(ctx context.Context, r *request) error {
 	var answer Answer
 	a.change(func() {
-		r.ending, answer = true, a.undo
+		r.undoReceived, answer = true, a.undo
 		if r.stop != nil {
 			r.stop()
 		}

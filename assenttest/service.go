@@ -100,12 +100,12 @@ func (s *Service) RolledBack(n int) []Branch {
 	return s.await(participant.OutcomeRolledBack, n)
 }
 
-// patience bounds waits that normally take milliseconds, unless the service is configured to be silent.
-const patience = 30 * time.Second
+// waitTimeout bounds waits that normally take milliseconds, unless the service is configured to be silent.
+const waitTimeout = 30 * time.Second
 
 func (s *Service) await(o participant.Outcome, n int) []Branch {
 	s.t.Helper()
-	late := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		list, changed := s.ended(o)
 		if len(list) >= n {
@@ -113,7 +113,7 @@ func (s *Service) await(o participant.Outcome, n int) []Branch {
 		}
 		select {
 		case <-changed:
-		case <-late:
+		case <-timeout:
 			var all strings.Builder
 			for _, b := range s.Branches() {
 				fmt.Fprintf(&all, "\n%s: %s after %v", b.Transaction, b.Outcome, b.Calls)

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// patience is the overall timeout. It allows for compiling every target with a cold cache on a small machine.
-const patience = 2 * time.Hour
+// timeout is the overall timeout. It allows for compiling every target with a cold cache on a small machine.
+const timeout = 2 * time.Hour
 
 func main() {
 	var o options
@@ -35,7 +35,7 @@ func main() {
 func run(o options) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return release(ctx, o, os.Stdout)
 }

@@ -45,7 +45,7 @@ func TestAFailedReleaseChangesNothing(t *testing.T) {
 	empty, _ := repositoryOf(t, t.TempDir())
 	changed, _ := repositoryOf(t, t.TempDir())
 	write(t, changed, "new.go", "")
-	for complaint, o := range map[string]options{
+	for stderr, o := range map[string]options{
 		`"1.2.3" is no version`:    {root: empty, version: "1.2.3"},
 		`"v1.2" is no version`:     {root: empty, version: "v1.2"},
 		`"v1.2.3+x" is no version`: {root: empty, version: "v1.2.3+x"},
@@ -59,8 +59,8 @@ func TestAFailedReleaseChangesNothing(t *testing.T) {
 		o.out = t.TempDir()
 		write(t, o.out, "assent_1", "")
 		write(t, o.out, sumsFile, "00  assent_1\n")
-		if err := release(t.Context(), o, io.Discard); err == nil || !strings.Contains(err.Error(), complaint) {
-			t.Errorf("want %q: %v", complaint, err)
+		if err := release(t.Context(), o, io.Discard); err == nil || !strings.Contains(err.Error(), stderr) {
+			t.Errorf("want %q: %v", stderr, err)
 		}
 		wantFiles(t, o.out, sumsFile, "assent_1")
 	}

@@ -37,7 +37,7 @@ func describe(ctx context.Context, root, version string) (s source, err error) {
 	commit, date, _ := strings.Cut(git("log", "-1", "--no-show-signature", "--format=%H %cI"), " ")
 	tag, before := newest(git("tag", "--points-at", "HEAD")), newest(git("tag", "--merged", "HEAD"))
 	changes := git("status", "--porcelain", "--untracked-files=normal")
-	taken := version != "" && git("tag", "--list", version) != git("tag", "--list", "--points-at", "HEAD", version)
+	tagElsewhere := version != "" && git("tag", "--list", version) != git("tag", "--list", "--points-at", "HEAD", version)
 	if err != nil {
 		return s, fmt.Errorf("a release is made in a git checkout: %w", err)
 	}
@@ -46,7 +46,7 @@ func describe(ctx context.Context, root, version string) (s source, err error) {
 		return s, err
 	}
 	switch {
-	case taken:
+	case tagElsewhere:
 		return s, fmt.Errorf("the tag %s names another commit: check that out, or choose another version", version)
 	case version != "" && changes != "":
 		return s, fmt.Errorf("nobody could build %s again: commit these changes, or leave out the version\n%s", version, changes)
@@ -74,12 +74,12 @@ func (s source) file(ending string) string { return "assent_" + s.version[1:] + 
 
 // output runs a program with additional environment variables, and returns its standard output.
 func output(ctx context.Context, dir string, env []string, program string, args ...string) (string, error) {
-	var complaint strings.Builder
+	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.WaitDelay = dir, append(os.Environ(), env...), &complaint, time.Minute
+	cmd.Dir, cmd.Env, cmd.Stderr, cmd.WaitDelay = dir, append(os.Environ(), env...), &stderr, time.Minute
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s: %w\n%s%s", cmd, err, out, strings.TrimSpace(complaint.String()))
+		return "", fmt.Errorf("%s: %w\n%s%s", cmd, err, out, strings.TrimSpace(stderr.String()))
 	}
 	return strings.TrimRight(string(out), "\n"), nil
 }

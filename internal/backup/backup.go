@@ -26,7 +26,7 @@ const (
 	format     = 1
 	endMark    = 1<<32 - 1
 	sumBytes   = sha256.Size
-	pieceBytes = 1 << 20
+	chunkBytes = 1 << 20
 )
 
 // Limits of a backup file. A file that exceeds them is rejected.
@@ -74,11 +74,11 @@ func isHex(s string) bool {
 
 // Writer writes a backup.
 type Writer struct {
-	to     io.Writer
-	whole  hash.Hash
-	shards uint32
-	next   uint32
-	err    error
+	to       io.Writer
+	checksum hash.Hash
+	shards   uint32
+	next     uint32
+	err      error
 }
 
 // NewWriter writes the header, with h.Format set to the current format, and returns a Writer for the parts.
@@ -95,7 +95,7 @@ func NewWriter(to io.Writer, h Header) (*Writer, error) {
 		return nil, fmt.Errorf("backup: header of %d bytes", len(head))
 	}
 	whole := sha256.New()
-	w := &Writer{to: io.MultiWriter(to, whole), whole: whole, shards: h.Shards}
+	w := &Writer{to: io.MultiWriter(to, whole), checksum: whole, shards: h.Shards}
 	b := append([]byte(magic), binary.BigEndian.AppendUint32(nil, uint32(len(head)))...)
 	w.write(w.to, append(b, head...))
 	return w, w.err
@@ -149,7 +149,7 @@ func (w *Writer) Close() error {
 		w.err = fmt.Errorf("backup: %d parts of %d shards", w.next, w.shards)
 	}
 	w.write(w.to, binary.BigEndian.AppendUint32(nil, endMark))
-	w.write(w.to, w.whole.Sum(nil))
+	w.write(w.to, w.checksum.Sum(nil))
 	if w.err != nil {
 		return w.err
 	}
@@ -180,12 +180,12 @@ func (c *counter) Write(b []byte) (int, error) {
 
 // Reader reads a backup.
 type Reader struct {
-	from   io.Reader // hashes what is read
-	raw    io.Reader
-	whole  hash.Hash
-	header Header
-	next   uint32
-	err    error
+	from     io.Reader // hashes what is read
+	raw      io.Reader
+	checksum hash.Hash
+	header   Header
+	next     uint32
+	err      error
 }
 
 func damaged(format string, args ...any) error {
@@ -195,7 +195,7 @@ func damaged(format string, args ...any) error {
 // NewReader reads the header and returns a Reader for the parts.
 func NewReader(from io.Reader) (*Reader, error) {
 	whole := sha256.New()
-	r := &Reader{from: io.TeeReader(from, whole), raw: from, whole: whole}
+	r := &Reader{from: io.TeeReader(from, whole), raw: from, checksum: whole}
 	head := make([]byte, len(magic)+4)
 	if err := r.read(head); err != nil {
 		return nil, err
@@ -257,7 +257,7 @@ func (r *Reader) part() ([]byte, error) {
 	}
 	// Grow the buffer while reading, so that a corrupt length cannot allocate much more than the file holds.
 	var data bytes.Buffer
-	data.Grow(int(min(size, pieceBytes)))
+	data.Grow(int(min(size, chunkBytes)))
 	if n, err := io.CopyN(&data, r.from, int64(size)); err != nil {
 		if errors.Is(err, io.EOF) {
 			return nil, damaged("the file is truncated at %d of %d bytes of shard %d", n, size, shard)
@@ -267,11 +267,11 @@ func (r *Reader) part() ([]byte, error) {
 	sum := sha256.New()
 	sum.Write(head)
 	sum.Write(data.Bytes())
-	told := make([]byte, sumBytes)
-	if err := r.read(told); err != nil {
+	stored := make([]byte, sumBytes)
+	if err := r.read(stored); err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(told, sum.Sum(nil)) {
+	if !bytes.Equal(stored, sum.Sum(nil)) {
 		return nil, damaged("checksum mismatch in shard %d", shard)
 	}
 	r.next++
@@ -286,11 +286,11 @@ func (r *Reader) end() error {
 	if binary.BigEndian.Uint32(mark) != endMark {
 		return damaged("no end marker after the last shard")
 	}
-	sum, told := r.whole.Sum(nil), make([]byte, sumBytes)
-	if err := r.read(told); err != nil {
+	sum, stored := r.checksum.Sum(nil), make([]byte, sumBytes)
+	if err := r.read(stored); err != nil {
 		return err
 	}
-	if !bytes.Equal(told, sum) {
+	if !bytes.Equal(stored, sum) {
 		return damaged("file checksum mismatch")
 	}
 	if n, err := io.ReadFull(r.raw, mark[:1]); n > 0 || !errors.Is(err, io.EOF) {

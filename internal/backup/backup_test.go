@@ -59,7 +59,7 @@ func readAll(b []byte) (h Header, parts []string, err error) {
 }
 
 func TestRoundTrip(t *testing.T) {
-	want := []string{"first", "", strings.Repeat("x", 3*pieceBytes)}
+	want := []string{"first", "", strings.Repeat("x", 3*chunkBytes)}
 	b := file(t, want...)
 	h, parts, err := readAll(b)
 	if err != nil || !slices.Equal(parts, want) {
@@ -70,7 +70,7 @@ func TestRoundTrip(t *testing.T) {
 	if h != expected {
 		t.Errorf("header %+v", h)
 	}
-	size, err := Size(header(3), []int64{5, 0, 3 * pieceBytes})
+	size, err := Size(header(3), []int64{5, 0, 3 * chunkBytes})
 	if err != nil || size != int64(len(b)) {
 		t.Errorf("foretold %d bytes, has %d: %v", size, len(b), err)
 	}

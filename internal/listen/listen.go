@@ -88,9 +88,9 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 	c := &Conn{Conn: raw, limit: l.limit}
 	c.open, c.end = context.WithCancel(context.Background())
-	c.heard.Store(l.limit.now())
-	for !l.limit.take(c) {
-		again := time.NewTimer(lookEvery)
+	c.lastActive.Store(l.limit.now())
+	for !l.limit.acquire(c) {
+		again := time.NewTimer(checkInterval)
 		select {
 		case <-l.limit.freed:
 		case <-again.C: // a connection may have become idle
@@ -105,15 +105,15 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 const (
-	lookEvery = 50 * time.Millisecond
-	warnEvery = time.Minute
-	// atOnce sets the share of connections (1/atOnce) that is closed when one slot is needed, because more
+	checkInterval = 50 * time.Millisecond
+	warnInterval  = time.Minute
+	// evictionDivisor sets the share of connections (1/evictionDivisor) that is closed when one slot is needed, because more
 	// slots are likely to be needed soon.
-	atOnce = 32
+	evictionDivisor = 32
 )
 
-// take assigns c a slot, closing idle connections if necessary. It reports whether it succeeded.
-func (l *Limit) take(c *Conn) bool {
+// acquire assigns c a slot, closing idle connections if necessary. It reports whether it succeeded.
+func (l *Limit) acquire(c *Conn) bool {
 	l.mu.Lock()
 	var idle []*Conn
 	if len(l.conns) >= l.cfg.Max {
@@ -137,40 +137,40 @@ func (l *Limit) take(c *Conn) bool {
 // idle selects the connections to close: first those that were never used, then the longest silent.
 func (l *Limit) idle() []*Conn {
 	now := l.now()
-	type quiet struct {
-		conn   *Conn
-		unused bool
-		heard  int64
+	type candidate struct {
+		conn       *Conn
+		unused     bool
+		lastActive int64
 	}
-	var list []quiet
+	var list []candidate
 	for c := range l.conns {
-		heard, used := c.heard.Load(), c.used.Load()
-		patience := l.cfg.Unused
+		lastActive, used := c.lastActive.Load(), c.used.Load()
+		timeout := l.cfg.Unused
 		if used {
-			patience = l.cfg.Idle
+			timeout = l.cfg.Idle
 		}
-		if c.busy.Load() == 0 && patience > 0 && now-heard >= int64(patience) {
-			list = append(list, quiet{c, !used, heard})
+		if c.busy.Load() == 0 && timeout > 0 && now-lastActive >= int64(timeout) {
+			list = append(list, candidate{c, !used, lastActive})
 		}
 	}
-	slices.SortFunc(list, func(a, b quiet) int {
+	slices.SortFunc(list, func(a, b candidate) int {
 		if a.unused != b.unused {
 			if a.unused {
 				return -1
 			}
 			return 1
 		}
-		return cmp.Compare(a.heard, b.heard)
+		return cmp.Compare(a.lastActive, b.lastActive)
 	})
 	var out []*Conn
-	for _, q := range list[:min(len(list), 1+l.cfg.Max/atOnce)] {
+	for _, q := range list[:min(len(list), 1+l.cfg.Max/evictionDivisor)] {
 		out = append(out, q.conn)
 	}
 	return out
 }
 
 func (l *Limit) warn(idle int) {
-	if now := time.Now(); now.Sub(l.warned) >= warnEvery {
+	if now := time.Now(); now.Sub(l.warned) >= warnInterval {
 		l.warned = now
 		l.cfg.Logger.Warn("connection limit reached: new connections wait until idle ones are closed", "of", l.cfg.Name, "limit", l.cfg.Max, "closed", idle, "hint", l.cfg.Hint)
 	}
@@ -179,13 +179,13 @@ func (l *Limit) warn(idle int) {
 // Conn is an accepted connection.
 type Conn struct {
 	net.Conn
-	limit *Limit
-	heard atomic.Int64 // time of the last read, end of a request, or accept
-	used  atomic.Bool  // at least one byte has been read
-	busy  atomic.Int64 // requests in flight
-	once  sync.Once
-	open  context.Context //nolint:containedctx // canceled by Close
-	end   context.CancelFunc
+	limit      *Limit
+	lastActive atomic.Int64 // time of the last read, end of a request, or accept
+	used       atomic.Bool  // at least one byte has been read
+	busy       atomic.Int64 // requests in flight
+	once       sync.Once
+	open       context.Context //nolint:containedctx // canceled by Close
+	end        context.CancelFunc
 }
 
 // AfterClose runs f when the connection is closed, unless stop is called first.
@@ -196,14 +196,14 @@ func (c *Conn) Begin() { c.busy.Add(1) }
 
 // End marks the end of a request.
 func (c *Conn) End() {
-	c.heard.Store(c.limit.now())
+	c.lastActive.Store(c.limit.now())
 	c.busy.Add(-1)
 }
 
 func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
-		c.heard.Store(c.limit.now())
+		c.lastActive.Store(c.limit.now())
 		if !c.used.Load() {
 			c.used.Store(true)
 		}

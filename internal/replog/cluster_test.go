@@ -88,12 +88,12 @@ func (w *wires) isolate(member string, off bool) {
 	w.cut[member] = off
 	w.mu.Unlock()
 	if off {
-		w.hangUp(member)
+		w.disconnect(member)
 	}
 }
 
-// hangUp closes a member's connections.
-func (w *wires) hangUp(member string) {
+// disconnect closes a member's connections.
+func (w *wires) disconnect(member string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for c, ends := range w.conns {
@@ -171,7 +171,7 @@ func (c *testCluster) start(n *testNode, with func(*Config)) {
 		Dir: n.dir, NodeID: n.id[:2], ClusterID: testCluster16, Machines: []Machine{n.rec}, Peers: wiredNode{c.wires, n.id},
 		ElectionTimeoutMs: 300, TrailingEntries: 4, SnapshotAfterEntries: 20,
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), OnFatal: func(err error) { c.t.Error(n.id, err) },
-		unasked: true,
+		skipWitnesses: true,
 	}
 	if with != nil {
 		with(&cfg)
@@ -188,7 +188,7 @@ func (c *testCluster) stop(n *testNode) {
 		c.t.Fatal(err)
 	}
 	n.log = nil
-	c.wires.hangUp(n.id)
+	c.wires.disconnect(n.id)
 }
 
 func (c *testCluster) await(what string, ok func() bool) {
@@ -207,7 +207,7 @@ func (c *testCluster) leader() *testNode {
 	var found *testNode
 	c.await("a leader", func() bool {
 		for _, n := range c.nodes {
-			if n.log != nil && !c.isCut(n) && n.group().Leader() == n.id && n.log.groups[0].leads().Leading {
+			if n.log != nil && !c.isCut(n) && n.group().Leader() == n.id && n.log.groups[0].currentLeadership().Leading {
 				found = n
 				return true
 			}

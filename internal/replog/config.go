@@ -33,8 +33,8 @@ type Config struct {
 	Peers Network
 	// AcceptOld lets the node participate even though other members have seen a later state of its
 	// directory (ErrPutBack). Writes that it acknowledged since are lost unless another member has them.
-	AcceptOld bool
-	unasked   bool // for tests: participate without consulting witnesses
+	AcceptOld     bool
+	skipWitnesses bool // for tests: participate without consulting witnesses
 	// Machines are the state machines, one per shard. Their number, 1 to 1,024, is fixed when the
 	// directory is created.
 	Machines []Machine
@@ -51,7 +51,7 @@ type Config struct {
 	// ElectionTimeoutMs is how long a voter waits for a leader before it starts an election, randomized
 	// up to twice this value. A sole voter starts one immediately. Default 500.
 	ElectionTimeoutMs int
-	still             bool // for tests: a sole voter also waits for the timeout
+	noEarlyElection   bool // for tests: a sole voter also waits for the timeout
 	// AppendStallMs is how long an append or a vote may take to reach the disk before the log fails.
 	// Default 10,000.
 	AppendStallMs int
@@ -92,9 +92,9 @@ type Config struct {
 // that they observe.
 type Observer struct {
 	// Append is called after each synced write of a group's entries.
-	Append func(shard uint32, took time.Duration, entries, bytes int)
+	Append func(shard uint32, elapsed time.Duration, entries, bytes int)
 	// Snapshot is called after each completed or failed snapshot. bytes is its size.
-	Snapshot func(shard uint32, took time.Duration, bytes int64, err error)
+	Snapshot func(shard uint32, elapsed time.Duration, bytes int64, err error)
 }
 
 // ExitFatal is the exit status of the process when OnFatal is nil.
@@ -105,7 +105,7 @@ const (
 	maxEntryBytes     = 256 << 20
 	maxNodeIDChars    = 64
 	snapshotRetryWait = time.Second
-	openGiveUp        = time.Second
+	openFailureGrace  = time.Second
 )
 
 func (c *Config) withDefaults() (Config, error) {

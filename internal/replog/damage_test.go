@@ -90,7 +90,7 @@ func nonceOf(t *testing.T, dir string) (nonce [nonceBytes]byte) {
 func opens(t *testing.T, dir string) (last uint64, err error) {
 	t.Helper()
 	cfg := config(dir, newRecorder())
-	cfg.ElectionTimeoutMs, cfg.still = 600_000, true // it appends nothing by itself
+	cfg.ElectionTimeoutMs, cfg.noEarlyElection = 600_000, true // it appends nothing by itself
 	cfg.OnFatal = func(error) {}
 	l, err := Open(cfg)
 	if err != nil {
@@ -394,10 +394,10 @@ func TestLostTailIsRefusedAndKept(t *testing.T) {
 	}
 	write(t, name, sound[:boundary])
 	for range 2 { // the second start must not replace what the first one kept
-		if _, err := opens(t, dir); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), foundName) || strings.Contains(err.Error(), "nothing was changed") {
+		if _, err := opens(t, dir); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), originalsName) || strings.Contains(err.Error(), "nothing was changed") {
 			t.Fatalf("%v", err)
 		}
-		kept, err := os.ReadFile(filepath.Join(dir, foundName, filepath.Base(name)))
+		kept, err := os.ReadFile(filepath.Join(dir, originalsName, filepath.Base(name)))
 		if err != nil || string(kept) != string(sound[:boundary]) {
 			t.Fatalf("%d bytes of %d are kept, %v", len(kept), boundary, err)
 		}
@@ -406,7 +406,7 @@ func TestLostTailIsRefusedAndKept(t *testing.T) {
 	if _, err := opens(t, whole); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(filepath.Join(whole, foundName)); !os.IsNotExist(err) {
+	if _, err := os.Stat(filepath.Join(whole, originalsName)); !os.IsNotExist(err) {
 		t.Errorf("links are left in a sound directory: %v", err)
 	}
 }

@@ -36,11 +36,11 @@ type disk struct {
 	minFree uint64  // bytes that should stay free in dir
 	spares  *spares // nil if no file descriptors are reserved
 
-	relieving atomic.Bool // suspends WAL recycling and preallocation, even if space is available again
+	reclaiming atomic.Bool // suspends WAL recycling and preallocation, even if space is available again
 }
 
-// gate is called before every modification, and returns an error if the log has failed.
-func (d *disk) gate() error {
+// checkWritable is called before every modification, and returns an error if the log has failed.
+func (d *disk) checkWritable() error {
 	err := d.failure()
 	if mutant.On("log-retry-failed-write") {
 		return nil
@@ -53,7 +53,7 @@ func (d *disk) gate() error {
 		}
 		if errors.Is(err, ErrDamaged) {
 			// A compaction found corruption. Let the database finish opening; it is closed afterwards. The
-			// original files are preserved in foundName.
+			// original files are preserved in originalsName.
 			return nil
 		}
 		// While opening, the database retries a failed flush forever, so block it here instead. openPebble
@@ -65,7 +65,7 @@ func (d *disk) gate() error {
 
 func (d *disk) Unwrap() vfs.FS { return d.FS }
 
-func (d *disk) broken(op, name string, err error) {
+func (d *disk) reportFailure(op, name string, err error) {
 	if err != nil {
 		d.fail(fmt.Errorf("%s %s: %w", op, name, err))
 	}
@@ -75,17 +75,17 @@ func (d *disk) wrap(f vfs.File, name string) vfs.File {
 	return &diskFile{File: f, disk: d, name: name, wal: isWAL(name)}
 }
 
-func (d *disk) own(name string) error {
+func (d *disk) setFileMode(name string) error {
 	if !d.private {
 		return nil
 	}
 	return os.Chmod(name, fileMode)
 }
 
-// begun handles the result of creating a file. If the next WAL file cannot be created, the database panics,
+// afterCreate handles the result of creating a file. If the next WAL file cannot be created, the database panics,
 // which would end the process with the wrong exit code and before it can report the cause. So once the log
 // has started, the caller instead blocks here until the process exits.
-func (d *disk) begun(f vfs.File, name string, err error) (vfs.File, error) {
+func (d *disk) afterCreate(f vfs.File, name string, err error) (vfs.File, error) {
 	if err == nil {
 		return d.wrap(f, name), nil
 	}
@@ -104,12 +104,12 @@ func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 }
 
 func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if err := d.gate(); err != nil {
-		return d.begun(nil, name, err)
+	if err := d.checkWritable(); err != nil {
+		return d.afterCreate(nil, name, err)
 	}
 	f, err := d.open(func() (vfs.File, error) { return d.FS.Create(name, category) })
 	if err == nil {
-		if err = d.own(name); err != nil {
+		if err = d.setFileMode(name); err != nil {
 			_ = f.Close()
 		}
 	}
@@ -120,32 +120,32 @@ func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, er
 			_ = f.Close()
 		}
 	}
-	d.broken("create", name, err)
-	return d.begun(f, name, err)
+	d.reportFailure("create", name, err)
+	return d.afterCreate(f, name, err)
 }
 
 func (d *disk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
-	if err := d.gate(); err != nil {
+	if err := d.checkWritable(); err != nil {
 		return nil, err
 	}
 	f, err := d.open(func() (vfs.File, error) { return d.FS.OpenReadWrite(name, category, opts...) })
 	if err == nil {
-		if err = d.own(name); err != nil {
+		if err = d.setFileMode(name); err != nil {
 			_ = f.Close()
 		}
 	}
 	if err != nil {
-		d.broken("open", name, err)
+		d.reportFailure("open", name, err)
 		return nil, err
 	}
 	return d.wrap(f, name), nil
 }
 
 func (d *disk) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if err := d.gate(); err != nil {
-		return d.begun(nil, newname, err)
+	if err := d.checkWritable(); err != nil {
+		return d.afterCreate(nil, newname, err)
 	}
-	if d.relieving.Load() || d.short(0) {
+	if d.reclaiming.Load() || d.lowOnSpace(0) {
 		return d.replace(oldname, newname, category)
 	}
 	renamed := false
@@ -157,8 +157,8 @@ func (d *disk) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCate
 		renamed = err != nil // the rename precedes the open, so a retry must only open
 		return f, err
 	})
-	d.broken("reuse", newname, err)
-	return d.begun(f, newname, err)
+	d.reportFailure("reuse", newname, err)
+	return d.afterCreate(f, newname, err)
 }
 
 func (d *disk) OpenDir(name string) (vfs.File, error) {
@@ -170,25 +170,25 @@ func (d *disk) OpenDir(name string) (vfs.File, error) {
 }
 
 func (d *disk) Rename(oldname, newname string) error {
-	if err := d.gate(); err != nil {
+	if err := d.checkWritable(); err != nil {
 		return err
 	}
 	err := d.FS.Rename(oldname, newname)
-	d.broken("rename", newname, err)
+	d.reportFailure("rename", newname, err)
 	return err
 }
 
 func (d *disk) Link(oldname, newname string) error {
-	if err := d.gate(); err != nil {
+	if err := d.checkWritable(); err != nil {
 		return err
 	}
 	err := d.FS.Link(oldname, newname)
-	d.broken("link", newname, err)
+	d.reportFailure("link", newname, err)
 	return err
 }
 
 func (d *disk) Remove(name string) error {
-	if err := d.gate(); err != nil {
+	if err := d.checkWritable(); err != nil {
 		return err
 	}
 	return d.FS.Remove(name)
@@ -201,7 +201,7 @@ func (d *disk) MkdirAll(dir string, _ os.FileMode) error {
 func (d *disk) Lock(name string) (io.Closer, error) {
 	c, err := d.FS.Lock(name)
 	if err == nil {
-		if err = d.own(name); err != nil {
+		if err = d.setFileMode(name); err != nil {
 			_ = c.Close()
 		}
 	}
@@ -227,11 +227,11 @@ func (f *diskFile) Close() error {
 }
 
 func (f *diskFile) Write(p []byte) (int, error) {
-	if err := f.disk.gate(); err != nil {
+	if err := f.disk.checkWritable(); err != nil {
 		return 0, err
 	}
 	n, err := f.File.Write(p)
-	f.disk.broken("write", f.name, err)
+	f.disk.reportFailure("write", f.name, err)
 	if f.wal && err == nil {
 		err = f.zeroAhead(n)
 	}
@@ -239,11 +239,11 @@ func (f *diskFile) Write(p []byte) (int, error) {
 }
 
 func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.disk.gate(); err != nil {
+	if err := f.disk.checkWritable(); err != nil {
 		return 0, err
 	}
 	n, err := f.File.WriteAt(p, off)
-	f.disk.broken("write", f.name, err)
+	f.disk.reportFailure("write", f.name, err)
 	return n, err
 }
 
@@ -252,23 +252,23 @@ func (f *diskFile) Sync() error { return f.synced(f.File.Sync) }
 func (f *diskFile) SyncData() error { return f.synced(f.File.SyncData) }
 
 func (f *diskFile) synced(sync func() error) error {
-	if err := f.disk.gate(); err != nil {
+	if err := f.disk.checkWritable(); err != nil {
 		return err
 	}
 	if f.wal {
 		f.disk.fsyncs.Add(1)
 	}
 	err := sync()
-	f.disk.broken("sync", f.name, err)
+	f.disk.reportFailure("sync", f.name, err)
 	return err
 }
 
 func (f *diskFile) SyncTo(length int64) (bool, error) {
-	if err := f.disk.gate(); err != nil {
+	if err := f.disk.checkWritable(); err != nil {
 		return false, err
 	}
 	full, err := f.File.SyncTo(length)
-	f.disk.broken("sync", f.name, err)
+	f.disk.reportFailure("sync", f.name, err)
 	return full, err
 }
 

@@ -46,8 +46,8 @@ func (e *DirError) Unwrap() error { return e.Err }
 const damagedHint = "nothing was changed; keep a copy of the directory for analysis, then restore it from a backup " +
 	"taken while the node was stopped (in a cluster, remove the node instead and rejoin it with an empty directory)"
 
-// keptHint is for corruption that is detected only after opening the database has rewritten its files.
-const keptHint = "the original files are in its subdirectory " + foundName + "; keep them for analysis, then restore the directory " +
+// originalsHint is for corruption that is detected only after opening the database has rewritten its files.
+const originalsHint = "the original files are in its subdirectory " + originalsName + "; keep them for analysis, then restore the directory " +
 	"from a backup taken while the node was stopped (in a cluster, remove the node instead and rejoin it with an empty directory)"
 
 func damaged(dir, format string, args ...any) error {

@@ -342,11 +342,11 @@ func TestStallWatch(t *testing.T) {
 	w := newStallWatch(limit, 2)
 	at := func(now time.Duration) (stalled bool) {
 		w.tick(now)
-		_ = w.took(1, 0)
-		return w.took(0, second) > limit
+		_ = w.inFlightFor(1, 0)
+		return w.inFlightFor(0, second) > limit
 	}
 	now := time.Second
-	for ; now < 2*time.Second; now += w.every {
+	for ; now < 2*time.Second; now += w.interval {
 		if at(now) {
 			t.Fatal("a write of a second is stalled")
 		}
@@ -354,13 +354,13 @@ func TestStallWatch(t *testing.T) {
 	now += time.Hour // the process is stopped
 	resumed := now
 	for !at(now) {
-		now += w.every
+		now += w.interval
 	}
 	if ran := now - resumed; ran < limit/4 || ran > limit {
 		t.Errorf("stalled %v after the process went on, and a second before", ran)
 	}
-	w.tick(now + w.every)
-	if took := w.took(0, int64(now)); took != 0 {
+	w.tick(now + w.interval)
+	if took := w.inFlightFor(0, int64(now)); took != 0 {
 		t.Errorf("the next write has taken %v when it is first seen", took)
 	}
 }

@@ -20,28 +20,28 @@ type group struct {
 	shard uint32
 	store *store
 	snaps *snapStore
-	fsm   *follower
+	fsm   *fsmAdapter
 	raft  *raft.Raft
 
 	transport *transport
 	notify    chan bool // leadership changes from the Raft library, in order
 
-	handOver sync.Mutex           // held during a leadership transfer
-	notTaken map[string]time.Time // when a transfer to each voter last failed; guarded by handOver
+	transferMu       sync.Mutex           // held during a leadership transfer
+	transferFailedAt map[string]time.Time // when a transfer to each voter last failed; guarded by transferMu
 
 	// mu guards admission.
-	mu       sync.Mutex
-	room     *sync.Cond
-	pending  int // proposals admitted and not finished
-	bytes    int // total size of the pending proposals
-	draining bool
-	drained  chan struct{} // closed when draining and nothing is pending
+	mu          sync.Mutex
+	hasCapacity *sync.Cond
+	pending     int // proposals admitted and not finished
+	bytes       int // total size of the pending proposals
+	draining    bool
+	drained     chan struct{} // closed when draining and nothing is pending
 
 	queue   chan *proposal // its capacity is the admission limit, so sends never block
 	current atomic.Pointer[proposal]
 	stopped chan struct{} // closed when the Raft library has stopped, or Close stops waiting for it
 
-	reload     sync.Mutex // held while the library's configuration is changed
+	reloadMu   sync.Mutex // held while the library's configuration is changed
 	leadership chan Leadership
 	wg         sync.WaitGroup // tracks the group's goroutines, except the finisher
 
@@ -62,8 +62,8 @@ type proposal struct {
 
 func newGroup(l *Log, shard uint32) *group {
 	g := &group{
-		notTaken: map[string]time.Time{},
-		log:      l, shard: shard,
+		transferFailedAt: map[string]time.Time{},
+		log:              l, shard: shard,
 		notify:     make(chan bool, 16),
 		drained:    make(chan struct{}),
 		queue:      make(chan *proposal, l.cfg.MaxPendingProposals),
@@ -71,7 +71,7 @@ func newGroup(l *Log, shard uint32) *group {
 		leadership: make(chan Leadership, 1),
 		snapKick:   make(chan struct{}, 1),
 	}
-	g.room = sync.NewCond(&g.mu)
+	g.hasCapacity = sync.NewCond(&g.mu)
 	return g
 }
 
@@ -105,7 +105,7 @@ func (g *group) admit(size int) error {
 	defer g.mu.Unlock()
 	for !g.draining && g.pending > 0 &&
 		(g.pending >= g.log.cfg.MaxPendingProposals || g.bytes+size > g.log.cfg.MaxPendingBytes) {
-		g.room.Wait()
+		g.hasCapacity.Wait()
 	}
 	if g.draining {
 		return fmt.Errorf("%w: %w", ErrClosed, ErrNotAppended)
@@ -128,7 +128,7 @@ func (g *group) finish(p *proposal, err error) {
 		close(g.drained)
 	}
 	g.mu.Unlock()
-	g.room.Signal()
+	g.hasCapacity.Signal()
 }
 
 // finisher waits for the futures one at a time, since they resolve in order. A future never resolves if the
@@ -185,7 +185,7 @@ func (g *group) drain() <-chan struct{} {
 		}
 	}
 	g.mu.Unlock()
-	g.room.Broadcast()
+	g.hasCapacity.Broadcast()
 	return g.drained
 }
 
@@ -210,18 +210,18 @@ func (g *group) Leadership() <-chan Leadership { return g.leadership }
 
 func (g *group) watchLeadership() {
 	defer g.wg.Done()
-	var told Leadership
+	var reported Leadership
 	for {
 		select {
 		case <-g.notify:
 		case <-g.log.closing:
 			return
 		}
-		now := g.leads()
-		if now == told {
+		now := g.currentLeadership()
+		if now == reported {
 			continue
 		}
-		told = now
+		reported = now
 		select { // discard a stale value that was not received yet
 		case <-g.leadership:
 		default:
@@ -230,9 +230,9 @@ func (g *group) watchLeadership() {
 	}
 }
 
-// leads returns a consistent reading of state and term. The Raft library increases its term only while it is
+// currentLeadership returns a consistent reading of state and term. The Raft library increases its term only while it is
 // not the leader, so if the term is the same before and after the state is read, the two belong together.
-func (g *group) leads() Leadership {
+func (g *group) currentLeadership() Leadership {
 	for {
 		term := g.raft.CurrentTerm()
 		leading := g.raft.State() == raft.Leader
@@ -314,12 +314,12 @@ func (g *group) snapshot() error {
 	return nil
 }
 
-// retire stops the Raft library from starting elections after the log has failed, because an election must
+// disableElections stops the Raft library from starting elections after the log has failed, because an election must
 // persist a new term. The library then rejects requests as a non-leader, so every proposal finishes.
-func (g *group) retire() {
+func (g *group) disableElections() {
 	const never = 24 * time.Hour
-	g.reload.Lock()
-	defer g.reload.Unlock()
+	g.reloadMu.Lock()
+	defer g.reloadMu.Unlock()
 	rc := g.raft.ReloadableConfig()
 	rc.HeartbeatTimeout, rc.ElectionTimeout = never, never
 	if err := g.raft.ReloadConfig(rc); err != nil {

@@ -13,15 +13,15 @@ import (
 type hclogSink struct {
 	logger *slog.Logger
 	level  hclog.Level // the minimum level to log
-	// lone means that the group has a single voter, for which an election at startup is normal and not
+	// singleVoter means that the group has a single voter, for which an election at startup is normal and not
 	// worth a warning.
-	lone bool
+	singleVoter bool
 }
 
-// connectionTalk lists the messages that are demoted to debug level. Most concern connections to members that
+// demotedMessages lists the messages that are demoted to debug level. Most concern connections to members that
 // are down, starting or stopping, and each group emits several per second. Package cluster reports an
 // unreachable member once instead.
-var connectionTalk = map[string]bool{
+var demotedMessages = map[string]bool{
 	"failed to decode incoming command": true, "failed to flush response": true, "failed to accept connection": true,
 	"failed to appendEntries to": true, "failed to heartbeat to": true, "failed to pipeline appendEntries": true, "aborting pipeline replication": true,
 	"failed to make requestVote RPC": true, "failed to start pipeline replication to": true, "failed to contact": true,
@@ -34,13 +34,13 @@ var connectionTalk = map[string]bool{
 	"rejecting pre-vote request since node is not in configuration": true, "rejecting pre-vote request since node is not a voter": true,
 }
 
-func raftLogger(logger *slog.Logger, lone bool) hclog.Logger {
+func raftLogger(logger *slog.Logger, singleVoter bool) hclog.Logger {
 	level := hclog.Warn
 	if logger.Enabled(context.Background(), slog.LevelDebug) {
 		level = hclog.Debug
 	}
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Off, Output: io.Discard})
-	l.RegisterSink(&hclogSink{logger: logger, level: level, lone: lone})
+	l.RegisterSink(&hclogSink{logger: logger, level: level, singleVoter: singleVoter})
 	return l
 }
 
@@ -56,7 +56,7 @@ func (s *hclogSink) Accept(name string, level hclog.Level, msg string, args ...a
 	case level >= hclog.Warn:
 		to = slog.LevelWarn
 	}
-	if connectionTalk[msg] || s.lone && msg == "heartbeat timeout reached, starting election" {
+	if demotedMessages[msg] || s.singleVoter && msg == "heartbeat timeout reached, starting election" {
 		to = slog.LevelDebug
 	}
 	if !s.logger.Enabled(context.Background(), to) {

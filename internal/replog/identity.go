@@ -107,7 +107,7 @@ func Claim(dir, node string) (Identity, error) {
 	if err := makeDirectory(files, dir); err != nil {
 		return Identity{}, err
 	}
-	if err := refuseForeign(files, dir); err != nil {
+	if err := rejectForeign(files, dir); err != nil {
 		return Identity{}, err
 	}
 	lock, err := lockDirectory(files, dir)
@@ -115,7 +115,7 @@ func Claim(dir, node string) (Identity, error) {
 		return Identity{}, err
 	}
 	defer func() { _ = lock.Close() }()
-	id, err := ownIdentity(files, dir, node)
+	id, err := loadIdentity(files, dir, node)
 	return id.public(), err
 }
 
@@ -160,12 +160,12 @@ func lockDirectory(disk vfs.FS, dir string) (io.Closer, error) {
 	}
 }
 
-// ownIdentity returns a directory's identity, creating and persisting one if the directory is empty. The
+// loadIdentity returns a directory's identity, creating and persisting one if the directory is empty. The
 // caller must hold the directory's lock.
-func ownIdentity(disk vfs.FS, dir, node string) (identity, error) {
+func loadIdentity(disk vfs.FS, dir, node string) (identity, error) {
 	content, err := readFile(disk, disk.PathJoin(dir, identityName), 64<<10)
 	if oserror.IsNotExist(err) {
-		if err := refuseForeign(disk, dir); err != nil {
+		if err := rejectForeign(disk, dir); err != nil {
 			return identity{}, err
 		}
 		id := identity{Format: dirFormat, Node: node, Member: node + "@" + randomHex(4), Nonce: randomHex(nonceBytes)}
@@ -180,16 +180,16 @@ func ownIdentity(disk vfs.FS, dir, node string) (identity, error) {
 	}
 	switch {
 	case id.Format > dirFormat:
-		return id, refuse(dir, ErrNewerFormat, "run the version that wrote it, or a later one",
+		return id, rejectDir(dir, ErrNewerFormat, "run the version that wrote it, or a later one",
 			"format %d, this version supports up to %d", id.Format, dirFormat)
 	case id.Node != node:
-		return id, refuse(dir, ErrOtherNode, "start with that node's id, or give this node its own directory",
+		return id, rejectDir(dir, ErrOtherNode, "start with that node's id, or give this node its own directory",
 			"it belongs to node %q, this is %q", id.Node, node)
 	}
 	return id, nil
 }
 
-func refuse(dir string, sentinel error, hint, format string, args ...any) error {
+func rejectDir(dir string, sentinel error, hint, format string, args ...any) error {
 	return &DirError{Dir: dir, Err: sentinel, Detail: fmt.Sprintf(format, args...), Hint: hint}
 }
 
@@ -197,7 +197,7 @@ func refuse(dir string, sentinel error, hint, format string, args ...any) error 
 // the one in cfg: either a new cluster with its founders, or one that this node joins.
 func claimDirectory(disk vfs.FS, cfg *Config) (identity, error) {
 	dir := cfg.Dir
-	id, err := ownIdentity(disk, dir, cfg.NodeID)
+	id, err := loadIdentity(disk, dir, cfg.NodeID)
 	if err != nil {
 		return id, err
 	}
@@ -214,10 +214,10 @@ func claimDirectory(disk vfs.FS, cfg *Config) (identity, error) {
 	}
 	switch {
 	case cfg.ClusterID != "" && id.Cluster != cfg.ClusterID:
-		return id, refuse(dir, ErrOtherCluster, "correct the directory or the cluster id; never copy one cluster's directory into another",
+		return id, rejectDir(dir, ErrOtherCluster, "correct the directory or the cluster id; never copy one cluster's directory into another",
 			"it belongs to cluster %s, expected %s", id.Cluster, cfg.ClusterID)
 	case id.Shards != uint32(len(cfg.Machines)):
-		return id, refuse(dir, ErrOtherShardCount, "the shard count is fixed when a cluster is created: start with the recorded count",
+		return id, rejectDir(dir, ErrOtherShardCount, "the shard count is fixed when a cluster is created: start with the recorded count",
 			"it was created with %d shards, but %d are configured", id.Shards, len(cfg.Machines))
 	}
 	return id, nil
@@ -234,8 +234,8 @@ func (id *identity) write(disk vfs.FS, dir string) error {
 	return nil
 }
 
-// refuseForeign returns an error if the directory is neither empty nor a data directory.
-func refuseForeign(disk vfs.FS, dir string) error {
+// rejectForeign returns an error if the directory is neither empty nor a data directory.
+func rejectForeign(disk vfs.FS, dir string) error {
 	names, err := disk.List(dir)
 	if err != nil {
 		return err

@@ -23,14 +23,14 @@ import (
 
 // Log holds a node's Raft groups and their shared database.
 type Log struct {
-	cfg    Config
-	disk   *disk
-	lock   io.Closer
-	id     identity
-	db     *database
-	groups []*group
-	epoch  time.Time
-	kept   bool // foundName holds the database's original files
+	cfg          Config
+	disk         *disk
+	lock         io.Closer
+	id           identity
+	db           *database
+	groups       []*group
+	epoch        time.Time
+	hasOriginals bool // originalsName holds the database's original files
 
 	witness witness
 
@@ -49,8 +49,8 @@ type Log struct {
 	floorLast []floorMark
 	floorKick chan struct{}
 
-	relieved   uint64 // bytes written when LowSpace last reclaimed space
-	relievedAt time.Duration
+	reclaimedAtBytes uint64 // bytes written when LowSpace last reclaimed space
+	reclaimedAt      time.Duration
 }
 
 // Open claims and checks the data directory, and starts the groups. Unless Config.Founders or Config.Join is
@@ -59,7 +59,7 @@ type Log struct {
 //
 // If the directory cannot be used, Open returns a *DirError that wraps ErrForeignDirectory, ErrOtherNode,
 // ErrOtherCluster, ErrOtherShardCount, ErrNewerFormat, ErrLocked, ErrPutBack or ErrDamaged. A foreign or
-// damaged directory is either left unchanged, or its original files are preserved in foundName.
+// damaged directory is either left unchanged, or its original files are preserved in originalsName.
 func Open(config Config) (*Log, error) {
 	cfg, err := config.withDefaults()
 	if err != nil {
@@ -74,7 +74,7 @@ func Open(config Config) (*Log, error) {
 		l.disk.FS, l.disk.private, l.disk.spares = vfs.Default, true, &spares{}
 	}
 	if err := l.open(); err != nil {
-		l.undo()
+		l.release()
 		return nil, fmt.Errorf("open log: %w", err)
 	}
 	l.started.Store(true)
@@ -89,7 +89,7 @@ func (l *Log) open() error {
 		return err
 	}
 	// Check before creating the lock file. The check is repeated under the lock.
-	err := refuseForeign(l.disk, l.cfg.Dir)
+	err := rejectForeign(l.disk, l.cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -122,14 +122,14 @@ func (l *Log) open() error {
 		g, err := l.recoverGroup(uint32(shard), snapshots, floor)
 		if err != nil {
 			var refused *DirError
-			if errors.As(err, &refused) && errors.Is(err, ErrDamaged) && l.kept {
-				refused.Hint = keptHint
+			if errors.As(err, &refused) && errors.Is(err, ErrDamaged) && l.hasOriginals {
+				refused.Hint = originalsHint
 			}
 			return err
 		}
 		l.groups = append(l.groups, g)
 	}
-	if err := l.disk.FS.RemoveAll(l.disk.PathJoin(l.cfg.Dir, foundName)); err != nil {
+	if err := l.disk.FS.RemoveAll(l.disk.PathJoin(l.cfg.Dir, originalsName)); err != nil {
 		return err
 	}
 	// Write the floor before anything is appended: a log with entries but no floor counts as damaged.
@@ -152,7 +152,7 @@ func (l *Log) open() error {
 	}
 	l.wg.Add(2)
 	go l.watchStalls()
-	go l.keepFloor()
+	go l.maintainFloor()
 	return nil
 }
 
@@ -184,7 +184,7 @@ func (l *Log) openDatabase(unfinished bool) error {
 			return err
 		}
 	}
-	if err := l.keepFound(dir); err != nil {
+	if err := l.keepOriginals(dir); err != nil {
 		return fmt.Errorf("preserve the original database files: %w", err)
 	}
 	var err error
@@ -192,15 +192,15 @@ func (l *Log) openDatabase(unfinished bool) error {
 	return err
 }
 
-// foundName is a directory of hard links to the database's files as they were before it was opened. It is
+// originalsName is a directory of hard links to the database's files as they were before it was opened. It is
 // kept until the log has passed its checks, because opening rewrites the files and missing data is detected
 // only afterwards. Links left by an earlier start are not replaced.
-const foundName = "found"
+const originalsName = "found"
 
-func (l *Log) keepFound(dir string) error {
-	found := l.disk.PathJoin(l.cfg.Dir, foundName)
+func (l *Log) keepOriginals(dir string) error {
+	found := l.disk.PathJoin(l.cfg.Dir, originalsName)
 	if _, err := l.disk.Stat(found); err == nil {
-		l.kept = true
+		l.hasOriginals = true
 		return nil
 	}
 	names, err := l.disk.List(dir)
@@ -220,7 +220,7 @@ func (l *Log) keepFound(dir string) error {
 			return err
 		}
 	}
-	l.kept = true
+	l.hasOriginals = true
 	return nil
 }
 
@@ -243,7 +243,7 @@ func (l *Log) openPebble(dir string, mustExist bool) (*pebble.DB, error) {
 	case <-l.failed:
 		select {
 		case r = <-opened:
-		case <-time.After(openGiveUp):
+		case <-time.After(openFailureGrace):
 		}
 	}
 	if err := l.failure(); err != nil {
@@ -313,7 +313,7 @@ func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorMark) (*
 	g.baseBytes.Store(-int64(r.bytesAfterSnapshot))
 	g.baseEntries.Store(-int64(r.entriesAfterSnapshot))
 	g.store.appended = g.kickSnapshot
-	g.fsm = &follower{log: l, shard: shard, machine: l.cfg.Machines[shard], snaps: g.snaps}
+	g.fsm = &fsmAdapter{log: l, shard: shard, machine: l.cfg.Machines[shard], snaps: g.snaps}
 	g.fsm.applied.Store(snapshotIndex)
 
 	last, term := max(g.store.last.Load(), snapshotIndex), g.store.term.Load()
@@ -369,7 +369,7 @@ func (l *Log) startRaft(g *group) (err error) {
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(l.id.member())
 	rc.ProtocolVersion = raft.ProtocolVersionMax
-	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = timeout+hurryBy, timeout+hurryBy, timeout
+	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = timeout+electionSlack, timeout+electionSlack, timeout
 	rc.MaxAppendEntries = l.cfg.MaxBatchEntries
 	rc.BatchApplyCh = true
 	rc.TrailingLogs = l.cfg.TrailingEntries
@@ -392,8 +392,8 @@ func (l *Log) startRaft(g *group) (err error) {
 		return fmt.Errorf("shard %d: %w", g.shard, err)
 	}
 	g.store.running.Store(true)
-	if !l.cfg.still {
-		g.standIfAlone()
+	if !l.cfg.noEarlyElection {
+		g.campaignIfAlone()
 	}
 	return nil
 }
@@ -450,7 +450,7 @@ func (l *Log) fail(err error) {
 		default:
 		}
 		for _, g := range l.groups {
-			g.retire()
+			g.disableElections()
 		}
 		if l.cfg.OnFatal != nil {
 			go l.cfg.OnFatal(err)
@@ -466,7 +466,7 @@ func (l *Log) fail(err error) {
 func (l *Log) watchStalls() {
 	defer l.wg.Done()
 	w := newStallWatch(time.Duration(l.cfg.AppendStallMs)*time.Millisecond, len(l.groups))
-	tick := time.NewTicker(w.every)
+	tick := time.NewTicker(w.interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -478,7 +478,7 @@ func (l *Log) watchStalls() {
 		}
 		w.tick(l.now())
 		for i, g := range l.groups {
-			if took := w.took(i, g.store.writing.Load()); took > w.limit {
+			if took := w.inFlightFor(i, g.store.writing.Load()); took > w.limit {
 				l.fail(fmt.Errorf("%w: shard %d: a write is not on disk after %v", ErrAppendStalled, g.shard, took.Round(time.Millisecond)))
 			}
 		}
@@ -488,37 +488,37 @@ func (l *Log) watchStalls() {
 // stallWatch measures writes only in time during which this process was running. Otherwise, after the
 // process or its machine was suspended, every write in flight would look stalled although the disk is fine.
 type stallWatch struct {
-	limit, every time.Duration
-	last, ran    time.Duration
-	writes       []watchedWrite // by group
+	limit, interval time.Duration
+	last, runTime   time.Duration
+	writes          []watchedWrite // by group
 }
 
 type watchedWrite struct {
 	began int64         // as in store.writing
-	since time.Duration // stallWatch.ran when the write was first seen
+	since time.Duration // stallWatch.runTime when the write was first seen
 }
 
 func newStallWatch(limit time.Duration, groups int) *stallWatch {
-	return &stallWatch{limit: limit, every: max(limit/8, time.Millisecond), writes: make([]watchedWrite, groups)}
+	return &stallWatch{limit: limit, interval: max(limit/8, time.Millisecond), writes: make([]watchedWrite, groups)}
 }
 
-// tick is called periodically with the current time. A gap between calls counts as at most 2*w.every.
+// tick is called periodically with the current time. A gap between calls counts as at most 2*w.interval.
 func (w *stallWatch) tick(now time.Duration) {
-	w.ran += min(now-w.last, 2*w.every)
+	w.runTime += min(now-w.last, 2*w.interval)
 	w.last = now
 }
 
-// took returns how long a group's current write, identified by began, has been in flight. It returns 0 if
+// inFlightFor returns how long a group's current write, identified by began, has been in flight. It returns 0 if
 // there is none.
-func (w *stallWatch) took(group int, began int64) time.Duration {
+func (w *stallWatch) inFlightFor(group int, began int64) time.Duration {
 	s := &w.writes[group]
 	if began != s.began {
-		*s = watchedWrite{began, w.ran}
+		*s = watchedWrite{began, w.runTime}
 	}
 	if began == 0 {
 		return 0
 	}
-	return w.ran - s.since
+	return w.runTime - s.since
 }
 
 func (l *Log) kickFloor() {
@@ -528,7 +528,7 @@ func (l *Log) kickFloor() {
 	}
 }
 
-func (l *Log) keepFloor() {
+func (l *Log) maintainFloor() {
 	defer l.wg.Done()
 	for {
 		select {
@@ -612,17 +612,17 @@ func (l *Log) close() error {
 	if err := l.failure(); err != nil {
 		select {
 		case <-stopped:
-			l.undo()
+			l.release()
 		default: // a hung disk or state machine; the process is exiting
 			go func() {
 				<-stopped
-				l.undo()
+				l.release()
 			}()
 		}
 		return fmt.Errorf("close log: it has failed: %w", err)
 	}
 	<-stopped
-	err := errors.Join(l.keepNews(), l.writeFloor())
+	err := errors.Join(l.persistMarks(), l.writeFloor())
 	err = errors.Join(err, l.db.close(), l.lock.Close())
 	l.disk.spares.close()
 	if err != nil {
@@ -641,7 +641,7 @@ func (l *Log) stopGroups() <-chan struct{} {
 	}
 	for _, g := range l.groups {
 		if g.raft != nil {
-			g.transport.hangUp()
+			g.transport.disconnect()
 		}
 	}
 	stopped := make(chan struct{})
@@ -657,9 +657,9 @@ func (l *Log) stopGroups() <-chan struct{} {
 	return stopped
 }
 
-// undo releases the resources of a failed Open or a failed log. It ignores errors, which would add nothing
+// release releases the resources of a failed Open or a failed log. It ignores errors, which would add nothing
 // to the original failure.
-func (l *Log) undo() {
+func (l *Log) release() {
 	if !l.started.Load() {
 		close(l.closing)
 		for _, g := range l.groups {

@@ -398,7 +398,7 @@ func TestHurryBesideALead(t *testing.T) {
 	g := l.groups[0]
 	term := lead(t, g).Term
 	for range 20 {
-		g.hurry()
+		g.campaignNow()
 		mustPropose(t, g, "x")
 	}
 	if now := g.raft.CurrentTerm(); now != term {

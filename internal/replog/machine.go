@@ -17,9 +17,9 @@ import (
 // process is exiting.
 var errHalted = errors.New("not applied: the log has halted")
 
-// follower adapts a Machine to the Raft library's FSM interface, on leaders and followers alike. After any
+// fsmAdapter adapts a Machine to the Raft library's FSM interface, on leaders and followers alike. After any
 // failure it applies nothing more, so an entry is never skipped.
-type follower struct {
+type fsmAdapter struct {
 	log     *Log
 	shard   uint32
 	machine Machine
@@ -32,25 +32,25 @@ type follower struct {
 }
 
 var (
-	_ raft.FSM         = (*follower)(nil)
-	_ raft.BatchingFSM = (*follower)(nil)
+	_ raft.FSM         = (*fsmAdapter)(nil)
+	_ raft.BatchingFSM = (*fsmAdapter)(nil)
 )
 
 // Apply is the single-entry form; the Raft library uses ApplyBatch.
-func (f *follower) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
+func (f *fsmAdapter) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch returns when the machine has applied the entries. Each result is nil or errHalted.
-func (f *follower) ApplyBatch(logs []*raft.Log) []any {
-	answers := make([]any, len(logs))
+func (f *fsmAdapter) ApplyBatch(logs []*raft.Log) []any {
+	results := make([]any, len(logs))
 	if err := f.apply(logs); err != nil {
-		for i := range answers {
-			answers[i] = err
+		for i := range results {
+			results[i] = err
 		}
 	}
-	return answers
+	return results
 }
 
-func (f *follower) apply(logs []*raft.Log) (err error) {
+func (f *fsmAdapter) apply(logs []*raft.Log) (err error) {
 	if f.log.failure() != nil && !mutant.On("log-ack-after-failure") {
 		return errHalted
 	}
@@ -79,7 +79,7 @@ func (f *follower) apply(logs []*raft.Log) (err error) {
 }
 
 // Snapshot captures the machine's state in stream order.
-func (f *follower) Snapshot() (raft.FSMSnapshot, error) {
+func (f *fsmAdapter) Snapshot() (raft.FSMSnapshot, error) {
 	if f.log.failure() != nil {
 		return nil, errHalted
 	}
@@ -87,11 +87,11 @@ func (f *follower) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &capture{follower: f, snap: snap}, nil
+	return &fsmSnapshot{fsm: f, snap: snap}, nil
 }
 
 // Restore replaces the machine's state.
-func (f *follower) Restore(r io.ReadCloser) error {
+func (f *fsmAdapter) Restore(r io.ReadCloser) error {
 	defer func() { _ = r.Close() }()
 	if err := f.machine.Restore(r); err != nil {
 		if !f.log.started.Load() {
@@ -109,9 +109,9 @@ func (f *follower) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-type capture struct {
-	follower *follower
-	snap     Snapshot
+type fsmSnapshot struct {
+	fsm  *fsmAdapter
+	snap Snapshot
 }
 
 type countingWriter struct {
@@ -126,17 +126,17 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 }
 
 // Persist writes the snapshot. It runs concurrently with the application of later entries.
-func (c *capture) Persist(sink raft.SnapshotSink) error {
+func (c *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	began := time.Now()
 	w := &countingWriter{w: sink}
 	err := c.snap.Persist(w)
 	if err == nil {
 		err = sink.Close()
 	}
-	if o := c.follower.log.cfg.Observer.Snapshot; o != nil {
-		o(c.follower.shard, time.Since(began), w.n, err)
+	if o := c.fsm.log.cfg.Observer.Snapshot; o != nil {
+		o(c.fsm.shard, time.Since(began), w.n, err)
 	}
 	return err
 }
 
-func (c *capture) Release() { c.snap.Release() }
+func (c *fsmSnapshot) Release() { c.snap.Release() }

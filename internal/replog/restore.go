@@ -105,7 +105,7 @@ func (l *Log) restore(r *Restoration) error {
 	if err = errors.Join(err, l.db.close(), l.failure()); err != nil {
 		return err
 	}
-	if err := l.disk.FS.RemoveAll(l.disk.PathJoin(l.cfg.Dir, foundName)); err != nil {
+	if err := l.disk.FS.RemoveAll(l.disk.PathJoin(l.cfg.Dir, originalsName)); err != nil {
 		return err
 	}
 	if err := writeFile(l.disk, l.cfg.Dir, floorName, encodeFloor(floor)); err != nil {
@@ -158,7 +158,7 @@ func (l *Log) restoreGroups(r *Restoration) ([]floorMark, error) {
 // removeUnfinished removes the files of a failed restore.
 func (l *Log) removeUnfinished() error {
 	var errs []error
-	for _, name := range []string{dbName, snapshotsDir, foundName, floorName, floorName + ".tmp", identityName + ".tmp"} {
+	for _, name := range []string{dbName, snapshotsDir, originalsName, floorName, floorName + ".tmp", identityName + ".tmp"} {
 		errs = append(errs, l.disk.FS.RemoveAll(l.disk.PathJoin(l.cfg.Dir, name)))
 	}
 	return errors.Join(errs...)

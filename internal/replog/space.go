@@ -13,11 +13,11 @@ import (
 // for recycling, and the groups keep entries below their snapshots for lagging replicas. When space is low,
 // the log gives up all of these.
 
-// While space is low, the log tries to reclaim more after every relieveBytes written, or after relieveEvery
+// While space is low, the log tries to reclaim more after every reclaimBytes written, or after reclaimInterval
 // if less was written.
 const (
-	relieveBytes = 16 << 20
-	relieveEvery = 10 * time.Second
+	reclaimBytes    = 16 << 20
+	reclaimInterval = 10 * time.Second
 )
 
 // memTables is how many memtables the database fills before writes stall. It keeps up to one more WAL file
@@ -30,17 +30,17 @@ const shortTrailing = 16
 // LowSpace reports whether the disk has less than MinFreeBytes free even after the log has reclaimed what it
 // can, which may take seconds. It must be called from only one goroutine.
 func (l *Log) LowSpace() bool {
-	if !l.disk.short(0) {
+	if !l.disk.lowOnSpace(0) {
 		return false
 	}
-	more := l.written() - l.relieved
-	if l.relievedAt == 0 || more >= relieveBytes || more > 0 && l.now()-l.relievedAt >= relieveEvery {
-		if err := l.relieve(); err != nil && l.failure() == nil {
+	more := l.written() - l.reclaimedAtBytes
+	if l.reclaimedAt == 0 || more >= reclaimBytes || more > 0 && l.now()-l.reclaimedAt >= reclaimInterval {
+		if err := l.reclaim(); err != nil && l.failure() == nil {
 			l.cfg.Logger.Warn("the disk is nearly full, and the log could not release unused space; will retry", "error", err)
 		}
-		l.relieved, l.relievedAt = l.written(), l.now()
+		l.reclaimedAtBytes, l.reclaimedAt = l.written(), l.now()
 	}
-	return l.disk.short(0)
+	return l.disk.lowOnSpace(0)
 }
 
 // Space returns the disk's size, its free space and MinFreeBytes, all in bytes. All three are 0 if the disk's
@@ -61,16 +61,16 @@ func (l *Log) written() (bytes uint64) {
 	return bytes
 }
 
-// relieve reclaims space. It takes snapshots that leave almost no entries, and makes the database replace its
+// reclaim reclaims space. It takes snapshots that leave almost no entries, and makes the database replace its
 // WAL files.
-func (l *Log) relieve() error {
+func (l *Log) reclaim() error {
 	for _, g := range l.groups {
-		if err := g.shorten(); err != nil {
+		if err := g.truncateLog(); err != nil {
 			return fmt.Errorf("snapshot of shard %d: %w", g.shard, err)
 		}
 	}
-	l.disk.relieving.Store(true)
-	defer l.disk.relieving.Store(false)
+	l.disk.reclaiming.Store(true)
+	defer l.disk.reclaiming.Store(false)
 	// Each flush retires one WAL file and starts the next, which is now created rather than recycled (see
 	// disk.ReuseForWrite). The current file's turn comes last, possibly one flush late.
 	for range memTables + 3 {
@@ -81,8 +81,8 @@ func (l *Log) relieve() error {
 	return l.db.compact()
 }
 
-// shorten takes a snapshot, if there is space for one, and truncates almost all entries below it.
-func (g *group) shorten() error {
+// truncateLog takes a snapshot, if there is space for one, and truncates almost all entries below it.
+func (g *group) truncateLog() error {
 	metas, err := g.snaps.List()
 	if err != nil {
 		return err
@@ -92,20 +92,20 @@ func (g *group) shorten() error {
 			return nil // a failed write would end the process
 		}
 	}
-	if err := g.trail(shortTrailing); err != nil {
+	if err := g.setTrailing(shortTrailing); err != nil {
 		return err
 	}
 	err = g.snapshot()
-	if back := g.trail(g.log.cfg.TrailingEntries); err == nil {
+	if back := g.setTrailing(g.log.cfg.TrailingEntries); err == nil {
 		err = back
 	}
 	return err
 }
 
-// trail sets how many entries stay below a snapshot.
-func (g *group) trail(entries uint64) error {
-	g.reload.Lock()
-	defer g.reload.Unlock()
+// setTrailing sets how many entries stay below a snapshot.
+func (g *group) setTrailing(entries uint64) error {
+	g.reloadMu.Lock()
+	defer g.reloadMu.Unlock()
 	rc := g.raft.ReloadableConfig()
 	rc.TrailingLogs = entries
 	return g.raft.ReloadConfig(rc)
@@ -161,9 +161,9 @@ func (d *database) compact() error {
 	return d.db.Compact(ctx, []byte{kindEntry}, []byte{kindEntry + 1}, false)
 }
 
-// short reports whether writing more bytes would leave less than minFree. If minFree is 0, it reports whether
+// lowOnSpace reports whether writing more bytes would leave less than minFree. If minFree is 0, it reports whether
 // they would not fit.
-func (d *disk) short(more int64) bool {
+func (d *disk) lowOnSpace(more int64) bool {
 	u, err := d.GetDiskUsage(d.dir)
 	return err == nil && u.AvailBytes < d.minFree+uint64(more)
 }
@@ -171,7 +171,7 @@ func (d *disk) short(more int64) bool {
 // Preallocate does nothing unless there is space for both this file and the next, because the log would soon
 // have to reclaim the space.
 func (f *diskFile) Preallocate(offset, length int64) error {
-	if f.disk.relieving.Load() || f.disk.short(2*length) {
+	if f.disk.reclaiming.Load() || f.disk.lowOnSpace(2*length) {
 		return nil
 	}
 	return f.File.Preallocate(offset, length)

@@ -100,7 +100,7 @@ func TestReadErrorsAreFatal(t *testing.T) {
 	closeLog(t, l)
 
 	f := make(fatal, 1)
-	cfg.OnFatal, cfg.still, cfg.ElectionTimeoutMs = f.hook, true, 200 // entries are read once it leads
+	cfg.OnFatal, cfg.noEarlyElection, cfg.ElectionTimeoutMs = f.hook, true, 200 // entries are read once it leads
 	cfg.Machines = []Machine{newRecorder()}
 	l = open(t, cfg)
 	armed.Store(true)

@@ -35,8 +35,8 @@ func (s *spares) fill() {
 	}
 }
 
-// giveUp closes one spare descriptor, and reports whether there was one.
-func (s *spares) giveUp() bool {
+// releaseOne closes one spare descriptor, and reports whether there was one.
+func (s *spares) releaseOne() bool {
 	if s == nil {
 		return false
 	}
@@ -58,7 +58,7 @@ func (s *spares) close() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	for s.giveUp() {
+	for s.releaseOne() {
 	}
 }
 
@@ -67,7 +67,7 @@ func (s *spares) close() {
 func (d *disk) open(operation func() (vfs.File, error)) (vfs.File, error) {
 	for {
 		f, err := operation()
-		if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) || !d.spares.giveUp() {
+		if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) || !d.spares.releaseOne() {
 			return f, err
 		}
 	}

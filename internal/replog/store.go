@@ -40,7 +40,7 @@ func (d *database) newBatch() (*pebble.Batch, error) {
 	if err := b.LogData(appendNote(buf[:0], d.nonce, d.synced.Load()), nil); err != nil {
 		return b, err
 	}
-	return b, d.log.witness.addNews(b)
+	return b, d.log.witness.addDirtyMarks(b)
 }
 
 // put durably writes a key that belongs to no group. It may be called while the log is closing.
@@ -390,7 +390,7 @@ func (s *store) Set(key, value []byte) error {
 		err = s.commit(b)
 	}
 	if err != nil {
-		return s.condemned(err)
+		return s.haltGoroutine(err)
 	}
 	for _, p := range pairs {
 		s.stable[string(p[0])] = bytes.Clone(p[1])
@@ -401,10 +401,10 @@ func (s *store) Set(key, value []byte) error {
 	return b.Close()
 }
 
-// condemned stops a Raft goroutine whose term or vote could not be persisted, so that it neither continues
+// haltGoroutine stops a Raft goroutine whose term or vote could not be persisted, so that it neither continues
 // nor panics. The goroutine blocks until the log is closed, and then exits. During Open, before Raft is
 // started, the error is returned instead.
-func (s *store) condemned(err error) error {
+func (s *store) haltGoroutine(err error) error {
 	if !s.log.voting.Load() {
 		return err
 	}

@@ -200,7 +200,7 @@ func FuzzWAL(f *testing.F) {
 	f.Add([]byte{}, uint32(4))
 	f.Add(bytes.Repeat([]byte{0}, 100), uint32(4))
 	chunk := append([]byte{0, 0, 0, 0, 12, 0, 9, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}, make([]byte, 12)...)
-	sum := cookedSum(chunk[6:])
+	sum := maskedCRC(chunk[6:])
 	chunk[0], chunk[1], chunk[2], chunk[3] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)
 	f.Add(chunk, uint32(4))
 	f.Fuzz(func(t *testing.T, content []byte, num uint32) {

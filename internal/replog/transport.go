@@ -21,13 +21,13 @@ const peerTimeout = 2 * time.Second
 // flight may take peerTimeout.
 const pipelineTimeout = 2*peerTimeout + time.Second
 
-// keptConnections is the number of idle connections pooled per peer.
-const keptConnections = 3
+// maxIdleConns is the number of idle connections pooled per peer.
+const maxIdleConns = 3
 
-// Entries that did not reach a peer are resent every resendEvery, for up to resendFor.
+// Entries that did not reach a peer are resent every resendInterval, for up to resendTimeout.
 const (
-	resendEvery = 100 * time.Millisecond
-	resendFor   = 10 * time.Second
+	resendInterval = 100 * time.Millisecond
+	resendTimeout  = 10 * time.Second
 )
 
 // transport carries a group's Raft messages over Config.Peers, or nowhere on a standalone node. It intercepts
@@ -45,25 +45,25 @@ type transport struct {
 	once   sync.Once
 	wg     sync.WaitGroup
 
-	takesPart atomic.Bool // set by Log.TakePart; until then, no connection is accepted or dialed
+	participating atomic.Bool // set by Log.TakePart; until then, no connection is accepted or dialed
 
-	paces      sync.Map      // *pace by raft.ServerID
-	stuckAfter time.Duration // a pipeline that blocks for this long is closed
-	mu         sync.Mutex
-	pipelines  map[*pipeline]struct{}
-	hungUp     chan struct{} // closed when the group shuts down
+	paces        sync.Map      // *linkEstimate by raft.ServerID
+	stuckAfter   time.Duration // a pipeline that blocks for this long is closed
+	mu           sync.Mutex
+	pipelines    map[*pipeline]struct{}
+	disconnected chan struct{} // closed when the group shuts down
 }
 
 func (l *Log) newTransport(shard uint32) *transport {
 	t := &transport{
 		self: raft.ServerAddress(l.id.member()), rpcs: make(chan raft.RPC), closed: make(chan struct{}),
-		stuckAfter: pipelineTimeout, pipelines: map[*pipeline]struct{}{}, hungUp: make(chan struct{}),
+		stuckAfter: pipelineTimeout, pipelines: map[*pipeline]struct{}{}, disconnected: make(chan struct{}),
 	}
 	if l.cfg.Peers == nil {
 		_, t.Transport = raft.NewInmemTransport(t.self)
 	} else {
 		t.Transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: streams{l.cfg.Peers.Listener(shard), l.cfg.Peers, shard, t}, MaxPool: keptConnections, Timeout: peerTimeout,
+			Stream: streams{l.cfg.Peers.Listener(shard), l.cfg.Peers, shard, t}, MaxPool: maxIdleConns, Timeout: peerTimeout,
 			Logger: raftLogger(l.cfg.Logger.With("shard", shard), true),
 		})
 	}
@@ -85,7 +85,7 @@ func (t *transport) receive() {
 }
 
 func (t *transport) deliver(rpc raft.RPC) bool {
-	nameSender(rpc)
+	setSenderID(rpc)
 	select {
 	case t.rpcs <- rpc:
 		return true
@@ -94,8 +94,8 @@ func (t *transport) deliver(rpc raft.RPC) bool {
 	}
 }
 
-// nameSender replaces the sender's address in rpc with its id. Older versions send their listen address.
-func nameSender(rpc raft.RPC) {
+// setSenderID replaces the sender's address in rpc with its id. Older versions send their listen address.
+func setSenderID(rpc raft.RPC) {
 	var h *raft.RPCHeader
 	switch m := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
@@ -117,10 +117,10 @@ func nameSender(rpc raft.RPC) {
 // LocalAddr implements raft.Transport.
 func (t *transport) LocalAddr() raft.ServerAddress { return t.self }
 
-// SetHeartbeatHandler implements raft.Transport. Heartbeats bypass Consumer, so they need nameSender too.
+// SetHeartbeatHandler implements raft.Transport. Heartbeats bypass Consumer, so they need setSenderID too.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.Transport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		nameSender(rpc)
+		setSenderID(rpc)
 		handle(rpc)
 	})
 }
@@ -130,7 +130,7 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return onLiveConnection(func() error { return t.Transport.RequestVote(id, target, args, resp) })
+	return retryIfStale(func() error { return t.Transport.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
@@ -139,14 +139,14 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if !ok {
 		return fmt.Errorf("%T does not support pre-vote", t.Transport)
 	}
-	return onLiveConnection(func() error { return p.RequestPreVote(id, target, args, resp) })
+	return retryIfStale(func() error { return p.RequestPreVote(id, target, args, resp) })
 }
 
-// onLiveConnection retries an exchange that failed because a pooled connection was already closed. Such a
+// retryIfStale retries an exchange that failed because a pooled connection was already closed. Such a
 // failure reveals nothing about the peer, and would lose the vote of a peer that has just restarted.
-func onLiveConnection(exchange func() error) error {
+func retryIfStale(exchange func() error) error {
 	err := exchange()
-	for range keptConnections {
+	for range maxIdleConns {
 		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			break
 		}
@@ -168,9 +168,9 @@ func (t *transport) Close() error {
 	return err
 }
 
-func (t *transport) pace(member raft.ServerID) *pace {
-	p, _ := t.paces.LoadOrStore(member, new(pace))
-	return p.(*pace)
+func (t *transport) pace(member raft.ServerID) *linkEstimate {
+	p, _ := t.paces.LoadOrStore(member, new(linkEstimate))
+	return p.(*linkEstimate)
 }
 
 // pipeline guards the Raft library's pipeline, which can get stuck. Its sender waits for capacity without a
@@ -179,8 +179,8 @@ func (t *transport) pace(member raft.ServerID) *pace {
 type pipeline struct {
 	raft.AppendPipeline
 	transport *transport
-	pace      *pace
-	sent      recent
+	pace      *linkEstimate
+	sent      recentSizes
 }
 
 // AppendEntriesPipeline implements raft.Transport.
@@ -194,7 +194,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	t.pipelines[guarded] = struct{}{}
 	t.mu.Unlock()
 	select {
-	case <-t.hungUp:
+	case <-t.disconnected:
 		_ = guarded.Close()
 	default:
 	}
@@ -205,7 +205,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 // because the library tracks progress from each chunk's own response.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	for {
-		first, rest := divide(args, p.pace.piece())
+		first, rest := splitEntries(args, p.pace.chunkSize())
 		if rest == nil {
 			return p.send(first, resp)
 		}
@@ -221,7 +221,7 @@ func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntrie
 	for _, e := range args.Entries {
 		p.sent[0] += len(e.Data)
 	}
-	stuck := time.AfterFunc(p.transport.stuckAfter+p.pace.time(p.sent.bytes()), func() { _ = p.Close() })
+	stuck := time.AfterFunc(p.transport.stuckAfter+p.pace.transmitTime(p.sent.bytes()), func() { _ = p.Close() })
 	defer stuck.Stop()
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
@@ -234,14 +234,14 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// hangUp closes all pipelines and stops the retries to unreachable peers. It is called when the group shuts
+// disconnect closes all pipelines and stops the retries to unreachable peers. It is called when the group shuts
 // down.
-func (t *transport) hangUp() {
+func (t *transport) disconnect() {
 	t.mu.Lock()
 	select {
-	case <-t.hungUp:
+	case <-t.disconnected:
 	default:
-		close(t.hungUp)
+		close(t.disconnected)
 	}
 	var open []*pipeline
 	for p := range t.pipelines {
@@ -258,28 +258,28 @@ func (t *transport) hangUp() {
 // log ends. A node that was down for a few seconds would take about 15 s to catch up, and losing another
 // node in that time would stop the group.
 //
-// The retries are limited to resendFor, because the library waits for its senders, and this method cannot
+// The retries are limited to resendTimeout, because the library waits for its senders, and this method cannot
 // see that a peer was removed or that leadership is being transferred.
 //
 // Only the first chunk of a large request is sent, and args is truncated to match. The library reads args
 // afterwards to see what was sent, and sends the rest next.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	send := func() error {
-		first, _ := divide(args, t.pace(id).piece())
+		first, _ := splitEntries(args, t.pace(id).chunkSize())
 		*args = *first
 		return t.Transport.AppendEntries(id, target, args, resp)
 	}
-	err := onLiveConnection(send)
+	err := retryIfStale(send)
 	if err == nil || isHeartbeat(args) {
 		return err
 	}
-	again := time.NewTicker(resendEvery)
+	again := time.NewTicker(resendInterval)
 	defer again.Stop()
-	for end := time.Now().Add(resendFor); err != nil && time.Now().Before(end); {
+	for end := time.Now().Add(resendTimeout); err != nil && time.Now().Before(end); {
 		select {
 		case <-again.C:
 			err = send()
-		case <-t.hungUp:
+		case <-t.disconnected:
 			return err
 		case <-t.closed:
 			return err
@@ -301,13 +301,13 @@ type streams struct {
 	transport *transport
 }
 
-var errNoPart = errors.New("waiting for other members to report what they know about this node's directory")
+var errNotParticipating = errors.New("waiting for other members to report what they know about this node's directory")
 
 // Accept implements net.Listener.
 func (s streams) Accept() (net.Conn, error) {
 	for {
 		c, err := s.Listener.Accept()
-		if err != nil || s.transport.takesPart.Load() {
+		if err != nil || s.transport.participating.Load() {
 			return c, err
 		}
 		_ = c.Close() // the peer will dial again
@@ -316,12 +316,12 @@ func (s streams) Accept() (net.Conn, error) {
 
 // Dial implements raft.StreamLayer.
 func (s streams) Dial(member raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	if !s.transport.takesPart.Load() {
-		return nil, errNoPart
+	if !s.transport.participating.Load() {
+		return nil, errNotParticipating
 	}
 	c, err := s.peers.Dial(string(member), s.shard, timeout)
 	if err != nil {
 		return nil, err
 	}
-	return &paced{Conn: c, pace: s.transport.pace(raft.ServerID(member))}, nil
+	return &pacedConn{Conn: c, pace: s.transport.pace(raft.ServerID(member))}, nil
 }

@@ -35,10 +35,10 @@ func TestStuckPipeline(t *testing.T) {
 	}()
 	for name, c := range map[string]struct {
 		stuckAfter time.Duration
-		hangUp     bool
+		disconnect bool
 	}{"it is given up": {50 * time.Millisecond, false}, "the group shuts down": {time.Hour, true}} {
 		t.Run(name, func(t *testing.T) {
-			leader := &transport{Transport: open(), stuckAfter: c.stuckAfter, pipelines: map[*pipeline]struct{}{}, hungUp: make(chan struct{})}
+			leader := &transport{Transport: open(), stuckAfter: c.stuckAfter, pipelines: map[*pipeline]struct{}{}, disconnected: make(chan struct{})}
 			p, err := leader.AppendEntriesPipeline("follower", follower.LocalAddr())
 			if err != nil {
 				t.Fatal(err)
@@ -52,9 +52,9 @@ func TestStuckPipeline(t *testing.T) {
 					}
 				}
 			}()
-			if c.hangUp {
+			if c.disconnect {
 				time.Sleep(20 * time.Millisecond) // whether it is full by then or not
-				leader.hangUp()
+				leader.disconnect()
 			}
 			select {
 			case <-failed:
@@ -88,7 +88,7 @@ func TestPeerComesBack(t *testing.T) {
 	open := func(failures int32) (*transport, *away) {
 		peer := &away{}
 		peer.failures.Store(failures)
-		return &transport{Transport: peer, closed: make(chan struct{}), hungUp: make(chan struct{})}, peer
+		return &transport{Transport: peer, closed: make(chan struct{}), disconnected: make(chan struct{})}, peer
 	}
 	entries := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 7, PrevLogTerm: 1}
 	l, peer := open(3)
@@ -99,7 +99,7 @@ func TestPeerComesBack(t *testing.T) {
 	if err := l.AppendEntries("b", "b", &raft.AppendEntriesRequest{Term: 1}, nil); err == nil || peer.calls.Load() != 1 {
 		t.Errorf("a heartbeat was sent %d times: %v", peer.calls.Load(), err)
 	}
-	for name, end := range map[string]func(*transport){"it hangs up": (*transport).hangUp, "it is closed": func(l *transport) { close(l.closed) }} {
+	for name, end := range map[string]func(*transport){"it hangs up": (*transport).disconnect, "it is closed": func(l *transport) { close(l.closed) }} {
 		l, peer = open(1 << 30)
 		done := make(chan error, 1)
 		go func() { done <- l.AppendEntries("b", "b", entries, nil) }()

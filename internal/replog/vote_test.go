@@ -84,7 +84,7 @@ func TestElectionsForcedTogether(t *testing.T) {
 					return
 				case <-time.After(20 * time.Microsecond):
 				}
-				l := n.log.groups[0].leads()
+				l := n.log.groups[0].currentLeadership()
 				if !l.Leading || l.Term == told {
 					continue
 				}

@@ -75,7 +75,7 @@ type walChunk struct {
 	end      int // offset just past the chunk
 }
 
-func cookedSum(b []byte) uint32 {
+func maskedCRC(b []byte) uint32 {
 	c := crc32.Checksum(b, castagnoli)
 	return (c>>15 | c<<17) + 0xa282ead8
 }
@@ -97,7 +97,7 @@ func walChunkAt(b []byte, off int, num uint32) (walChunk, bool) {
 	}
 	next := off + header + int(binary.LittleEndian.Uint16(b[off+4:]))
 	if next > end || binary.LittleEndian.Uint32(b[off+7:]) != num ||
-		cookedSum(b[off+6:next]) != binary.LittleEndian.Uint32(b[off:]) {
+		maskedCRC(b[off+6:next]) != binary.LittleEndian.Uint32(b[off:]) {
 		return walChunk{}, false
 	}
 	c := walChunk{position: (kind - 1) % 4, payload: b[off+header : next], end: next}
@@ -160,7 +160,7 @@ func checkWAL(b []byte, num uint32, nonce [nonceBytes]byte) (walEnd, error) {
 		e.offset = off
 		record = record[:0]
 	}
-	return e, checkBehind(b, num, nonce, e)
+	return e, checkPastEnd(b, num, nonce, e)
 }
 
 // isEndMarker reports whether the header at off is the one that ends a closed file. It has no payload, and
@@ -171,9 +171,9 @@ func isEndMarker(b []byte, off int, num uint32) bool {
 		binary.LittleEndian.Uint32(b[off+7:]) == num+1
 }
 
-// checkBehind searches past the end of the valid part for valid chunks that prove that more was durable. They
+// checkPastEnd searches past the end of the valid part for valid chunks that prove that more was durable. They
 // can be at any offset, because the size in a corrupt header is meaningless.
-func checkBehind(b []byte, num uint32, nonce [nonceBytes]byte, e walEnd) error {
+func checkPastEnd(b []byte, num uint32, nonce [nonceBytes]byte, e walEnd) error {
 	// A note whose sequence number exceeds least covers the invalid bytes. If no record precedes them, least
 	// comes from the first valid batch after them: a note that covers that batch covers them too.
 	least := e.next
@@ -291,7 +291,7 @@ func manifestChunkAt(b []byte, off int) (next int, ok bool) {
 		return 0, false
 	}
 	next = off + walHeaderMin + int(binary.LittleEndian.Uint16(b[off+4:]))
-	if next > end || next == off+walHeaderMin || cookedSum(b[off+6:next]) != binary.LittleEndian.Uint32(b[off:]) {
+	if next > end || next == off+walHeaderMin || maskedCRC(b[off+6:next]) != binary.LittleEndian.Uint32(b[off:]) {
 		return 0, false
 	}
 	return next, true

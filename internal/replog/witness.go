@@ -53,31 +53,31 @@ type run struct {
 	End   uint64 `json:"end,omitempty"` // sequence number at which the next run's writes begin
 }
 
-// life is the directory's history. It is stored in the database.
-type life struct {
+// history is the directory's history. It is stored in the database.
+type history struct {
 	Runs    []run  `json:"runs"`               // the latest runs, oldest first; the last is the current one
 	PutBack string `json:"put_back,omitempty"` // if set, another member's evidence that the directory was reverted
 }
 
 const (
-	keptRuns = 64
+	maxRuns  = 64
 	maxMarks = 512 // above this, the marks of former members are dropped
 
-	kindLife byte = 'l'
-	kindMark byte = 'm'
+	kindHistory byte = 'l'
+	kindMark    byte = 'm'
 )
 
 // witness holds this member's marks for other members, and tracks what they know about this one.
 type witness struct {
-	mu     sync.Mutex
-	life   life
-	marks  map[string]Mark
-	news   map[string]struct{} // members whose marks have changed; written with the next batch
-	saving map[string]string   // by member, the id of a run that is being persisted
-	agreed map[string]bool     // the member's mark for this directory was checked against its history
-	knows  map[string]bool     // the member has persisted this run, or its version keeps no marks
+	mu           sync.Mutex
+	history      history
+	marks        map[string]Mark
+	dirty        map[string]struct{} // members whose marks have changed; written with the next batch
+	saving       map[string]string   // by member, the id of a run that is being persisted
+	verified     map[string]bool     // the member's mark for this directory was checked against its history
+	acknowledged map[string]bool     // the member has persisted this run, or its version keeps no marks
 
-	hasNews atomic.Bool
+	hasDirty atomic.Bool
 }
 
 func markKey(member string) []byte { return append([]byte{kindMark}, member...) }
@@ -93,7 +93,7 @@ func encodeJSON(v any) []byte {
 // beginRun loads the directory's history and its marks for other members, and starts a new run.
 func (l *Log) beginRun() error {
 	w := &l.witness
-	w.marks, w.news, w.saving, w.agreed, w.knows = map[string]Mark{}, map[string]struct{}{}, map[string]string{}, map[string]bool{}, map[string]bool{}
+	w.marks, w.dirty, w.saving, w.verified, w.acknowledged = map[string]Mark{}, map[string]struct{}{}, map[string]string{}, map[string]bool{}, map[string]bool{}
 	err := l.db.each(kindMark, func(key, value []byte) error {
 		var m Mark
 		err := json.Unmarshal(value, &m)
@@ -101,38 +101,38 @@ func (l *Log) beginRun() error {
 		return err
 	})
 	if err == nil {
-		err = l.db.each(kindLife, func(_, value []byte) error { return json.Unmarshal(value, &w.life) })
+		err = l.db.each(kindHistory, func(_, value []byte) error { return json.Unmarshal(value, &w.history) })
 	}
 	if err != nil {
 		return damaged(l.cfg.Dir, "records of other nodes: %v", err)
 	}
-	if w.life.PutBack != "" && !l.cfg.AcceptOld {
-		return l.putBack(w.life.PutBack)
+	if w.history.PutBack != "" && !l.cfg.AcceptOld {
+		return l.revertedError(w.history.PutBack)
 	}
 	// This deletion changes nothing. It only reveals the next sequence number.
 	b := l.db.db.NewBatch()
-	if err := errors.Join(b.Delete([]byte{kindLife, 0}, nil), b.Commit(pebble.NoSync)); err != nil {
+	if err := errors.Join(b.Delete([]byte{kindHistory, 0}, nil), b.Commit(pebble.NoSync)); err != nil {
 		return err
 	}
 	next := run{Start: 1, ID: randomHex(8)}
-	if n := len(w.life.Runs); n > 0 {
-		w.life.Runs[n-1].End = uint64(b.SeqNum())
-		next.Start = w.life.Runs[n-1].Start + 1
+	if n := len(w.history.Runs); n > 0 {
+		w.history.Runs[n-1].End = uint64(b.SeqNum())
+		next.Start = w.history.Runs[n-1].Start + 1
 	}
-	w.life.Runs = append(w.life.Runs, next)
-	w.life.Runs = w.life.Runs[max(0, len(w.life.Runs)-keptRuns):]
-	w.life.PutBack = ""
-	return errors.Join(b.Close(), l.db.put([]byte{kindLife}, encodeJSON(w.life)))
+	w.history.Runs = append(w.history.Runs, next)
+	w.history.Runs = w.history.Runs[max(0, len(w.history.Runs)-maxRuns):]
+	w.history.PutBack = ""
+	return errors.Join(b.Close(), l.db.put([]byte{kindHistory}, encodeJSON(w.history)))
 }
 
-func (l *Log) putBack(detail string) error {
-	return refuse(l.cfg.Dir, ErrPutBack, fmt.Sprintf("restore its latest state; if that is lost, remove this node (on another node: assent cluster remove %s) and start it "+
+func (l *Log) revertedError(detail string) error {
+	return rejectDir(l.cfg.Dir, ErrPutBack, fmt.Sprintf("restore its latest state; if that is lost, remove this node (on another node: assent cluster remove %s) and start it "+
 		"with an empty directory and --join HOST:PORT, so that it does not vote based on state that it has lost", l.id.Node), "%s", detail)
 }
 
 // has reports whether a mark is part of this directory's history. A mark older than all retained runs is
 // assumed to be.
-func (f *life) has(m Mark) bool {
+func (f *history) has(m Mark) bool {
 	first, last := f.Runs[0].Start, f.Runs[len(f.Runs)-1].Start
 	if m.Start < first || m.Start > last {
 		return m.Start < first
@@ -141,7 +141,7 @@ func (f *life) has(m Mark) bool {
 	return r.ID == m.Run && (m.Start == last || m.Synced <= r.End)
 }
 
-func (f *life) now() run { return f.Runs[len(f.Runs)-1] }
+func (f *history) currentRun() run { return f.Runs[len(f.Runs)-1] }
 
 // Run returns the current run number, which increases with every start of the process on this directory. It
 // returns 0 for a standalone node.
@@ -151,7 +151,7 @@ func (l *Log) Run() uint64 {
 	}
 	l.witness.mu.Lock()
 	defer l.witness.mu.Unlock()
-	return l.witness.life.now().Start
+	return l.witness.history.currentRun().Start
 }
 
 // Testify returns the testimony to send to another member.
@@ -163,8 +163,8 @@ func (l *Log) Testify(to string) Testimony {
 	if m, ok := w.marks[to]; ok {
 		t.Yours, t.Unsaved = &m, w.saving[to] == m.Run
 	}
-	if w.agreed[to] {
-		t.Own = &Mark{Start: w.life.now().Start, Run: w.life.now().ID, Synced: l.db.synced.Load()}
+	if w.verified[to] {
+		t.Own = &Mark{Start: w.history.currentRun().Start, Run: w.history.currentRun().ID, Synced: l.db.synced.Load()}
 	}
 	return t
 }
@@ -175,37 +175,37 @@ func (l *Log) Testify(to string) Testimony {
 func (l *Log) Hear(from string, t Testimony) error {
 	w := &l.witness
 	w.mu.Lock()
-	if t.Yours != nil && !w.life.has(*t.Yours) && !mutant.On("log-trust-put-back") {
+	if t.Yours != nil && !w.history.has(*t.Yours) && !mutant.On("log-trust-put-back") {
 		detail := fmt.Sprintf("%s has seen its start %d (%s) up to write %d, which it does not contain: acknowledged writes may be missing",
 			from, t.Yours.Start, t.Yours.Run, t.Yours.Synced)
 		if !l.cfg.AcceptOld {
-			w.life.PutBack = detail
-			value := encodeJSON(w.life)
+			w.history.PutBack = detail
+			value := encodeJSON(w.history)
 			w.mu.Unlock()
-			err := l.putBack(detail)
-			l.fail(errors.Join(err, l.db.put([]byte{kindLife}, value)))
+			err := l.revertedError(detail)
+			l.fail(errors.Join(err, l.db.put([]byte{kindHistory}, value)))
 			return err
 		}
 		l.cfg.Logger.Warn("using an outdated data directory, as requested", "detail", detail)
-		now := run{Start: max(t.Yours.Start, w.life.now().Start) + 1, ID: w.life.now().ID} // later than every known run
-		w.life.Runs = []run{now}
-		value := encodeJSON(w.life)
+		now := run{Start: max(t.Yours.Start, w.history.currentRun().Start) + 1, ID: w.history.currentRun().ID} // later than every known run
+		w.history.Runs = []run{now}
+		value := encodeJSON(w.history)
 		w.mu.Unlock()
-		if err := l.db.put([]byte{kindLife}, value); err != nil {
+		if err := l.db.put([]byte{kindHistory}, value); err != nil {
 			return err
 		}
 		w.mu.Lock()
 	}
-	w.agreed[from] = true
-	if t.Yours != nil && t.Yours.Run == w.life.now().ID && !t.Unsaved {
-		w.knows[from] = true
+	w.verified[from] = true
+	if t.Yours != nil && t.Yours.Run == w.history.currentRun().ID && !t.Unsaved {
+		w.acknowledged[from] = true
 	}
 	newRun := false
 	if t.Own != nil && w.marks[from] != *t.Own {
 		newRun = w.marks[from].Run != t.Own.Run
 		w.marks[from] = *t.Own
-		w.news[from] = struct{}{}
-		w.hasNews.Store(true)
+		w.dirty[from] = struct{}{}
+		w.hasDirty.Store(true)
 	}
 	if newRun {
 		w.saving[from] = t.Own.Run
@@ -214,15 +214,15 @@ func (l *Log) Hear(from string, t Testimony) error {
 	if !newRun {
 		return nil
 	}
-	l.forgetFormer()
+	l.dropFormerMembers()
 	err := l.db.put(markKey(from), encodeJSON(t.Own))
 	w.mu.Lock() // a concurrent batch may have written an older mark, so write this one again
 	defer w.mu.Unlock()
 	if err == nil && w.saving[from] == t.Own.Run {
 		delete(w.saving, from)
 	}
-	w.news[from] = struct{}{}
-	w.hasNews.Store(true)
+	w.dirty[from] = struct{}{}
+	w.hasDirty.Store(true)
 	return err
 }
 
@@ -230,14 +230,14 @@ func (l *Log) Hear(from string, t Testimony) error {
 func (l *Log) Waive(member string) {
 	l.witness.mu.Lock()
 	defer l.witness.mu.Unlock()
-	l.witness.knows[member] = true
+	l.witness.acknowledged[member] = true
 }
 
 // KnownTo reports whether a member knows of this run.
 func (l *Log) KnownTo(member string) bool {
 	l.witness.mu.Lock()
 	defer l.witness.mu.Unlock()
-	return l.witness.knows[member]
+	return l.witness.acknowledged[member]
 }
 
 // TakePart lets this member vote and acknowledge entries in each group where a quorum of voters, counting this
@@ -254,7 +254,7 @@ func (l *Log) TakePart() bool {
 // members in the local log may all have been replaced while this node was down.
 func (l *Log) TakePartAmong(shard uint32, members []Replica) bool {
 	t := l.groups[shard].transport
-	if t.takesPart.Load() {
+	if t.participating.Load() {
 		return true
 	}
 	voters, know := 0, 0
@@ -266,26 +266,26 @@ func (l *Log) TakePartAmong(shard uint32, members []Replica) bool {
 			}
 		}
 	}
-	if know >= voters/2 || l.cfg.unasked {
-		t.takesPart.Store(true)
+	if know >= voters/2 || l.cfg.skipWitnesses {
+		t.participating.Store(true)
 		return true
 	}
 	return false
 }
 
-// keepNews persists the marks received since the last write.
-func (l *Log) keepNews() error {
-	if !l.witness.hasNews.Load() {
+// persistMarks persists the marks received since the last write.
+func (l *Log) persistMarks() error {
+	if !l.witness.hasDirty.Load() {
 		return nil
 	}
 	l.witness.mu.Lock()
-	value := encodeJSON(l.witness.life)
+	value := encodeJSON(l.witness.history)
 	l.witness.mu.Unlock()
-	return l.db.put([]byte{kindLife}, value)
+	return l.db.put([]byte{kindHistory}, value)
 }
 
-// forgetFormer drops the marks of former members when there are many.
-func (l *Log) forgetFormer() {
+// dropFormerMembers drops the marks of former members when there are many.
+func (l *Log) dropFormerMembers() {
 	w := &l.witness
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -300,29 +300,29 @@ func (l *Log) forgetFormer() {
 	}
 	maps.DeleteFunc(w.marks, func(member string, _ Mark) bool {
 		if !current[member] {
-			w.news[member] = struct{}{} // makes the next batch delete the mark
+			w.dirty[member] = struct{}{} // makes the next batch delete the mark
 		}
 		return !current[member]
 	})
-	w.hasNews.Store(true)
+	w.hasDirty.Store(true)
 }
 
-// addNews adds the changed marks to a batch that is being written anyway.
-func (w *witness) addNews(b *pebble.Batch) error {
-	if !w.hasNews.Load() {
+// addDirtyMarks adds the changed marks to a batch that is being written anyway.
+func (w *witness) addDirtyMarks(b *pebble.Batch) error {
+	if !w.hasDirty.Load() {
 		return nil
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.hasNews.Store(false)
+	w.hasDirty.Store(false)
 	var errs []error
-	for _, member := range slices.Sorted(maps.Keys(w.news)) {
+	for _, member := range slices.Sorted(maps.Keys(w.dirty)) {
 		if m, ok := w.marks[member]; ok {
 			errs = append(errs, b.Set(markKey(member), encodeJSON(m), nil))
 		} else {
 			errs = append(errs, b.Delete(markKey(member), nil))
 		}
 	}
-	clear(w.news)
+	clear(w.dirty)
 	return errors.Join(errs...)
 }

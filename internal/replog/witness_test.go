@@ -9,7 +9,7 @@ import (
 )
 
 func TestPastOfADirectory(t *testing.T) {
-	f := life{Runs: []run{{5, "five", 100}, {6, "six", 200}, {7, "seven", 0}}}
+	f := history{Runs: []run{{5, "five", 100}, {6, "six", 200}, {7, "seven", 0}}}
 	for _, c := range []struct {
 		mark Mark
 		in   bool
@@ -35,7 +35,7 @@ func (c *testCluster) asked(n *testNode, with ...func(*Config)) fatal {
 	c.t.Helper()
 	failed := make(fatal, 1)
 	c.start(n, func(cfg *Config) {
-		cfg.unasked, cfg.OnFatal = false, failed.hook
+		cfg.skipWitnesses, cfg.OnFatal = false, failed.hook
 		for _, edit := range with {
 			edit(cfg)
 		}

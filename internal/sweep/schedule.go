@@ -178,16 +178,16 @@ type Report struct {
 func (s *Sweeper) Report() Report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var troubled []*entry
+	var withProblems []*entry
 	for _, e := range s.services {
 		if e.count > 0 || e.failure.Error != "" {
-			troubled = append(troubled, e)
+			withProblems = append(withProblems, e)
 		}
 	}
-	slices.SortFunc(troubled, func(a, b *entry) int { return cmp.Compare(a.service.Name, b.service.Name) })
+	slices.SortFunc(withProblems, func(a, b *entry) int { return cmp.Compare(a.service.Name, b.service.Name) })
 	var r Report
 	seen := make(map[wire.ListedBranch]bool)
-	for _, e := range troubled {
+	for _, e := range withProblems {
 		if e.failure.Error != "" && len(r.Errors) < maxReported {
 			r.Errors = append(r.Errors, e.failure)
 		}

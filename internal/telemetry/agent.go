@@ -14,11 +14,11 @@ import (
 
 // Answering starts an agent's span as a child of a call's trace context, and returns the function that
 // ends it. An agent never starts a trace of its own.
-func (t *Tracer) Answering(service, phase, kept string) (end func()) {
-	if t == nil || kept == "" {
+func (t *Tracer) Answering(service, phase, stored string) (end func()) {
+	if t == nil || stored == "" {
 		return func() {}
 	}
-	span := t.below(kept, []byte(rand.Text())) // random, because the same call may arrive twice
+	span := t.childSpan(stored, []byte(rand.Text())) // random, because the same call may arrive twice
 	if span == nil {
 		return func() {}
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/assent-tx/assent/internal/typed"
 )
 
-// defaultShare is the default sampling ratio for transactions without a trace context.
-const defaultShare = "0.01"
+// defaultRatio is the default sampling ratio for transactions without a trace context.
+const defaultRatio = "0.01"
 
 func setting(name string) string { return strings.ToLower(value(name)) }
 
-// wanted reports whether the environment enables exporting spans.
-func wanted() (bool, error) {
+// exportEnabled reports whether the environment enables exporting spans.
+func exportEnabled() (bool, error) {
 	if value(exporterVariable("ENDPOINT")) == "" || setting("OTEL_SDK_DISABLED") == "true" || setting("OTEL_TRACES_EXPORTER") == "none" {
 		return false, nil
 	}
@@ -32,7 +32,7 @@ func wanted() (bool, error) {
 func configuredSampler() (sdk.Sampler, error) {
 	name, share := setting("OTEL_TRACES_SAMPLER"), setting("OTEL_TRACES_SAMPLER_ARG")
 	if name == "" {
-		name, share = "parentbased_traceidratio", cmp.Or(share, defaultShare)
+		name, share = "parentbased_traceidratio", cmp.Or(share, defaultRatio)
 	}
 	var s sdk.Sampler
 	root, followsClient := strings.CutPrefix(name, "parentbased_")

@@ -34,17 +34,17 @@ type Facts struct {
 
 // Transaction returns the span of a whole transaction, as a child of the trace context in its record, if
 // any. It returns nil if the transaction is not sampled.
-func (t *Tracer) Transaction(id txnid.ID, kept string) *Span {
-	return t.below(kept, id[:])
+func (t *Tracer) Transaction(id txnid.ID, stored string) *Span {
+	return t.childSpan(stored, id[:])
 }
 
-// below returns a span under the trace context kept, with ids derived from seed, or nil if not sampled.
-func (t *Tracer) below(kept string, seed []byte) *Span {
+// childSpan returns a span under the stored trace context, with ids derived from seed, or nil if not sampled.
+func (t *Tracer) childSpan(stored string, seed []byte) *Span {
 	if t == nil {
 		return nil
 	}
 	ctx := context.Background()
-	header, state := trace.Split(kept)
+	header, state := trace.Split(stored)
 	if header != "" {
 		ctx = propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": header, "tracestate": state})
 	}
@@ -91,7 +91,7 @@ func (s *Span) Context() string {
 
 // Send queues the span for the collector.
 func (s *Span) Send(f Facts) {
-	ctx := context.WithValue(otel.ContextWithSpanContext(context.Background(), s.parent), givenIDs{}, s)
+	ctx := context.WithValue(otel.ContextWithSpanContext(context.Background(), s.parent), fixedIDs{}, s)
 	_, span := s.tracer.tracer.Start(ctx, f.Name,
 		otel.WithSpanKind(f.Kind), otel.WithTimestamp(f.From), otel.WithAttributes(f.Attributes...), otel.WithLinks(s.links...))
 	if f.Failure != "" {
@@ -100,15 +100,15 @@ func (s *Span) Send(f Facts) {
 	span.End(otel.WithTimestamp(f.To))
 }
 
-// givenIDs makes the SDK use the ids of the Span in the context. It is also that Span's context key.
-type givenIDs struct{}
+// fixedIDs makes the SDK use the ids of the Span in the context. It is also that Span's context key.
+type fixedIDs struct{}
 
-func (g givenIDs) NewIDs(ctx context.Context) (otel.TraceID, otel.SpanID) {
+func (g fixedIDs) NewIDs(ctx context.Context) (otel.TraceID, otel.SpanID) {
 	s := ctx.Value(g).(*Span)
 	return s.self.TraceID(), s.self.SpanID()
 }
 
-func (g givenIDs) NewSpanID(ctx context.Context, _ otel.TraceID) otel.SpanID {
+func (g fixedIDs) NewSpanID(ctx context.Context, _ otel.TraceID) otel.SpanID {
 	_, id := g.NewIDs(ctx)
 	return id
 }

@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	// sendEvery is shorter than the standard's 5 s, because a killed node loses its unsent spans.
-	sendEvery = time.Second
-	// closeWithin is how long Close waits for the collector to accept the last spans.
-	closeWithin = 2 * time.Second
+	// exportInterval is shorter than the standard's 5 s, because a killed node loses its unsent spans.
+	exportInterval = time.Second
+	// closeTimeout is how long Close waits for the collector to accept the last spans.
+	closeTimeout = 2 * time.Second
 )
 
 // Process identifies the source of the spans. OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES override it.
@@ -37,15 +37,15 @@ type Process struct{ Service, Instance, Version string }
 // Tracer creates spans and exports them in the background. It never waits for the collector, and drops
 // spans when its queue is full. A nil *Tracer traces nothing.
 type Tracer struct {
-	provider *sdk.TracerProvider
-	tracer   otel.Tracer
-	sampler  sdk.Sampler
-	giveUp   context.CancelFunc
+	provider      *sdk.TracerProvider
+	tracer        otel.Tracer
+	sampler       sdk.Sampler
+	cancelExports context.CancelFunc
 }
 
 // New returns the Tracer that the OTEL_* variables configure, or nil if they do not enable tracing.
 func New(ctx context.Context, p Process, log *slog.Logger) (*Tracer, error) {
-	if on, err := wanted(); !on {
+	if on, err := exportEnabled(); !on {
 		return nil, err
 	}
 	sampler, err := configuredSampler()
@@ -73,40 +73,40 @@ func New(ctx context.Context, p Process, log *slog.Logger) (*Tracer, error) {
 	}
 	var batches []sdk.BatchSpanProcessorOption
 	if value("OTEL_BSP_SCHEDULE_DELAY") == "" {
-		batches = append(batches, sdk.WithBatchTimeout(sendEvery))
+		batches = append(batches, sdk.WithBatchTimeout(exportInterval))
 	}
-	life, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+	life, cancelExports := context.WithCancel(context.WithoutCancel(ctx))
 	provider := sdk.NewTracerProvider(
-		sdk.WithBatcher(&exporter{SpanExporter: otlp, life: life, log: log, mask: headerMask()}, batches...),
-		sdk.WithResource(self), sdk.WithIDGenerator(givenIDs{}),
+		sdk.WithBatcher(&exporter{SpanExporter: otlp, lifetime: life, log: log, mask: headerMask()}, batches...),
+		sdk.WithResource(self), sdk.WithIDGenerator(fixedIDs{}),
 		sdk.WithSampler(sdk.AlwaysSample()), // unsampled spans never reach the SDK
 	)
-	return &Tracer{provider: provider, tracer: provider.Tracer("github.com/assent-tx/assent"), sampler: sampler, giveUp: giveUp}, nil
+	return &Tracer{provider: provider, tracer: provider.Tracer("github.com/assent-tx/assent"), sampler: sampler, cancelExports: cancelExports}, nil
 }
 
-// Close flushes the remaining spans, waiting at most closeWithin for the collector.
+// Close flushes the remaining spans, waiting at most closeTimeout for the collector.
 func (t *Tracer) Close() {
 	if t == nil {
 		return
 	}
-	defer t.giveUp()
-	defer time.AfterFunc(closeWithin, t.giveUp).Stop()
+	defer t.cancelExports()
+	defer time.AfterFunc(closeTimeout, t.cancelExports).Stop()
 	_ = t.provider.Shutdown(context.Background()) // the exporter has already logged any failure
 }
 
 // exporter logs when exports start and stop failing, rather than every failure.
 type exporter struct {
 	sdk.SpanExporter
-	life    context.Context //nolint:containedctx // ends every export at Close
-	log     *slog.Logger
-	mask    *strings.Replacer
-	failing atomic.Bool
+	lifetime context.Context //nolint:containedctx // ends every export at Close
+	log      *slog.Logger
+	mask     *strings.Replacer
+	failing  atomic.Bool
 }
 
 func (e *exporter) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(e.life, cancel)()
+	defer context.AfterFunc(e.lifetime, cancel)()
 	err := e.SpanExporter.ExportSpans(ctx, spans)
 	switch failed := e.failing.Swap(err != nil); {
 	case err != nil && !failed:

@@ -27,14 +27,14 @@ const (
 	maxPEMBytes = 1 << 20
 )
 
-// A form normalizes a value to what the libraries expect. Its error describes the expected format and
+// A normalizer converts a value to what the libraries expect. Its error describes the expected format and
 // never quotes the value, because a key may have been put into any variable.
-type form func(string) (string, error)
+type normalizer func(string) (string, error)
 
 // variable is an environment variable that the OpenTelemetry libraries read directly.
 type variable struct {
-	name string
-	form form
+	name      string
+	normalize normalizer
 	// essential means that an invalid value keeps tracing off. Other variables fall back to their default.
 	essential bool
 }
@@ -94,7 +94,7 @@ func prepareLibraries(log *slog.Logger) error {
 		if text == "" {
 			continue
 		}
-		text, err := v.form(text)
+		text, err := v.normalize(text)
 		switch {
 		case err != nil && v.essential:
 			return fmt.Errorf("%s is invalid: %w", v.name, err)
@@ -118,7 +118,7 @@ func endpoint(s string) (string, error) {
 	return s, nil
 }
 
-func oneOf(choices ...string) form {
+func oneOf(choices ...string) normalizer {
 	return func(s string) (string, error) {
 		if s = strings.ToLower(s); !slices.Contains(choices, s) {
 			return "", errors.New("write " + strings.Join(choices, " or "))
@@ -127,7 +127,7 @@ func oneOf(choices ...string) form {
 	}
 }
 
-func integer(least, most int64) form {
+func integer(least, most int64) normalizer {
 	return func(s string) (string, error) {
 		digits, _ := typed.Integer(s) // empty if invalid
 		n, err := strconv.ParseInt(digits, 0, 64)
@@ -139,7 +139,7 @@ func integer(least, most int64) form {
 }
 
 // milliseconds accepts the standard's bare number, or a duration with a unit.
-func milliseconds(least int64) form {
+func milliseconds(least int64) normalizer {
 	return func(s string) (string, error) {
 		if d, err := typed.Duration(s); err == nil {
 			s = strconv.FormatInt(d.Milliseconds(), 10)

@@ -32,7 +32,7 @@ func Of(parents, states []string) string {
 	if parent == "" {
 		return ""
 	}
-	if state := cleaned(strings.Join(states, ",")); state != "" {
+	if state := normalizeState(strings.Join(states, ",")); state != "" {
 		return parent + " " + state
 	}
 	return parent
@@ -72,8 +72,8 @@ func isParent(s string) bool {
 	return strings.Trim(s[3:35], "0") != "" && strings.Trim(s[36:52], "0") != ""
 }
 
-// cleaned returns a tracestate in the form to propagate, or "" if it is malformed.
-func cleaned(state string) string {
+// normalizeState returns a tracestate in the form to propagate, or "" if it is malformed.
+func normalizeState(state string) string {
 	var members, keys []string
 	for m := range strings.SplitSeq(state, ",") {
 		if m = strings.Trim(m, " \t"); m == "" {

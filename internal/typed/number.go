@@ -27,7 +27,7 @@ func Number(s string) (number, rest string, err error) {
 	end := 0
 	for i, r := range s {
 		next := i + utf8.RuneLen(r)
-		if !digit(s[i:]) && !(separates(r) && (i > 0 || r == '.') && digit(s[next:])) {
+		if !startsWithDigit(s[i:]) && !(isSeparator(r) && (i > 0 || r == '.') && startsWithDigit(s[next:])) {
 			break
 		}
 		end = next
@@ -35,7 +35,7 @@ func Number(s string) (number, rest string, err error) {
 	if end == 0 {
 		return "", s, fmt.Errorf("%.60q does not begin with a number", s)
 	}
-	number, rest = strings.ReplaceAll(s[:end], "_", ""), strings.TrimFunc(s[end:], unseen)
+	number, rest = strings.ReplaceAll(s[:end], "_", ""), strings.TrimFunc(s[end:], isInvisible)
 	whole, fraction := number, ""
 	if i := strings.LastIndexAny(number, ".,"); i >= 0 {
 		before := number[:i]
@@ -59,10 +59,10 @@ func Number(s string) (number, rest string, err error) {
 	return strings.Join(groups, "") + fraction, rest, nil
 }
 
-func digit(s string) bool { return s != "" && s[0] >= '0' && s[0] <= '9' }
+func startsWithDigit(s string) bool { return s != "" && s[0] >= '0' && s[0] <= '9' }
 
-// separates reports whether r can be a digit group separator or a decimal separator.
-func separates(r rune) bool { return strings.ContainsRune(".,_'’", r) || unicode.IsSpace(r) }
+// isSeparator reports whether r can be a digit group separator or a decimal separator.
+func isSeparator(r rune) bool { return strings.ContainsRune(".,_'’", r) || unicode.IsSpace(r) }
 
 // Integer normalizes a whole number for strconv.ParseInt with base 0. A leading zero does not mean octal, and
 // a comma is a thousands separator.
@@ -127,7 +127,7 @@ func Duration(s string) (time.Duration, error) {
 	}
 	var total time.Duration
 	for rest := s; rest != ""; {
-		number, behind, err := Number(rest)
+		number, suffix, err := Number(rest)
 		var two *TwoMeaningsError
 		switch {
 		case errors.As(err, &two):
@@ -135,11 +135,11 @@ func Duration(s string) (time.Duration, error) {
 		case err != nil:
 			return bad("")
 		}
-		end := len(behind)
-		if i := strings.IndexFunc(behind, func(r rune) bool { return !unicode.IsLetter(r) }); i >= 0 {
+		end := len(suffix)
+		if i := strings.IndexFunc(suffix, func(r rune) bool { return !unicode.IsLetter(r) }); i >= 0 {
 			end = i
 		}
-		unit := unitOf(behind[:end])
+		unit := unitOf(suffix[:end])
 		amount, err := strconv.ParseFloat(number, 64)
 		switch {
 		case end == 0:
@@ -150,7 +150,7 @@ func Duration(s string) (time.Duration, error) {
 			return bad(", because it is too long")
 		}
 		total += time.Duration(math.Round(amount * float64(unit)))
-		rest = strings.TrimFunc(behind[end:], unseen)
+		rest = strings.TrimFunc(suffix[end:], isInvisible)
 	}
 	return total, nil
 }

@@ -44,15 +44,15 @@ func pathOn(system, s string) (string, error) {
 		return bad("it is a URL: specify only the path")
 	case !onWindows && windows.MatchString(path):
 		return bad("it is a Windows path")
-	case strings.Contains(path, "$("), strings.Contains(path, "`"), unfilled.MatchString(path):
+	case strings.Contains(path, "$("), strings.Contains(path, "`"), placeholder.MatchString(path):
 		return bad("it contains a command or placeholder that is not expanded here: replace that with its value")
 	case strings.Contains(path, " #"):
 		return bad("it is followed by a comment")
-	case named.MatchString(path):
+	case settingPrefix.MatchString(path):
 		return bad("it begins with the name of a setting: specify only the path")
 	case strings.HasSuffix(path, ","), strings.HasSuffix(path, ";"):
 		return bad("it ends with a comma or semicolon")
-	case strings.ContainsFunc(path, func(r rune) bool { return r > '~' && unseen(r) }):
+	case strings.ContainsFunc(path, func(r rune) bool { return r > '~' && isInvisible(r) }):
 		return bad("it contains a non-ASCII space or an invisible character")
 	case strings.ContainsFunc(path, unicode.IsControl):
 		return bad("it contains a line break or another control character")
@@ -63,9 +63,9 @@ func pathOn(system, s string) (string, error) {
 }
 
 var (
-	windows  = regexp.MustCompile(`^([A-Za-z]:[\\/]|\\\\|\.{1,2}\\)`)
-	unfilled = regexp.MustCompile(`%\w+%|^%[a-zA-Z](/|$)|\{\{.*\}\}|<[\w -]+>`) // placeholders of Windows, systemd units, templates and manuals
-	named    = regexp.MustCompile(`^(--?[\w-]+[= ]|[\w-]+= ?[/.~]|[\w-]+: )`)
+	windows       = regexp.MustCompile(`^([A-Za-z]:[\\/]|\\\\|\.{1,2}\\)`)
+	placeholder   = regexp.MustCompile(`%\w+%|^%[a-zA-Z](/|$)|\{\{.*\}\}|<[\w -]+>`) // placeholders of Windows, systemd units, templates and manuals
+	settingPrefix = regexp.MustCompile(`^(--?[\w-]+[= ]|[\w-]+= ?[/.~]|[\w-]+: )`)
 )
 
 func quoted(s string) string { return fmt.Sprintf("%.200q", Masked(s)) }

@@ -17,25 +17,25 @@ func PEM(raw []byte) []byte {
 	if err != nil {
 		return raw // not text, so not PEM
 	}
-	text = bytes.ReplaceAll(text, []byte(mark), nil)
+	text = bytes.ReplaceAll(text, []byte(bom), nil)
 	text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte(`\r`), nil), []byte(`\n`), []byte("\n"))
 	text = bytes.ReplaceAll(text, []byte("----------BEGIN "), []byte("-----\n-----BEGIN "))
 	var b bytes.Buffer
 	for line := range bytes.Lines(text) {
-		b.Write(bytes.TrimFunc(line, func(r rune) bool { return unseen(r) || strings.ContainsRune(`"'>,`, r) }))
+		b.Write(bytes.TrimFunc(line, func(r rune) bool { return isInvisible(r) || strings.ContainsRune(`"'>,`, r) }))
 		b.WriteByte('\n')
 	}
 	return b.Bytes()
 }
 
-// begins matches a line that starts a certificate, even a damaged one. It ignores comments.
-var begins = regexp.MustCompile(`(?m)^[^#\n]*BEGIN (?:X509 |TRUSTED )?CERTIFICATE(?:[^ \w]|$)`)
+// certStart matches a line that starts a certificate, even a damaged one. It ignores comments.
+var certStart = regexp.MustCompile(`(?m)^[^#\n]*BEGIN (?:X509 |TRUSTED )?CERTIFICATE(?:[^ \w]|$)`)
 
 // AddAuthorities adds all certificates of a PEM file to pool, and fails if any is damaged. Otherwise the
 // damage would go unnoticed until a certificate signed by that CA is rejected.
 func AddAuthorities(pool *x509.CertPool, raw []byte) error {
 	rest := PEM(raw)
-	wanted := len(begins.FindAll(rest, -1))
+	wanted := len(certStart.FindAll(rest, -1))
 	if wanted == 0 {
 		return errors.New("it contains no certificate in PEM format, which begins with -----BEGIN CERTIFICATE-----")
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	lookEvery       = 100 * time.Millisecond
+	checkInterval   = 100 * time.Millisecond
 	maxWatchedBytes = 64 << 20 // larger than the limit of any reader
 )
 
@@ -25,10 +25,10 @@ type Renewed[T any] struct {
 	failed func(error)
 	value  atomic.Pointer[T]
 
-	mu     sync.Mutex // held while the files are checked
-	looked time.Time
-	digest string // digest of the files just before the last read; empty if that read failed
-	broken error  // error of the last read
+	mu        sync.Mutex // held while the files are checked
+	checkedAt time.Time
+	digest    string // digest of the files just before the last read; empty if that read failed
+	lastErr   error  // error of the last read
 }
 
 // Renew calls read immediately and returns its error, if any. Afterwards, read is called whenever one of the
@@ -46,7 +46,7 @@ func RenewDespite[T any](tolerated error, read func() (T, error), failed func(er
 		if !errors.Is(err, tolerated) {
 			return nil, err
 		}
-		r.broken = err
+		r.lastErr = err
 		failed(err)
 	}
 	r.value.Store(&value)
@@ -57,8 +57,8 @@ func RenewDespite[T any](tolerated error, read func() (T, error), failed func(er
 func (r *Renewed[T]) Get() T {
 	if r.mu.TryLock() { // otherwise another goroutine is already checking
 		defer r.mu.Unlock()
-		if time.Since(r.looked) >= lookEvery {
-			r.lookLocked()
+		if time.Since(r.checkedAt) >= checkInterval {
+			r.checkLocked()
 		}
 	}
 	return *r.value.Load()
@@ -68,7 +68,7 @@ func (r *Renewed[T]) Get() T {
 func (r *Renewed[T]) Fresh() T {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lookLocked()
+	r.checkLocked()
 	return *r.value.Load()
 }
 
@@ -76,24 +76,24 @@ func (r *Renewed[T]) Fresh() T {
 func (r *Renewed[T]) Trouble() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lookLocked()
-	return r.broken
+	r.checkLocked()
+	return r.lastErr
 }
 
-func (r *Renewed[T]) lookLocked() {
-	r.looked = time.Now()
+func (r *Renewed[T]) checkLocked() {
+	r.checkedAt = time.Now()
 	digest := digestOf(r.files)
 	if digest == r.digest {
 		return
 	}
 	value, err := r.read()
 	if err == nil {
-		r.digest, r.broken = digest, nil
+		r.digest, r.lastErr = digest, nil
 		r.value.Store(&value)
 		return
 	}
-	if r.digest = ""; r.broken == nil || r.broken.Error() != err.Error() {
-		r.broken = err
+	if r.digest = ""; r.lastErr == nil || r.lastErr.Error() != err.Error() {
+		r.lastErr = err
 		r.failed(err)
 	}
 }

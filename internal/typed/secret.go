@@ -36,8 +36,8 @@ func ReadSecret(name string, limit int64) ([]byte, error) {
 // Exposed returns the ErrExposed with which ReadSecret would reject the file, or nil. It does not open
 // the file, which may be a pipe.
 func Exposed(name string) error {
-	meant, _ := Path(name) // empty if name is not a valid path
-	for _, path := range []string{name, meant} {
+	normalized, _ := Path(name) // empty if name is not a valid path
+	for _, path := range []string{name, normalized} {
 		if info, err := os.Stat(path); err == nil {
 			return exposed(path, info)
 		}

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-const mark = "\ufeff" // the byte-order mark in UTF-8
+const bom = "\ufeff" // the byte-order mark in UTF-8
 
 // ReadFile reads a file of at most limit bytes and normalizes it with Text. The name may be in any form that
 // Path accepts, but a file with the literal name takes precedence.
@@ -28,12 +28,12 @@ func ReadFile(name string, limit int64) ([]byte, error) {
 func open(name string) (*os.File, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		meant, unclear := Path(name)
-		if unclear != nil {
-			return nil, unclear
+		normalized, pathErr := Path(name)
+		if pathErr != nil {
+			return nil, pathErr
 		}
-		if meant != name {
-			f, err = os.Open(meant)
+		if normalized != name {
+			f, err = os.Open(normalized)
 		}
 	}
 	var failed *fs.PathError
@@ -65,7 +65,7 @@ func textOf(f io.Reader, name string, limit int64) ([]byte, error) {
 // Windows or classic Mac line endings, and have a byte-order mark at the start of any line, as concatenated
 // files do. Bytes from a legacy code page are kept, because they may be in a comment.
 func Text(raw []byte) ([]byte, error) {
-	text, err := decoded(raw)
+	text, err := decodeText(raw)
 	if err != nil {
 		return nil, err
 	}
@@ -73,11 +73,11 @@ func Text(raw []byte) ([]byte, error) {
 		text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
 	}
-	text = bytes.TrimPrefix(text, []byte(mark))
-	return bytes.ReplaceAll(text, []byte("\n"+mark), []byte("\n")), nil
+	text = bytes.TrimPrefix(text, []byte(bom))
+	return bytes.ReplaceAll(text, []byte("\n"+bom), []byte("\n")), nil
 }
 
-func decoded(raw []byte) ([]byte, error) {
+func decodeText(raw []byte) ([]byte, error) {
 	starts := func(b ...byte) bool { return bytes.HasPrefix(raw, b) }
 	switch {
 	case starts(0xff, 0xfe, 0, 0), starts(0, 0, 0xfe, 0xff):

@@ -30,15 +30,15 @@ func TestText(t *testing.T) {
 	const want = "a: Zürich\n# 漢字 🙂\nb: 2\n"
 	for name, raw := range map[string][]byte{
 		"as it is":            []byte(want),
-		"byte-order mark":     []byte(mark + want),
+		"byte-order mark":     []byte(bom + want),
 		"Windows":             []byte(strings.ReplaceAll(want, "\n", "\r\n")),
 		"old Mac":             []byte(strings.ReplaceAll(want, "\n", "\r")),
-		"joined files":        []byte(mark + strings.ReplaceAll(want, "\nb", "\n"+mark+"b")),
-		"UTF-16LE":            utf16Of(mark+strings.ReplaceAll(want, "\n", "\r\n"), binary.LittleEndian),
-		"UTF-16BE":            utf16Of(mark+want, binary.BigEndian),
+		"joined files":        []byte(bom + strings.ReplaceAll(want, "\nb", "\n"+bom+"b")),
+		"UTF-16LE":            utf16Of(bom+strings.ReplaceAll(want, "\n", "\r\n"), binary.LittleEndian),
+		"UTF-16BE":            utf16Of(bom+want, binary.BigEndian),
 		"UTF-16LE, no mark":   utf16Of(want, binary.LittleEndian),
 		"UTF-16BE, no mark":   utf16Of(want, binary.BigEndian),
-		"UTF-8 of PowerShell": []byte(mark + strings.ReplaceAll(want, "\n", "\r\n")),
+		"UTF-8 of PowerShell": []byte(bom + strings.ReplaceAll(want, "\n", "\r\n")),
 	} {
 		if got, err := Text(raw); err != nil || string(got) != want {
 			t.Errorf("%s: %q, %v", name, got, err)
@@ -85,7 +85,7 @@ func TestReadFile(t *testing.T) {
 
 func TestValue(t *testing.T) {
 	for text, want := range map[string]string{
-		"": "", "x": "x", " x\t": "x", "x\r\n": "x", mark + "x": "x", "\u00a0x\u200b": "x", `"x"`: "x", "'x'": "x", "`x`": "x", "“x”": "x", "„x“": "x", "„x”": "x",
+		"": "", "x": "x", " x\t": "x", "x\r\n": "x", bom + "x": "x", "\u00a0x\u200b": "x", `"x"`: "x", "'x'": "x", "`x`": "x", "“x”": "x", "„x“": "x", "„x”": "x",
 		"«x»": "x", "‘x’": "x", "\"x\"\r": "x", `"'x'"`: "x", `" x "`: "x", `""`: "", `"`: `"`, `"x`: `"x`, `it's`: `it's`, `"a","b"`: `"a","b"`, `a "b"`: `a "b"`, "a b": "a b",
 	} {
 		if got := Value(text); got != want {
@@ -243,13 +243,13 @@ func TestAuthorities(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, raw := range map[string]string{
-		"a mark between":            a + mark + b,
+		"a mark between":            a + bom + b,
 		"no line end between":       strings.TrimSpace(a) + b,
-		"a mark and no line end":    strings.TrimSpace(a) + mark + b,
-		"Windows":                   mark + strings.ReplaceAll(a+b, "\n", "\r\n"),
+		"a mark and no line end":    strings.TrimSpace(a) + bom + b,
+		"Windows":                   bom + strings.ReplaceAll(a+b, "\n", "\r\n"),
 		"indented":                  "  " + strings.ReplaceAll(a+b, "\n", "\n  "),
 		"a comment in Windows-1252": "Z\xfcrich\n" + a + b,
-		"UTF-16":                    string(utf16Of(mark+a+b, binary.LittleEndian)),
+		"UTF-16":                    string(utf16Of(bom+a+b, binary.LittleEndian)),
 		"one line with escapes":     strings.ReplaceAll(strings.ReplaceAll(a, "\n", `\n`)+b, "\r", `\r`),
 		"one in quotes":             a + `"` + b + `"`,
 		"one of a mail":             a + "> " + strings.ReplaceAll(b, "\n", "\n> "),
@@ -272,7 +272,7 @@ func TestAuthorities(t *testing.T) {
 }
 
 func FuzzText(f *testing.F) {
-	f.Add([]byte(mark+"a\r\nb"), "1,5 s")
+	f.Add([]byte(bom+"a\r\nb"), "1,5 s")
 	f.Add(utf16Of("a", binary.LittleEndian), "~/x")
 	f.Fuzz(func(t *testing.T, raw []byte, value string) {
 		if text, err := Text(raw); err == nil && bytes.ContainsAny(text, "\r\x00") {

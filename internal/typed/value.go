@@ -16,19 +16,19 @@ const (
 	singleQuotes = "'‘’‚`"
 )
 
-// unseen reports whether r is invisible: whitespace or a Unicode format character.
-func unseen(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
+// isInvisible reports whether r is invisible: whitespace or a Unicode format character.
+func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
 // Value strips surrounding whitespace, invisible characters (such as a byte-order mark) and quotes from s.
 func Value(s string) string {
 	for {
-		s = strings.TrimFunc(s, unseen)
+		s = strings.TrimFunc(s, isInvisible)
 		first, before := utf8.DecodeRuneInString(s)
-		last, behind := utf8.DecodeLastRuneInString(s)
-		if before+behind > len(s) {
+		last, after := utf8.DecodeLastRuneInString(s)
+		if before+after > len(s) {
 			return s
 		}
-		inner := s[before : len(s)-behind]
+		inner := s[before : len(s)-after]
 		quoted := func(by string) bool {
 			return strings.ContainsRune(by, first) && strings.ContainsRune(by, last) && !strings.ContainsAny(inner, by)
 		}

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// isolated is the environment variable that marks the test process running in its own namespaces.
+	// isolatedEnv is the environment variable that marks the test process running in its own namespaces.
 	// Its value is the path of the assent binary.
-	isolated = "DEPLOYTEST_ISOLATED"
+	isolatedEnv = "DEPLOYTEST_ISOLATED"
 	// Gateway is the address at which hosts reach the test process and its DNS server.
 	Gateway = "10.231.0.1"
 )
@@ -38,7 +38,7 @@ type Network struct {
 // process exits, the kernel removes all of its processes, mounts and addresses.
 func OnNetwork(t *testing.T, body func(*Network)) {
 	t.Helper()
-	binary := os.Getenv(isolated)
+	binary := os.Getenv(isolatedEnv)
 	if binary == "" {
 		isolate(t)
 		return
@@ -73,7 +73,7 @@ func isolate(t *testing.T) {
 			"or with uidmap installed where users may make namespaces\n%v: %s", err, out)
 	}
 	again := unshare(os.Args[0], "-test.run=^"+regexp.QuoteMeta(t.Name())+"$", "-test.v")
-	again.Env = append(again.Env, isolated+"="+Binary(t))
+	again.Env = append(again.Env, isolatedEnv+"="+Binary(t))
 	again.Stdout, again.Stderr = t.Output(), t.Output()
 	if err := again.Run(); err != nil {
 		t.Fatal("in the namespaces:", err)
@@ -93,7 +93,7 @@ func (n *Network) ip(format string, args ...any) {
 // Await calls try until it succeeds. After two minutes it fails the test with the last error.
 func (n *Network) Await(what string, try func() error) {
 	n.t.Helper()
-	limit := time.Now().Add(patience)
+	limit := time.Now().Add(waitTimeout)
 	for err := try(); err != nil; err = try() {
 		if time.Now().After(limit) {
 			n.t.Fatalf("waiting for %s: %v", what, err)
@@ -102,7 +102,7 @@ func (n *Network) Await(what string, try func() error) {
 	}
 }
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 // Host is an address and a host name. Its processes share them, like the containers of a pod.
 type Host struct {

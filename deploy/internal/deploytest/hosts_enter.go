@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// entering is the environment variable that passes a JSON-encoded entry to a copy of the test binary,
+// enterEnv is the environment variable that passes a JSON-encoded entry to a copy of the test binary,
 // which then turns itself into the container. This is necessary because Go cannot run code between fork
 // and exec.
-const entering = "DEPLOYTEST_ENTER"
+const enterEnv = "DEPLOYTEST_ENTER"
 
 type entry struct {
 	Container
@@ -24,7 +24,7 @@ type entry struct {
 }
 
 func init() {
-	if spec := os.Getenv(entering); spec != "" {
+	if spec := os.Getenv(enterEnv); spec != "" {
 		panic(enter(spec))
 	}
 }
@@ -72,7 +72,7 @@ func (e *entry) mountAll() error {
 		mounts = append(mounts, Mount{file, "/etc/" + name, true})
 	}
 	for _, m := range mounts {
-		if err := m.under(e.Root); err != nil {
+		if err := m.mountUnder(e.Root); err != nil {
 			return fmt.Errorf("mount %s: %w", m.Target, err)
 		}
 	}
@@ -82,7 +82,7 @@ func (e *entry) mountAll() error {
 	return makeReadOnly(e.Root)
 }
 
-func (m Mount) under(root string) error {
+func (m Mount) mountUnder(root string) error {
 	target := filepath.Join(root, m.Target)
 	if m.Source == "" {
 		return errors.Join(os.MkdirAll(target, 0o755), syscall.Mount("tmpfs", target, "tmpfs", 0, ""))

@@ -94,7 +94,7 @@ func (h *Host) start(c Container) *Process {
 	check(err)
 	defer log.Close()
 	cmd := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+h.link, self)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append([]string{entering + "=" + string(spec)}, c.Env...), log, log
+	cmd.Env, cmd.Stdout, cmd.Stderr = append([]string{enterEnv + "=" + string(spec)}, c.Env...), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC}
 	check(cmd.Start())
 	p := &Process{t: t, cmd: cmd, log: log.Name(), ended: make(chan struct{})}
@@ -123,8 +123,8 @@ func (p *Process) Wait() error {
 	select {
 	case <-p.ended:
 		return p.err
-	case <-time.After(patience):
-		return fmt.Errorf("it still runs after %v", patience)
+	case <-time.After(waitTimeout):
+		return fmt.Errorf("it still runs after %v", waitTimeout)
 	}
 }
 

@@ -166,7 +166,7 @@ func (t *table) addIdentity(id identity) error {
 		}
 		t.tokens[digest(sum)] = &access.Identity{Name: id.Name, By: "token", Roles: roles}
 	}
-	who := &access.Identity{Name: id.Name, By: "certificate", Roles: roles}
+	caller := &access.Identity{Name: id.Name, By: "certificate", Roles: roles}
 	for _, name := range id.Certificates {
 		if name == "" || strings.ContainsAny(name, "* ") {
 			return fmt.Errorf("certificate %.80q: write one DNS or URI name (SAN) in full", name)
@@ -177,7 +177,7 @@ func (t *table) addIdentity(id identity) error {
 		if other := t.certificates[name]; other != nil {
 			return fmt.Errorf("certificate %.80q is already listed for %q: list it once", name, other.Name)
 		}
-		t.certificates[name] = who
+		t.certificates[name] = caller
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ type issuer struct {
 	Rules     []rule `yaml:"rules"`
 
 	line int
-	keys *keys
+	keys *keyCache
 }
 
 // UnmarshalYAML records the line number for error messages.
@@ -49,7 +49,7 @@ func (i *issuer) UnmarshalYAML(node *yaml.Node) error {
 
 func (t *table) addIssuer(i *issuer) error {
 	switch {
-	case !protected(i.URL):
+	case !isSecureURL(i.URL):
 		return errors.New("set issuer to its https:// URL; http:// is for loopback only")
 	case i.Name != "" && !validName.MatchString(i.Name):
 		return errors.New("its name is not valid: " + nameHint)
@@ -74,16 +74,16 @@ func (t *table) addRule(from *issuer, r *rule) (err error) {
 	if r.Claim == "" || r.Value == "" || len(r.Roles) == 0 {
 		return errors.New("specify claim, value and roles")
 	}
-	if flaw := r.flaw(from); flaw != "" && len(t.warnings) < maxWarnings {
-		t.warnings = append(t.warnings, fmt.Sprintf("line %d: %s", r.line, flaw))
+	if warning := r.mismatchWarning(from); warning != "" && len(t.warnings) < maxWarnings {
+		t.warnings = append(t.warnings, fmt.Sprintf("line %d: %s", r.line, warning))
 	}
 	r.granted, err = access.Parse(r.Roles...)
 	return err
 }
 
-// protected reports whether responses from address are safe from tampering in transit: it must use HTTPS,
+// isSecureURL reports whether responses from address are safe from tampering in transit: it must use HTTPS,
 // or HTTP over loopback.
-func protected(address string) bool {
+func isSecureURL(address string) bool {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.User != nil || strings.Contains(address, "#") {
 		return false
@@ -104,7 +104,7 @@ func (t *table) connect(file string, before *table, log *slog.Logger) error {
 			i.keys = old.keys
 			continue
 		}
-		i.keys = &keys{issuer: i.URL, ca: i.CA, tokenFile: i.TokenFile, log: log}
+		i.keys = &keyCache{issuer: i.URL, ca: i.CA, tokenFile: i.TokenFile, log: log}
 		_, caErr := i.keys.client()
 		_, tokenErr := i.keys.token()
 		if err := cmp.Or(caErr, tokenErr); err != nil {
@@ -115,35 +115,35 @@ func (t *table) connect(file string, before *table, log *slog.Logger) error {
 }
 
 const (
-	keysFor        = 5 * time.Minute // maximum age of cached keys; bounds how late a withdrawn key is noticed
-	keysAtLeastFor = 2 * time.Second // minimum interval between fetches, however many invalid JWTs arrive
-	fetchTimeout   = 3 * time.Second
-	maxTokenBytes  = 64 << 10
+	keysMaxAge       = 5 * time.Minute // maximum age of cached keys; bounds how late a withdrawn key is noticed
+	minFetchInterval = 2 * time.Second // minimum interval between fetches, however many invalid JWTs arrive
+	fetchTimeout     = 3 * time.Second
+	maxTokenBytes    = 64 << 10
 
 	kubernetesKeysPath = "/openid/v1/jwks"
 )
 
-// keys caches an issuer's public keys. oidc.RemoteKeySet is unsuitable: it contacts the issuer for every bad
+// keyCache caches an issuer's public keys. oidc.RemoteKeySet is unsuitable: it contacts the issuer for every bad
 // signature, and otherwise trusts a withdrawn key indefinitely.
-type keys struct {
+type keyCache struct {
 	issuer, ca, tokenFile string
 	log                   *slog.Logger
 
-	mu       sync.Mutex
-	set      *oidc.StaticKeySet
-	asked    time.Time
-	fetching chan struct{} // closed when the fetch in flight ends; nil if there is none
+	mu        sync.Mutex
+	set       *oidc.StaticKeySet
+	lastFetch time.Time
+	fetching  chan struct{} // closed when the fetch in flight ends; nil if there is none
 }
 
 // get returns the keys, and fetches them first unless the last attempt was within maxAge. The previous keys
 // stay in use while the issuer is unreachable. It returns nil if no fetch has ever succeeded.
-func (k *keys) get(ctx context.Context, now time.Time, maxAge time.Duration) *oidc.StaticKeySet {
+func (k *keyCache) get(ctx context.Context, now time.Time, maxAge time.Duration) *oidc.StaticKeySet {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.set == nil {
-		maxAge = keysAtLeastFor
+		maxAge = minFetchInterval
 	}
-	if now.Sub(k.asked) < maxAge {
+	if now.Sub(k.lastFetch) < maxAge {
 		return k.set
 	}
 	if done := k.fetching; done != nil {
@@ -162,11 +162,11 @@ func (k *keys) get(ctx context.Context, now time.Time, maxAge time.Duration) *oi
 		k.log.Warn("the keys of an issuer cannot be fetched", "issuer", k.issuer, "error", fmt.Sprintf("%.500v", err))
 	}
 	close(k.fetching)
-	k.asked, k.fetching = now, nil
+	k.lastFetch, k.fetching = now, nil
 	return k.set
 }
 
-func (k *keys) client() (*http.Client, error) {
+func (k *keyCache) client() (*http.Client, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if k.ca != "" {
 		bundle, err := typed.ReadFile(k.ca, maxFileBytes)
@@ -185,7 +185,7 @@ func (k *keys) client() (*http.Client, error) {
 }
 
 // token reads the token file for every fetch, because Kubernetes rotates it. It returns "" if there is none.
-func (k *keys) token() (string, error) {
+func (k *keyCache) token() (string, error) {
 	if k.tokenFile == "" {
 		return "", nil
 	}
@@ -225,7 +225,7 @@ func origin(u *url.URL) string {
 	return u.Scheme + "://" + host
 }
 
-func (k *keys) fetch(ctx context.Context) (*oidc.StaticKeySet, error) {
+func (k *keyCache) fetch(ctx context.Context) (*oidc.StaticKeySet, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	client, err := k.client()
@@ -243,7 +243,7 @@ func (k *keys) fetch(ctx context.Context) (*oidc.StaticKeySet, error) {
 	if provider.IssuerURL != k.issuer {
 		return nil, fmt.Errorf("it identifies itself as %q", provider.IssuerURL)
 	}
-	if !protected(provider.JWKSURL) {
+	if !isSecureURL(provider.JWKSURL) {
 		return nil, fmt.Errorf("its jwks_uri %q is not an https:// URL", provider.JWKSURL)
 	}
 	var published struct{ Keys []json.RawMessage }
@@ -269,22 +269,22 @@ func getJSON(ctx context.Context, client *http.Client, address, token string, in
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token) // safe because the client does not follow redirects
 	}
-	answer, err := client.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	switch denied := answer.StatusCode == http.StatusUnauthorized || answer.StatusCode == http.StatusForbidden; {
+	defer resp.Body.Close()
+	switch denied := resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden; {
 	case denied && token == "":
 		return fmt.Errorf("%s returned %s to a request without a token: Kubernetes requires one, so set the issuer's token-file "+
-			"to that of a service account (it is sent only to the issuer's own host)", address, answer.Status)
+			"to that of a service account (it is sent only to the issuer's own host)", address, resp.Status)
 	case denied:
 		return fmt.Errorf("%s returned %s for the issuer's token-file: check that the token is current and meant for this server; "+
-			"in Kubernetes, it needs the ClusterRole system:service-account-issuer-discovery", address, answer.Status)
-	case answer.StatusCode != http.StatusOK:
-		return fmt.Errorf("%s returned %s", address, answer.Status)
+			"in Kubernetes, it needs the ClusterRole system:service-account-issuer-discovery", address, resp.Status)
+	case resp.StatusCode != http.StatusOK:
+		return fmt.Errorf("%s returned %s", address, resp.Status)
 	}
-	if err := json.NewDecoder(io.LimitReader(answer.Body, maxFileBytes)).Decode(into); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxFileBytes)).Decode(into); err != nil {
 		return fmt.Errorf("%s: %w", address, err)
 	}
 	return nil

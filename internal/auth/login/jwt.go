@@ -20,17 +20,17 @@ import (
 
 const (
 	maxVerified = 4096        // size of the cache of verified JWTs
-	verifiedFor = time.Minute // maximum time that a JWT stays cached
+	verifiedTTL = time.Minute // maximum time that a JWT stays cached
 )
 
 type verified struct {
-	who   *access.Identity
-	until time.Time
+	caller *access.Identity
+	until  time.Time
 }
 
 func (t *table) jwt(ctx context.Context, token string, sum digest, now time.Time) (*access.Identity, error) {
 	if v, ok := t.verified.Get(sum); ok && now.Before(v.until) {
-		return v.who, nil
+		return v.caller, nil
 	}
 	from := t.issuers[claimedIssuer(token)]
 	if from == nil {
@@ -44,12 +44,12 @@ func (t *table) jwt(ctx context.Context, token string, sum digest, now time.Time
 	if err := valid.Claims(&claims); err != nil {
 		return nil, reason.New(reason.Unauthenticated, "get a new one", "the claims of the JWT cannot be read")
 	}
-	who, err := from.identify(claims)
+	caller, err := from.identify(claims)
 	if err != nil {
 		return nil, err
 	}
-	t.verified.Add(sum, verified{who, now.Add(min(verifiedFor, valid.Expiry.Sub(now)))})
-	return who, nil
+	t.verified.Add(sum, verified{caller, now.Add(min(verifiedTTL, valid.Expiry.Sub(now)))})
+	return caller, nil
 }
 
 // exactClaims keeps numbers as json.Number.
@@ -79,7 +79,7 @@ var algorithms = []string{oidc.RS256, oidc.RS384, oidc.RS512, oidc.PS256, oidc.P
 // verify validates a JWT. It does not return the library's errors, because they quote the token.
 func (i *issuer) verify(ctx context.Context, token string, now time.Time) (*oidc.IDToken, error) {
 	config := &oidc.Config{ClientID: i.Audience, SupportedSigningAlgs: algorithms, Now: func() time.Time { return now }}
-	for _, maxAge := range []time.Duration{keysFor, keysAtLeastFor} { // the second attempt picks up a new key
+	for _, maxAge := range []time.Duration{keysMaxAge, minFetchInterval} { // the second attempt picks up a new key
 		keys := i.keys.get(ctx, now, maxAge)
 		if keys == nil {
 			return nil, reason.New(reason.NotReady, "retry; see the coordinator's log for the cause", "the keys of the JWT's issuer cannot be fetched")
@@ -99,17 +99,17 @@ func (i *issuer) verify(ctx context.Context, token string, now time.Time) (*oidc
 // could own the transactions of an identity with the same name in the file or at another issuer.
 func (i *issuer) identify(claims map[string]any) (*access.Identity, error) {
 	name, _ := claim(claims, i.NameClaim).(string)
-	who := &access.Identity{Name: i.Name + "#" + name, By: "jwt"}
-	if name == "" || len(who.Name) > wire.MaxCallerBytes || strings.ContainsFunc(name, unicode.IsControl) {
+	caller := &access.Identity{Name: i.Name + "#" + name, By: "jwt"}
+	if name == "" || len(caller.Name) > wire.MaxCallerBytes || strings.ContainsFunc(name, unicode.IsControl) {
 		return nil, reason.New(reason.Unauthenticated, "set name-claim in the identities file to a claim that holds a short string", "the JWT has no usable name in its claim %q", i.NameClaim)
 	}
-	if checked, told := claims["email_verified"]; i.NameClaim == "email" && told && !matches(checked, "true") {
+	if emailVerified, present := claims["email_verified"]; i.NameClaim == "email" && present && !matches(emailVerified, "true") {
 		return nil, reason.New(reason.Unauthenticated, "confirm it at the issuer", "the email address in the JWT is not verified")
 	}
 	for _, r := range i.Rules {
 		if r.matches(claims) {
-			who.Roles = append(who.Roles, r.granted...)
+			caller.Roles = append(caller.Roles, r.granted...)
 		}
 	}
-	return who, nil
+	return caller, nil
 }

@@ -30,9 +30,9 @@ func TestClaims(t *testing.T) {
 		access.Operate: {"groups": []string{"dev", "ops"}},
 		access.Submit:  {"kubernetes.io": claims{"namespace": "shop"}, "aud": []string{"other", "assent"}},
 	} {
-		who := b.expect("valid", sso.Sign(c), "sso#shop")
-		if who.Has(access.Operate) != (want == access.Operate) || who.Has(access.Submit) != (want == access.Submit) {
-			t.Errorf("%v has %v", c, who.Roles)
+		caller := b.expect("valid", sso.Sign(c), "sso#shop")
+		if caller.Has(access.Operate) != (want == access.Operate) || caller.Has(access.Submit) != (want == access.Submit) {
+			t.Errorf("%v has %v", c, caller.Roles)
 		}
 	}
 	b, sso = withIssuer(t, "email")
@@ -73,7 +73,7 @@ func TestRememberedJWTs(t *testing.T) {
 	b.expect("expired since", short, refused)
 	sso.Down.Store(true)
 	check(t, os.WriteFile(b.file, bytes.Replace(b.text, []byte("[operate]"), []byte("[read]"), 1), 0))
-	b.passed += rereadAfter
+	b.passed += reloadInterval
 	if b.expect("other rules", long, "sso#shop").Has(access.Operate) {
 		t.Error("it keeps a role that the file has taken away")
 	}
@@ -85,11 +85,11 @@ func TestIssuerFailsAndRotates(t *testing.T) {
 	sso.Down.Store(true)
 	b.expect("never reached", first, string(reason.NotReady))
 	sso.Down.Store(false)
-	b.passed += keysAtLeastFor
+	b.passed += minFetchInterval
 	b.expect("reached", first, "sso#shop")
 
 	sso.Rotate()
-	b.passed += keysAtLeastFor
+	b.passed += minFetchInterval
 	second := sso.Sign(nil)
 	var callers sync.WaitGroup
 	for range 8 {
@@ -102,11 +102,11 @@ func TestIssuerFailsAndRotates(t *testing.T) {
 	callers.Wait()
 
 	sso.Down.Store(true)
-	b.passed += keysFor
+	b.passed += keysMaxAge
 	b.expect("down again", second, "sso#shop")
 	sso.Down.Store(false)
 	sso.Rotate()
-	b.passed += keysFor
+	b.passed += keysMaxAge
 	b.expect("withdrawn key", second, refused)
 }
 
@@ -181,10 +181,10 @@ func TestIssuerThatRequiresAToken(t *testing.T) {
 	b.expect("with it", sso.Sign(nil), "sso#shop")
 	sso.Token.Store(new("secret-2"))
 	sso.Rotate()
-	b.passed += keysAtLeastFor
+	b.passed += minFetchInterval
 	b.expect("expired token", sso.Sign(nil), refused)
 	check(t, os.WriteFile(file, []byte("secret-2"), 0))
-	b.passed += keysAtLeastFor
+	b.passed += minFetchInterval
 	b.expect("rotated token", sso.Sign(nil), "sso#shop")
 	if logged := b.logged.String(); !strings.Contains(logged, "service-account-issuer-discovery") || strings.Contains(logged, "secret-") {
 		t.Errorf("logged: %s", logged)

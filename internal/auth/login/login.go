@@ -27,8 +27,8 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 )
 
-// rereadAfter is the maximum age of the cached file, and so how long a removed credential keeps working.
-const rereadAfter = time.Second
+// reloadInterval is the maximum age of the cached file, and so how long a removed credential keeps working.
+const reloadInterval = time.Second
 
 // Identities is an identities file that is reloaded when it changes.
 type Identities struct {
@@ -39,11 +39,11 @@ type Identities struct {
 	table  atomic.Pointer[table]
 	readAt atomic.Pointer[time.Time]
 	misses *rate.Limiter // limits the immediate reloads that unknown credentials trigger
-	own    sync.Map      // digest -> *access.Identity, for tokens created by Issue
+	issued sync.Map      // digest -> *access.Identity, for tokens created by Issue
 
 	mu      sync.Mutex // held while the file is read
 	text    []byte     // the text from which table was built
-	trouble error      // the last logged error about the file
+	lastErr error      // the last logged error about the file
 }
 
 // Open reads the identities file. If the file later becomes unusable, the error is logged and the last valid
@@ -89,9 +89,9 @@ func (ids *Identities) current(maxAge time.Duration) *table {
 	defer ids.mu.Unlock()
 	if now.Sub(*ids.readAt.Load()) >= maxAge {
 		if err := ids.read(); err == nil {
-			ids.trouble = nil
-		} else if ids.trouble == nil || err.Error() != ids.trouble.Error() {
-			ids.trouble = err
+			ids.lastErr = nil
+		} else if ids.lastErr == nil || err.Error() != ids.lastErr.Error() {
+			ids.lastErr = err
 			ids.log.Error("the identities file cannot be used: its last valid contents remain in effect", "error", err)
 		}
 		ids.readAt.Store(new(now))
@@ -104,34 +104,34 @@ func (ids *Identities) Trouble() error {
 	ids.current(0)
 	ids.mu.Lock()
 	defer ids.mu.Unlock()
-	return ids.trouble
+	return ids.lastErr
 }
 
 // find looks up an identity. After a miss it reloads the file and retries, so that a new credential works
 // immediately.
 func (ids *Identities) find(in func(*table) (*access.Identity, error)) (*access.Identity, error) {
-	t := ids.current(rereadAfter)
-	who, err := in(t)
+	t := ids.current(reloadInterval)
+	caller, err := in(t)
 	if err != nil && ids.misses.Allow() {
 		if newer := ids.current(0); newer != t {
 			return in(newer)
 		}
 	}
-	return who, err
+	return caller, err
 }
 
 // Token returns the identity of a bearer token or JWT.
 func (ids *Identities) Token(ctx context.Context, token string) (*access.Identity, error) {
 	sum := sha256.Sum256([]byte(token)) // lookup timing can leak only the hash, not the token
 	return ids.find(func(t *table) (*access.Identity, error) {
-		if who := t.tokens[sum]; who != nil {
-			return who, nil
+		if caller := t.tokens[sum]; caller != nil {
+			return caller, nil
 		}
 		if strings.Count(token, ".") == 2 {
 			return t.jwt(ctx, token, sum, ids.now())
 		}
-		if who, ok := ids.own.Load(sum); ok {
-			return who.(*access.Identity), nil
+		if caller, ok := ids.issued.Load(sum); ok {
+			return caller.(*access.Identity), nil
 		}
 		return nil, reason.New(reason.Unauthenticated, "create one with assent token new, and give every node the same identities file", "the token is invalid or has been revoked")
 	})
@@ -140,13 +140,13 @@ func (ids *Identities) Token(ctx context.Context, token string) (*access.Identit
 // Issue creates a token for a component of this process. It is not valid on other nodes.
 func (ids *Identities) Issue(name string, roles access.Roles) string {
 	token, _ := NewToken()
-	ids.own.Store(sha256.Sum256([]byte(token)), &access.Identity{Name: name, By: "token", Roles: roles})
+	ids.issued.Store(sha256.Sum256([]byte(token)), &access.Identity{Name: name, By: "token", Roles: roles})
 	return token
 }
 
 // Certificate returns the identity of a client certificate. The caller must have verified its chain.
 func (ids *Identities) Certificate(leaf *x509.Certificate) (*access.Identity, error) {
-	if err := ids.outOfDate(leaf); err != nil { // a connection may outlive its certificate
+	if err := ids.checkValidity(leaf); err != nil { // a connection may outlive its certificate
 		return nil, err
 	}
 	var names []string
@@ -160,33 +160,33 @@ func (ids *Identities) Certificate(leaf *x509.Certificate) (*access.Identity, er
 			names = append(names, strings.ToLower(name))
 		}
 	}
-	return ids.find(func(t *table) (who *access.Identity, err error) {
+	return ids.find(func(t *table) (caller *access.Identity, err error) {
 		for _, name := range names {
 			switch found := t.certificates[name]; {
 			case found == nil:
-			case who != nil && who != found:
-				return nil, reason.New(reason.Unauthenticated, "give each identity its own certificate", "the client certificate names two identities, %q and %q", who.Name, found.Name)
+			case caller != nil && caller != found:
+				return nil, reason.New(reason.Unauthenticated, "give each identity its own certificate", "the client certificate names two identities, %q and %q", caller.Name, found.Name)
 			default:
-				who = found
+				caller = found
 			}
 		}
-		if who == nil {
+		if caller == nil {
 			return nil, reason.New(reason.Unauthenticated, "list one of its DNS or URI names (SAN) under certificates in the identities file; the common name is ignored",
 				"no identity has the client certificate for %.200q", strings.Join(names, ", "))
 		}
-		return who, nil
+		return caller, nil
 	})
 }
 
 // Untrusted returns the error for a client certificate whose chain could not be verified.
 func (ids *Identities) Untrusted(leaf *x509.Certificate) error {
-	if err := ids.outOfDate(leaf); err != nil {
+	if err := ids.checkValidity(leaf); err != nil {
 		return err
 	}
 	return reason.New(reason.Unauthenticated, "use one signed by the CA in --client-ca", "the client certificate is not trusted")
 }
 
-func (ids *Identities) outOfDate(leaf *x509.Certificate) error {
+func (ids *Identities) checkValidity(leaf *x509.Certificate) error {
 	switch now := ids.now(); {
 	case now.After(leaf.NotAfter):
 		return reason.New(reason.Unauthenticated, "renew it, and connect again", "the client certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339))

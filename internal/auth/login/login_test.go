@@ -55,25 +55,25 @@ func open(t *testing.T, text string) *bed {
 }
 
 // outcome is a name, or the code of a refusal.
-func outcome(who *access.Identity, err error) string {
+func outcome(caller *access.Identity, err error) string {
 	if e, ok := errors.AsType[*reason.Error](err); ok {
 		return string(e.Code)
 	}
-	return who.Name
+	return caller.Name
 }
 
 const refused = string(reason.Unauthenticated)
 
 func (b *bed) expect(what, token, want string) *access.Identity {
 	b.t.Helper()
-	who, err := b.Token(b.t.Context(), token)
-	if got := outcome(who, err); got != want {
+	caller, err := b.Token(b.t.Context(), token)
+	if got := outcome(caller, err); got != want {
 		b.t.Fatalf("%s: %s (%v), want %s", what, got, err, want)
 	}
 	if err != nil && strings.Contains(err.Error()+b.logged.String(), token) {
 		b.t.Errorf("%s: the token is quoted", what)
 	}
-	return who
+	return caller
 }
 
 func TestRotation(t *testing.T) {
@@ -94,7 +94,7 @@ func TestRotation(t *testing.T) {
 		_, err := RevokeTokens(b.file, "shop", revoked.keep)
 		check(t, err)
 		b.expect("the file is not read for each request", revoked.token, "shop")
-		b.passed += rereadAfter
+		b.passed += reloadInterval
 		b.expect("revoked", revoked.token, refused)
 	}
 	info, err := os.Stat(b.file)
@@ -114,7 +114,7 @@ func TestFileThatBreaksStaysInForce(t *testing.T) {
 		func() error { return os.Remove(b.file) },
 	} {
 		check(t, damage())
-		b.passed += rereadAfter
+		b.passed += reloadInterval
 		b.expect("known", token, "shop")
 		b.expect("unknown", token+"0", refused)
 		if n := strings.Count(b.logged.String(), "level=ERROR"); n != i+1 {
@@ -242,13 +242,13 @@ func FuzzEdit(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		out, err := edit([]byte(text), "shop", adding([]string{"read"}, hashPrefix+strings.Repeat("0", 64)))
+		out, err := edit([]byte(text), "shop", addToken([]string{"read"}, hashPrefix+strings.Repeat("0", 64)))
 		if err != nil {
 			return
 		}
 		table, err := parse(out)
 		check(t, err)
-		if who := table.tokens[digest{}]; who == nil || who.Name != "shop" {
+		if caller := table.tokens[digest{}]; caller == nil || caller.Name != "shop" {
 			t.Errorf("%q became %q", text, out)
 		}
 	})

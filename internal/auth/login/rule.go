@@ -104,9 +104,9 @@ var (
 	variable   = regexp.MustCompile(`\$\{.*\}|\{\{.*\}\}`)
 )
 
-// flaw explains why the rule will not match the JWTs that it was written for, or returns "". Such a
+// mismatchWarning explains why the rule will not match the JWTs that it was written for, or returns "". Such a
 // rule grants too little rather than too much, so it is a warning and the file stays usable.
-func (r *rule) flaw(from *issuer) string {
+func (r *rule) mismatchWarning(from *issuer) string {
 	switch {
 	case r.Claim != typed.Value(r.Claim), r.Value != typed.Value(r.Value):
 		return "its claim or value has spaces, quotes or invisible characters around it: remove them"

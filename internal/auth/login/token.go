@@ -33,15 +33,15 @@ func NewToken() (token, hash string) {
 
 // Entry returns the text of an identities file with a single identity.
 func Entry(name string, roles []string, hash string) ([]byte, error) {
-	return edit(nil, name, adding(roles, hash))
+	return edit(nil, name, addToken(roles, hash))
 }
 
 // AddToken adds a token hash to an identity. It creates the identity and the file if they do not exist.
 func AddToken(file, name string, roles []string, hash string) error {
-	return rewrite(file, name, adding(roles, hash))
+	return rewrite(file, name, addToken(roles, hash))
 }
 
-func adding(roles []string, hash string) change {
+func addToken(roles []string, hash string) change {
 	return func(id *identity, exists bool) error {
 		switch {
 		case !exists && len(roles) == 0:

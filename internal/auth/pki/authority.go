@@ -35,8 +35,8 @@ const (
 )
 
 const (
-	authorityLifetime = 10 * 365 * 24 * time.Hour
-	clockSlack        = 24 * time.Hour // backdating, for machines whose clocks are behind
+	caLifetime = 10 * 365 * 24 * time.Hour
+	clockSlack = 24 * time.Hour // backdating, for machines whose clocks are behind
 )
 
 // Pair is a certificate and its key, in PEM.
@@ -57,7 +57,7 @@ func NewAuthority(name string, now time.Time) (*Authority, error) {
 	pair, err := sign(&x509.Certificate{
 		// Clients select a certificate by the subject of its CA, so each CA gets a unique subject.
 		Subject:   pkix.Name{CommonName: name, SerialNumber: rand.Text()},
-		NotBefore: now.Add(-clockSlack), NotAfter: now.Add(authorityLifetime),
+		NotBefore: now.Add(-clockSlack), NotAfter: now.Add(caLifetime),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}, nil)
 	if err != nil {

@@ -64,7 +64,7 @@ func Sign(h Header, keys []Key, s Subject, at time.Time, body []byte) {
 	h.Set(timeHeader, seconds)
 	h.Set(signatureHeader, signatures(keys, id, seconds, body))
 	if s.Action != "" {
-		h.Set(actionHeader, signatures(keys, ofHeaders+id, seconds, told(h)))
+		h.Set(actionHeader, signatures(keys, headersPrefix+id, seconds, canonicalHeaders(h)))
 	}
 }
 
@@ -79,7 +79,7 @@ func Verify(h http.Header, keys []Key, body []byte) (time.Time, error) {
 	}
 	id, seconds := first(h, idHeader), first(h, timeHeader)
 	at, err := strconv.ParseInt(seconds, 10, 64)
-	if err != nil || strings.Contains(id, ".") || !fits(first(h, signatureHeader), keys, id, seconds, body) {
+	if err != nil || strings.Contains(id, ".") || !anyMatches(first(h, signatureHeader), keys, id, seconds, body) {
 		return time.Time{}, ErrWrong
 	}
 	return time.Unix(at, 0), nil
@@ -89,7 +89,7 @@ func Verify(h http.Header, keys []Key, body []byte) (time.Time, error) {
 // headers are unmodified.
 func VerifySubject(h http.Header, keys []Key, s Subject) error {
 	id := s.id()
-	if first(h, idHeader) != id || s.Action != "" && !fits(first(h, actionHeader), keys, ofHeaders+id, first(h, timeHeader), told(h)) {
+	if first(h, idHeader) != id || s.Action != "" && !anyMatches(first(h, actionHeader), keys, headersPrefix+id, first(h, timeHeader), canonicalHeaders(h)) {
 		return ErrOtherCall
 	}
 	return nil
@@ -103,11 +103,11 @@ func first(h http.Header, name string) string {
 	return ""
 }
 
-// ofHeaders prefixes the id in a header signature, so that it cannot pass for a body signature.
-const ofHeaders = "headers:"
+// headersPrefix prefixes the id in a header signature, so that it cannot pass for a body signature.
+const headersPrefix = "headers:"
 
-// told returns the signed text for an action's headers: one line for each of actionHeaders.
-func told(h Header) []byte {
+// canonicalHeaders returns the signed text for an action's headers: one line for each of actionHeaders.
+func canonicalHeaders(h Header) []byte {
 	text := make([]byte, 0, 320)
 	for _, name := range actionHeaders {
 		text = append(append(text, strings.TrimSpace(strings.Join(h.Values(name), ","))...), '\n')
@@ -126,7 +126,7 @@ func signatures(keys []Key, id, seconds string, body []byte) string {
 	return string(list)
 }
 
-func fits(list string, keys []Key, id, seconds string, body []byte) bool {
+func anyMatches(list string, keys []Key, id, seconds string, body []byte) bool {
 	for _, k := range keys {
 		want := k.appendSignature(make([]byte, 0, 48), id, seconds, body)
 		for got := range strings.FieldsSeq(list) {

@@ -26,7 +26,7 @@ func TestDivide(t *testing.T) {
 		}
 		before, term := uint64(10), uint64(3)
 		for i, want := range c.pieces {
-			piece, rest := divide(m, pieceBytes)
+			piece, rest := splitEntries(m, chunkBytes)
 			if len(piece.Entries) != want || piece.PrevLogEntry != before || piece.PrevLogTerm != term || piece.Term != 7 ||
 				piece.LeaderCommitIndex != min(12, before+uint64(want)) || (rest == nil) != (i == len(c.pieces)-1) {
 				t.Fatalf("%s, piece %d: %d entries behind %d of term %d, committed %d; rest: %v", what, i, len(piece.Entries), piece.PrevLogEntry, piece.PrevLogTerm, piece.LeaderCommitIndex, rest != nil)
@@ -58,22 +58,22 @@ func TestPace(t *testing.T) {
 	}
 	defer func() { _ = peer.Close() }()
 	go func() { _, _ = io.Copy(io.Discard, peer) }() // until it is closed
-	p := new(pace)
-	c := &paced{Conn: raw, pace: p}
+	p := new(linkEstimate)
+	c := &pacedConn{Conn: raw, pace: p}
 	for i, step := range []struct {
 		bytes    int
 		answered bool
 		slower   int
 	}{
-		{2 * telling, false, 0}, // never heard
-		{telling / 2, true, 0},
-		{telling / 2, false, 0}, // a heartbeat
-		{2 * telling, false, 1},
-		{2 * telling, false, 1}, // gone
-		{telling / 2, true, 1},
-		{2 * telling, false, 2},
-		{pieceBytes, true, 1},
-		{pieceBytes, true, 0},
+		{2 * minSampleBytes, false, 0}, // never heard
+		{minSampleBytes / 2, true, 0},
+		{minSampleBytes / 2, false, 0}, // a heartbeat
+		{2 * minSampleBytes, false, 1},
+		{2 * minSampleBytes, false, 1}, // gone
+		{minSampleBytes / 2, true, 1},
+		{2 * minSampleBytes, false, 2},
+		{chunkBytes, true, 1},
+		{chunkBytes, true, 0},
 	} {
 		limit := time.Now()
 		if step.answered {
@@ -92,8 +92,8 @@ func TestPace(t *testing.T) {
 		if (err == nil) != step.answered {
 			t.Fatal(i, err)
 		}
-		if p.halved() != step.slower || p.piece() != pieceBytes>>step.slower || p.time(slowLink) != time.Second<<step.slower {
-			t.Fatalf("step %d: slower by %d, pieces of %d, %v a unit", i, p.halved(), p.piece(), p.time(slowLink))
+		if p.halved() != step.slower || p.chunkSize() != chunkBytes>>step.slower || p.transmitTime(assumedBandwidth) != time.Second<<step.slower {
+			t.Fatalf("step %d: slower by %d, pieces of %d, %v a unit", i, p.halved(), p.chunkSize(), p.transmitTime(assumedBandwidth))
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestZerosAhead(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			d := &disk{FS: vfs.Default, dir: dir, minFree: c.minFree, fail: func(err error) { t.Error(err) }, failure: func() error { return nil }, fsyncs: new(atomic.Uint64)}
-			d.relieving.Store(c.relieving)
+			d.reclaiming.Store(c.relieving)
 			if c.free > 0 {
 				d.FS = nearlyFull{d.FS, c.free}
 			}

@@ -21,14 +21,14 @@ func (f *diskFile) zeroAhead(n int) error {
 	}
 	info, err := f.Stat()
 	if err != nil {
-		f.disk.broken("stat", f.name, err)
+		f.disk.reportFailure("stat", f.name, err)
 		return err
 	}
 	if f.filled = info.Size(); f.filled > f.written { // a recycled file
 		return nil
 	}
 	f.filled = f.written + zerosAhead
-	if f.disk.relieving.Load() || f.disk.short(zerosAhead) {
+	if f.disk.reclaiming.Load() || f.disk.lowOnSpace(zerosAhead) {
 		return nil
 	}
 	// vfs guarantees WriteAt only for files from OpenReadWrite. TestZerosAhead checks that it works here too.

@@ -12,11 +12,11 @@ import (
 // changeTimeout limits the wait to enqueue a membership change in the Raft library.
 const changeTimeout = 2 * time.Second
 
-// hurryBy is added to a voter's initial timeout, so that hurry can shorten it.
-const hurryBy = time.Nanosecond
+// electionSlack is added to a voter's initial timeout, so that campaignNow can shorten it.
+const electionSlack = time.Nanosecond
 
-// standIfAlone starts an election immediately if this node is the only voter, since no other node could lead.
-func (g *group) standIfAlone() {
+// campaignIfAlone starts an election immediately if this node is the only voter, since no other node could lead.
+func (g *group) campaignIfAlone() {
 	members := g.Members()
 	voters := 0
 	for _, m := range members {
@@ -24,23 +24,23 @@ func (g *group) standIfAlone() {
 			voters++
 		}
 	}
-	if voters == 1 && g.votes(members) {
-		g.hurry()
+	if voters == 1 && g.isVoter(members) {
+		g.campaignNow()
 	}
 }
 
-// hurry makes a voter without a leader start an election now, by shortening its timeout: the Raft library then
+// campaignNow makes a voter without a leader start an election now, by shortening its timeout: the Raft library then
 // checks the timeout again. Forcing an election with a message would depose a node that was elected in the
 // meantime, and leave its pending appends with an unknown outcome.
-func (g *group) hurry() {
+func (g *group) campaignNow() {
 	rc := g.raft.ReloadableConfig()
-	rc.HeartbeatTimeout -= hurryBy
+	rc.HeartbeatTimeout -= electionSlack
 	if err := g.raft.ReloadConfig(rc); err != nil {
 		g.log.cfg.Logger.Error("failed to start an election", "shard", g.shard, "error", err)
 	}
 }
 
-func (g *group) votes(members []Replica) bool {
+func (g *group) isVoter(members []Replica) bool {
 	for _, m := range members {
 		if m.Member == g.log.id.member() {
 			return m.Voter
@@ -70,29 +70,29 @@ func (g *group) Members() []Replica {
 
 // AddLearner implements Group.
 func (g *group) AddLearner(member string) error {
-	return g.changed(g.raft.AddNonvoter(raft.ServerID(member), raft.ServerAddress(member), 0, changeTimeout))
+	return g.awaitChange(g.raft.AddNonvoter(raft.ServerID(member), raft.ServerAddress(member), 0, changeTimeout))
 }
 
 // Promote implements Group.
 func (g *group) Promote(member string) error {
-	return g.changed(g.raft.AddVoter(raft.ServerID(member), raft.ServerAddress(member), 0, changeTimeout))
+	return g.awaitChange(g.raft.AddVoter(raft.ServerID(member), raft.ServerAddress(member), 0, changeTimeout))
 }
 
 // Demote implements Group.
 func (g *group) Demote(member string) error {
-	return g.changed(g.raft.DemoteVoter(raft.ServerID(member), 0, changeTimeout))
+	return g.awaitChange(g.raft.DemoteVoter(raft.ServerID(member), 0, changeTimeout))
 }
 
 // Remove implements Group.
 func (g *group) Remove(member string) error {
-	return g.changed(g.raft.RemoveServer(raft.ServerID(member), 0, changeTimeout))
+	return g.awaitChange(g.raft.RemoveServer(raft.ServerID(member), 0, changeTimeout))
 }
 
 // Transfer implements Group.
 func (g *group) Transfer(to string) error {
-	g.handOver.Lock()
-	defer g.handOver.Unlock()
-	if time.Since(g.notTaken[to]) < resendFor {
+	g.transferMu.Lock()
+	defer g.transferMu.Unlock()
+	if time.Since(g.transferFailedAt[to]) < resendTimeout {
 		return fmt.Errorf("shard %d: %w: a recent transfer to %s failed", g.shard, ErrNotTaken, to)
 	}
 	err := g.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)).Error()
@@ -102,12 +102,12 @@ func (g *group) Transfer(to string) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return fmt.Errorf("shard %d: %w: %w", g.shard, ErrNotAppended, err)
 	}
-	maps.DeleteFunc(g.notTaken, func(_ string, at time.Time) bool { return time.Since(at) >= resendFor })
-	g.notTaken[to] = time.Now()
+	maps.DeleteFunc(g.transferFailedAt, func(_ string, at time.Time) bool { return time.Since(at) >= resendTimeout })
+	g.transferFailedAt[to] = time.Now()
 	return fmt.Errorf("shard %d: %w: %w", g.shard, ErrNotTaken, err)
 }
 
-func (g *group) changed(f raft.Future) error {
+func (g *group) awaitChange(f raft.Future) error {
 	err := f.Error()
 	switch {
 	case err == nil:

@@ -29,14 +29,14 @@ func (n *Network) serveNames() {
 			if query.Unpack(packet[:size]) != nil || len(query.Questions) != 1 {
 				continue
 			}
-			if answer, err := n.answer(query.ID, query.Questions[0]).Pack(); err == nil {
+			if answer, err := n.respond(query.ID, query.Questions[0]).Pack(); err == nil {
 				_, _ = conn.WriteTo(answer, from) // the host may be gone
 			}
 		}
 	}()
 }
 
-func (n *Network) answer(id uint16, q dnsmessage.Question) *dnsmessage.Message {
+func (n *Network) respond(id uint16, q dnsmessage.Question) *dnsmessage.Message {
 	m := &dnsmessage.Message{
 		Header:    dnsmessage.Header{ID: id, Response: true, Authoritative: true, RCode: dnsmessage.RCodeNameError},
 		Questions: []dnsmessage.Question{q},

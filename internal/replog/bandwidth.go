@@ -1,0 +1,182 @@
+package replog
+
+import (
+	"errors"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A lagging replica receives many entries, possibly over a slow link. The Raft library uses the same timeout
+// for messages of any size, and resends the whole message when it expires. So entries are sent in chunks, and
+// each message's timeout grows with its size. If a message times out although the peer is responsive, the
+// next chunk is half as large and gets twice the time per byte.
+
+const (
+	// chunkBytes is the size of a chunk of entries. It is small enough that a broken connection loses little
+	// and heartbeats do not queue for long. A single entry is never split.
+	chunkBytes = 512 << 10
+	// assumedBandwidth is a link's bandwidth in bytes per second, until a link proves slower. The Raft library
+	// assumes the same for snapshots.
+	assumedBandwidth = 128 << 10
+	// maxHalvings is how many times the estimate may be halved, which gives a minimum of 4 KiB per second.
+	maxHalvings = 5
+	// minSampleBytes is the size below which a message, such as a heartbeat, reveals nothing about bandwidth.
+	minSampleBytes = 1 << 10
+)
+
+// LinkTime returns the time allowed for sending that many bytes to another node, on top of the round trip.
+func LinkTime(bytes int) time.Duration { return time.Duration(bytes) * time.Second / assumedBandwidth }
+
+// linkEstimate estimates the bandwidth of the link to one member.
+type linkEstimate struct {
+	mu        sync.Mutex
+	halvings  int
+	responded bool // the member responded since the last halving; a dead member reveals nothing about its link
+}
+
+func (p *linkEstimate) halved() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.halvings
+}
+
+func (p *linkEstimate) chunkSize() int { return chunkBytes >> p.halved() }
+
+func (p *linkEstimate) transmitTime(bytes int) time.Duration { return LinkTime(bytes) << p.halved() }
+
+// recordTimeout records that messages of the given total size timed out.
+func (p *linkEstimate) recordTimeout(bytes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.responded && bytes >= minSampleBytes && p.halvings < maxHalvings {
+		p.halvings++
+		p.responded = false
+	}
+}
+
+// recordResponse records that messages of the given total size got a response. after is the time that took, or 0 if
+// it is unknown.
+func (p *linkEstimate) recordResponse(bytes int, after time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.responded = true
+	if p.halvings > 0 && bytes >= minSampleBytes && after > 0 && after < LinkTime(bytes)<<p.halvings/4 {
+		p.halvings--
+	}
+}
+
+// splitEntries splits m into a first chunk and the rest. The chunk holds at most limit bytes, or a single larger
+// entry. rest is nil if the chunk contains all entries.
+func splitEntries(m *raft.AppendEntriesRequest, limit int) (first, rest *raft.AppendEntriesRequest) {
+	n, bytes := 0, 0
+	for n < len(m.Entries) && (n == 0 || bytes+len(m.Entries[n].Data) <= limit) {
+		bytes += len(m.Entries[n].Data)
+		n++
+	}
+	piece := *m
+	piece.Entries = m.Entries[:n:n]
+	// After this chunk, the peer may hold entries from a former leader. It must not consider them committed.
+	piece.LeaderCommitIndex = min(m.LeaderCommitIndex, m.PrevLogEntry+uint64(n))
+	if n == len(m.Entries) {
+		return &piece, nil
+	}
+	next := *m
+	next.PrevLogEntry, next.PrevLogTerm, next.Entries = m.Entries[n-1].Index, m.Entries[n-1].Term, m.Entries[n:]
+	return &piece, &next
+}
+
+// recentSizes holds the sizes of the latest messages on a connection, newest first. Up to three can be in flight:
+// a pipeline accepts the next message while two are unacknowledged.
+type recentSizes [3]int
+
+func (r *recentSizes) begin() { *r = recentSizes{0, r[0], r[1]} }
+
+func (r *recentSizes) bytes() int { return r[0] + r[1] + r[2] }
+
+// pacedConn is a connection that extends the Raft library's deadlines by the time needed to transmit the messages
+// in flight.
+type pacedConn struct {
+	net.Conn
+	pace *linkEstimate
+
+	mu          sync.Mutex
+	sent        recentSizes
+	begun       time.Time // start of the current exchange; zero when pipelining
+	read, write time.Time // the deadlines as set by the library
+}
+
+// SetDeadline marks the start of an exchange, with no other message in flight.
+func (c *pacedConn) SetDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent, c.begun, c.read, c.write = recentSizes{}, time.Now(), t, t
+	return c.applyDeadlines()
+}
+
+// SetWriteDeadline marks the start of a pipeline's next message.
+func (c *pacedConn) SetWriteDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent.begin()
+	c.begun, c.write = time.Time{}, t
+	return c.applyDeadlines()
+}
+
+// SetReadDeadline marks the start of the wait for a response.
+func (c *pacedConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.read = t
+	return c.applyDeadlines()
+}
+
+func (c *pacedConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	c.sent[0] += len(p)
+	err := c.applyDeadlines()
+	c.mu.Unlock()
+	if err != nil {
+		return 0, err
+	}
+	n, err := c.Conn.Write(p)
+	c.observe(0, err)
+	return n, err
+}
+
+func (c *pacedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.observe(n, err)
+	return n, err
+}
+
+// observe updates the bandwidth estimate after a read or a write. received is the number of bytes read.
+func (c *pacedConn) observe(received int, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		c.pace.recordTimeout(c.sent.bytes())
+	case received > 0 && c.begun.IsZero():
+		c.pace.recordResponse(c.sent.bytes(), 0)
+	case received > 0:
+		c.pace.recordResponse(c.sent.bytes(), time.Since(c.begun))
+	}
+}
+
+func (c *pacedConn) applyDeadlines() error {
+	read, write, more := c.read, c.write, c.pace.transmitTime(c.sent.bytes())
+	if !read.IsZero() {
+		read = read.Add(more)
+	}
+	if !write.IsZero() {
+		write = write.Add(more)
+	}
+	if err := c.Conn.SetReadDeadline(read); err != nil {
+		return err
+	}
+	return c.Conn.SetWriteDeadline(write)
+}
