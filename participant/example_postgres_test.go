@@ -15,8 +15,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// stock takes goods out of a warehouse: {"item":"bolt","pieces":3}. It has no
-// Commit and no Rollback, since PostgreSQL holds the work until the decision.
+// stock takes goods out of a warehouse: {"item":"bolt","pieces":3}. It needs no Commit or
+// Rollback method, because PostgreSQL keeps the prepared transaction until the decision.
 type stock struct{}
 
 type picking struct {
@@ -37,7 +37,7 @@ func (stock) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]j
 		case errors.Is(err, sql.ErrNoRows):
 			return nil, participant.No("no such item: " + p.Item)
 		case err != nil:
-			return nil, err // the server's own refusals, a CHECK (pieces >= 0) for one, are a no
+			return nil, err // a rejection by the server, such as a violated CHECK (pieces >= 0), is a no vote
 		}
 		result, err := json.Marshal(map[string]int64{"left": left})
 		if err != nil {
@@ -48,8 +48,8 @@ func (stock) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]j
 	return results, nil
 }
 
-// A service whose work PostgreSQL holds, commits and rolls back. The server needs
-// max_prepared_transactions above 0, and a table stock.
+// This service uses PostgreSQL's prepared transactions to commit or roll back its work. The server needs
+// max_prepared_transactions above 0, and a table named stock.
 func ExamplePostgreSQLPrepared() {
 	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
 	if err != nil {
@@ -60,19 +60,19 @@ func ExamplePostgreSQLPrepared() {
 	ctx := context.Background()
 	p, err := participant.New(ctx, participant.Config{
 		Service: "stock", DB: db, Dialect: participant.PostgreSQLPrepared(), Preparer: stock{},
-		// Clients lock the items that they pick. At SERIALIZABLE, pickings of different items
+		// Clients lock the items that they pick. At SERIALIZABLE, operations on different items
 		// could wait for each other.
 		Isolation: sql.LevelReadCommitted,
 	})
 	if err != nil {
-		slog.Error("start", "error", err) // says which setting of the server is wrong, and how to set it
+		slog.Error("start", "error", err) // names the server setting that is wrong, and how to fix it
 		return
 	}
 	defer p.Close()
 	mux := http.NewServeMux()
 	mux.Handle("/assent/", p.Handler())
 	go func() {
-		// Tries until the coordinator takes it.
+		// Register retries until the coordinator accepts the registration.
 		if err := p.Register(ctx, "http://127.0.0.1:7070", "http://stock.internal:8080/assent"); err != nil {
 			slog.Error("register", "error", err)
 		}

@@ -14,13 +14,13 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// seats sells seats: one operation takes one seat, {"seat":"12A","guest":"Ada"}.
+// seats is a service that sells seats. Each operation books one: {"seat":"12A","guest":"Ada"}.
 type seats struct{}
 
 type booking struct{ Seat, Guest string }
 
-// Prepare sets the seat aside. Whatever it returns is recorded with what it wrote,
-// in one local transaction.
+// Prepare reserves the seat. The SDK records its vote and results in the same local transaction as
+// its writes.
 func (seats) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]json.RawMessage, error) {
 	for _, op := range b.Operations {
 		var want booking
@@ -29,7 +29,7 @@ func (seats) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]j
 		}
 		res, err := tx.ExecContext(ctx, `UPDATE seat SET held_by = ? WHERE name = ? AND held_by IS NULL AND guest IS NULL`, b.Transaction, want.Seat)
 		if err != nil {
-			return nil, err // not a vote: asked again
+			return nil, err // not a vote, so the coordinator retries
 		}
 		if n, err := res.RowsAffected(); err != nil || n == 0 {
 			return nil, participant.No("seat " + want.Seat + " is taken")
@@ -38,7 +38,7 @@ func (seats) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]j
 	return nil, nil
 }
 
-// Commit gives the seat to the guest. The branch carries its operations in every phase.
+// Commit assigns the seat to the guest. The branch includes its operations in every phase.
 func (seats) Commit(ctx context.Context, tx *sql.Tx, b participant.Branch) error {
 	for _, op := range b.Operations {
 		var want booking
@@ -52,7 +52,7 @@ func (seats) Commit(ctx context.Context, tx *sql.Tx, b participant.Branch) error
 	return nil
 }
 
-// Rollback sets it free again.
+// Rollback releases the reservation.
 func (seats) Rollback(ctx context.Context, tx *sql.Tx, b participant.Branch) error {
 	_, err := tx.ExecContext(ctx, `UPDATE seat SET held_by = NULL WHERE held_by = ?`, b.Transaction)
 	return err
@@ -90,10 +90,10 @@ func Example() {
 	mux.Handle("/assent/", p.Handler())
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	// In a service: p.Register(ctx, "http://127.0.0.1:7070", "http://seats.internal:8080/assent").
+	// A real service would call p.Register(ctx, "http://127.0.0.1:7070", "http://seats.internal:8080/assent").
 
-	// What the coordinator does:
-	ask := func(phase, fields string) {
+	// Simulate the coordinator's calls.
+	call := func(phase, fields string) {
 		body := `{"transaction":"0197b0c4-8000-7000-8000-000000000001","branch":1,"service":"seats","phase":"` + phase + `","attempt":1,"term":1,"token":""` + fields + `}`
 		resp, err := http.Post(server.URL+"/assent/"+phase, "application/json", strings.NewReader(body))
 		if err != nil {
@@ -101,16 +101,16 @@ func Example() {
 			return
 		}
 		defer resp.Body.Close()
-		var answer json.RawMessage
-		err = json.NewDecoder(resp.Body).Decode(&answer)
-		fmt.Println(phase, resp.StatusCode, string(answer), err)
+		var response json.RawMessage
+		err = json.NewDecoder(resp.Body).Decode(&response)
+		fmt.Println(phase, resp.StatusCode, string(response), err)
 	}
 	payload := json.RawMessage(`{"seat":"12A","guest":"Ada"}`)
 	operations := `,"operations":[{"payload":` + string(payload) + `}],"count":1,"digest":"` + participant.Digest([]json.RawMessage{payload}) + `"`
-	ask("prepare", operations)
-	ask("prepare", operations) // a duplicate: the same vote, no second hold
-	ask("commit", "")
-	ask("rollback", "") // too late
+	call("prepare", operations)
+	call("prepare", operations) // a duplicate gets the same vote, and reserves nothing more
+	call("commit", "")
+	call("rollback", "") // rejected, because the branch has committed
 	http.DefaultClient.CloseIdleConnections()
 	// Output:
 	// prepare 200 {"vote":"yes"} <nil>

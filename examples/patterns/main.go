@@ -1,8 +1,9 @@
-// Command patterns runs the patterns of docs/start/choosing-a-pattern.md, one to a file, against a coordinator:
+// Command patterns runs one of the patterns of docs/start/choosing-a-pattern.md against a coordinator:
 //
 //	go run ./examples/patterns saga
 //
-// Each starts the services that it needs, and runs transactions that commit and abort.
+// Each pattern has its own file. It starts the services that it needs, and runs transactions that commit
+// and transactions that abort.
 package main
 
 import (
@@ -14,7 +15,7 @@ import (
 	"time"
 )
 
-var patterns = map[string]func(context.Context, *stage) error{
+var patterns = map[string]func(context.Context, *env) error{
 	"saga": saga, "payment": payment, "outbox": outbox, "tcc": tcc,
 }
 
@@ -31,7 +32,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	s, err := newStage(ctx, out)
+	s, err := newEnv(ctx, out)
 	if err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Each pattern prints what the manual says, also at a coordinator that has seen it before, and the
-// manual quotes its code as it is.
+// Each pattern prints the output that the manual shows, even on a second run against the same coordinator,
+// and the manual quotes its code verbatim.
 func TestPatterns(t *testing.T) {
 	t.Setenv("ASSENT_URL", assenttest.Start(t).URL)
 	page := read(t, "../../docs/start/choosing-a-pattern.md")

@@ -12,9 +12,9 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// outbox stores orders by local transactions, and has a mail sent for each one that was stored,
-// although the shop fails twice before it can tell the coordinator.
-func outbox(ctx context.Context, s *stage) error {
+// outbox stores each order in a local transaction, and sends an email for exactly those that were stored,
+// even though the shop fails twice before it can report the outcome to the coordinator.
+func outbox(ctx context.Context, s *env) error {
 	shop, err := s.start(ctx, `CREATE TABLE orders (id INTEGER)`, participant.Config{
 		Service: "example-shop", Actions: map[string]participant.Action{"stored": participant.Marked()},
 	})
@@ -37,11 +37,11 @@ func outbox(ctx context.Context, s *stage) error {
 	} {
 		if err := placeOrder(ctx, s.client, shop, i+1, commit); errors.Is(err, errFails) {
 			fmt.Fprintf(s.out, "order %d: %v\n", i+1, err)
-		} else if err := s.tell(fmt.Sprint("order ", i+1), err); err != nil {
+		} else if err := s.report(fmt.Sprint("order ", i+1), err); err != nil {
 			return err
 		}
 	}
-	if err := s.drain(ctx); err != nil { // the checks are answered, and the mails are out
+	if err := s.drain(ctx); err != nil { // waits for the checks and the emails
 		return err
 	}
 	const all = `SELECT group_concat(id, ', ' ORDER BY id) FROM `

@@ -13,8 +13,8 @@ import (
 )
 
 // payment reserves an item, charges a card, and then reserves a delivery. The second order's card is
-// declined. The third finds no delivery, and is refunded.
-func payment(ctx context.Context, s *stage) error {
+// declined. No delivery is available for the third order, so its charge is refunded.
+func payment(ctx context.Context, s *env) error {
 	stock, err := startSupply(ctx, s, "example-stock", 5)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func payment(ctx context.Context, s *stage) error {
 			{Service: "example-cards", Action: "charge", Payload: map[string]int{"amount": price}, Name: "paid"},
 			{Service: "example-delivery", Payload: 1, After: []string{"paid"}},
 		}})
-		if err := s.tell(fmt.Sprint("order ", i+1), err); err != nil {
+		if err := s.report(fmt.Sprint("order ", i+1), err); err != nil {
 			return err
 		}
 	}
@@ -47,11 +47,12 @@ func payment(ctx context.Context, s *stage) error {
 	return s.show(ctx, "stock", stock, supplyLeft)
 }
 
-// provider stands for a payment API. It uses no SDK, and only keeps Idempotency-Key; a real one does that on disk.
+// provider simulates a payment API. It uses no SDK, and only deduplicates requests by Idempotency-Key. A real
+// provider would persist the keys.
 type provider struct {
 	mu      sync.Mutex
 	charges []charge
-	byKey   map[string]int // the number of the charge that a key has made
+	byKey   map[string]int // index in charges, by idempotency key
 }
 
 type charge struct {
@@ -81,7 +82,7 @@ func (p *provider) charge(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, `{"charge":%d}`, p.byKey[key])
 }
 
-// refund gets what charge has answered. Repeating it changes nothing.
+// refund is the compensation of charge, and receives its response. It is idempotent.
 func (p *provider) refund(w http.ResponseWriter, r *http.Request) {
 	var undo struct{ Result struct{ Charge uint } }
 	err := json.NewDecoder(r.Body).Decode(&undo)

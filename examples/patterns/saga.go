@@ -12,7 +12,7 @@ import (
 )
 
 // saga books a flight and then a room. The second trip finds the hotel full, so its flight is cancelled.
-func saga(ctx context.Context, s *stage) error {
+func saga(ctx context.Context, s *env) error {
 	airline, err := s.start(ctx, bookings, participant.Config{Service: "example-airline", Actions: booking(100)})
 	if err != nil {
 		return err
@@ -26,7 +26,7 @@ func saga(ctx context.Context, s *stage) error {
 			{Service: "example-airline", Action: "book", Payload: trip},
 			{Service: "example-hotel", Action: "book", Payload: trip},
 		}})
-		if err := s.tell(fmt.Sprint("trip ", trip), err); err != nil {
+		if err := s.report(fmt.Sprint("trip ", trip), err); err != nil {
 			return err
 		}
 	}
@@ -36,7 +36,8 @@ func saga(ctx context.Context, s *stage) error {
 
 const bookings = `CREATE TABLE booking (id INTEGER PRIMARY KEY, trip INTEGER, state TEXT)`
 
-// booking is what a service with so many places offers. Do returns the booking's id, by which Undo finds it.
+// booking returns the actions of a service with the given capacity. Do returns the booking's ID, which Undo
+// (the compensation) uses to cancel it.
 func booking(places int) map[string]participant.Action {
 	return map[string]participant.Action{"book": {
 		Do: func(ctx context.Context, tx *sql.Tx, trip json.RawMessage) (json.RawMessage, error) {

@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// tcc pays for an item with bonus points. They do not suffice for the second order, so its item is set free.
-func tcc(ctx context.Context, s *stage) error {
+// tcc pays for an item with bonus points. Too few points remain for the second order, so its item is released.
+func tcc(ctx context.Context, s *env) error {
 	stock, err := startSupply(ctx, s, "example-stock", 5)
 	if err != nil {
 		return err
@@ -26,34 +26,34 @@ func tcc(ctx context.Context, s *stage) error {
 			{Service: "example-stock", Payload: 1},
 			{Service: "example-points", Payload: 60},
 		}})
-		if err := s.tell(fmt.Sprint("order ", order), err); err != nil {
+		if err := s.report(fmt.Sprint("order ", order), err); err != nil {
 			return err
 		}
 	}
 	return errors.Join(s.show(ctx, "stock", stock, supplyLeft), s.show(ctx, "points", points, supplyLeft))
 }
 
-// supply is an amount of something. An operation is how much to take of it.
+// supply manages a quantity, such as stock or points. An operation's payload is the amount to take.
 type supply struct{}
 
 const supplyLeft = `SELECT free || ' free, ' || reserved || ' reserved' FROM supply`
 
-func startSupply(ctx context.Context, s *stage, name string, free int) (*service, error) {
+func startSupply(ctx context.Context, s *env, name string, free int) (*service, error) {
 	schema := fmt.Sprintf(`CREATE TABLE supply AS SELECT %d AS free, 0 AS reserved`, free)
 	return s.start(ctx, schema, participant.Config{Service: name, Handler: supply{}})
 }
 
-// Prepare tries: it reserves, so that Commit cannot fail. A refusal discards what it has written.
+// Prepare is the try step: it reserves the amount, so that Commit cannot fail. A refusal discards its writes.
 func (supply) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]json.RawMessage, error) {
 	return nil, move(ctx, tx, b, `UPDATE supply SET free = free - ?1, reserved = reserved + ?1 RETURNING free`)
 }
 
-// Commit confirms.
+// Commit is the confirm step: it consumes the reservation.
 func (supply) Commit(ctx context.Context, tx *sql.Tx, b participant.Branch) error {
 	return move(ctx, tx, b, `UPDATE supply SET reserved = reserved - ?1 RETURNING free`)
 }
 
-// Rollback cancels.
+// Rollback is the cancel step: it releases the reservation.
 func (supply) Rollback(ctx context.Context, tx *sql.Tx, b participant.Branch) error {
 	return move(ctx, tx, b, `UPDATE supply SET free = free + ?1, reserved = reserved - ?1 RETURNING free`)
 }

@@ -79,7 +79,7 @@ func (a *adapter) charge(ctx context.Context, key string, payload []byte) (any, 
 	return nil, fmt.Errorf("payment %s has the status %q", p.intent, in.Status)
 }
 
-// payment returns the key's payment, and creates it if there is none. Of concurrent attempts the
+// payment returns the key's payment, and creates it if there is none. Among concurrent attempts, the
 // first to store one wins; any other PaymentIntent is never confirmed.
 func (a *adapter) payment(ctx context.Context, key string, o order) (payment, error) {
 	if p, found, err := a.store.get(ctx, key); found || err != nil {
@@ -112,7 +112,7 @@ func (a *adapter) refuse(ctx context.Context, key, reason string) error {
 	return cmp.Or[error](err, refusalError(p.refusal))
 }
 
-// refund takes back whatever the key has charged, and makes any later charge refuse (a tombstone).
+// refund refunds the key's charge, if any, and stores a tombstone so that any later charge is refused.
 func (a *adapter) refund(ctx context.Context, key string) error {
 	p, err := a.store.refuse(ctx, key, "the transaction was aborted")
 	if err != nil || p.intent == "" {

@@ -5,12 +5,12 @@ import (
 	"database/sql"
 	"errors"
 
-	_ "modernc.org/sqlite" // the driver "sqlite"
+	_ "modernc.org/sqlite" // registers the "sqlite" driver
 )
 
 // payment is what the adapter remembers about one action. Neither field changes once it is set.
 type payment struct {
-	intent  string // the only PaymentIntent that may be confirmed; empty: none ever will be
+	intent  string // the only PaymentIntent that may be confirmed; if empty, none ever will be
 	refusal string // if set, every charge is refused with this reason
 }
 

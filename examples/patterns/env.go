@@ -14,24 +14,24 @@ import (
 	"slices"
 	"time"
 
-	_ "modernc.org/sqlite" // the driver "sqlite"
+	_ "modernc.org/sqlite" // registers the "sqlite" driver
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/participant"
 )
 
-// stage runs the services of a pattern, each of which would be a process of its own in real life.
-type stage struct {
+// env runs the services of a pattern. In production, each would be a separate process.
+type env struct {
 	client *assent.Client
-	url    string // of the coordinator
+	url    string // the coordinator's URL
 	out    io.Writer
-	dir    string   // of the databases
-	names  []string // of the services
+	dir    string   // directory of the databases
+	names  []string // registered services
 	stops  []func()
 }
 
-func newStage(ctx context.Context, out io.Writer) (s *stage, err error) {
-	s = &stage{url: cmp.Or(os.Getenv("ASSENT_URL"), "http://127.0.0.1:7070"), out: out}
+func newEnv(ctx context.Context, out io.Writer) (s *env, err error) {
+	s = &env{url: cmp.Or(os.Getenv("ASSENT_URL"), "http://127.0.0.1:7070"), out: out}
 	if _, err := s.call(ctx, http.MethodGet, "/v1/services"); err != nil {
 		return nil, fmt.Errorf("%w; start a coordinator with `assent serve`, or name one in ASSENT_URL", err)
 	}
@@ -42,14 +42,14 @@ func newStage(ctx context.Context, out io.Writer) (s *stage, err error) {
 	return s, err
 }
 
-// service is one that is made with the SDK.
+// service is a participant that is built with the SDK.
 type service struct {
 	*participant.Participant
 	db *sql.DB
 }
 
-// start gives a service a new SQLite database, serves it, and registers it.
-func (s *stage) start(ctx context.Context, schema string, cfg participant.Config) (*service, error) {
+// start creates a service with a new SQLite database, serves it and registers it.
+func (s *env) start(ctx context.Context, schema string, cfg participant.Config) (*service, error) {
 	db, err := sql.Open("sqlite", filepath.Join(s.dir, cfg.Service)+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
 	if err != nil {
 		return nil, err
@@ -65,18 +65,18 @@ func (s *stage) start(ctx context.Context, schema string, cfg participant.Config
 	}
 	s.stops = append(s.stops, p.Close)
 	r := p.Registration(s.serve(p.Handler()))
-	r.Identity = "" // only here: each run has new data, and may take the name from one that was interrupted
+	r.Identity = "" // example only: each run has new data, and may take over the name of an interrupted run
 	return &service{p, db}, s.register(ctx, cfg.Service, r)
 }
 
-// serve returns the URL of a handler, on a free port.
-func (s *stage) serve(h http.Handler) string {
+// serve serves a handler on a free port, and returns its URL.
+func (s *env) serve(h http.Handler) string {
 	server := httptest.NewServer(h)
 	s.stops = append(s.stops, server.Close)
 	return server.URL
 }
 
-func (s *stage) register(ctx context.Context, name string, r participant.Registration) error {
+func (s *env) register(ctx context.Context, name string, r participant.Registration) error {
 	if err := participant.Register(ctx, nil, s.url, name, r); err != nil {
 		return err
 	}
@@ -84,8 +84,8 @@ func (s *stage) register(ctx context.Context, name string, r participant.Registr
 	return nil
 }
 
-// tell prints the outcome of a transaction. An abort is an outcome; other errors are returned.
-func (s *stage) tell(what string, err error) error {
+// report prints whether a transaction committed or aborted. It returns any other error.
+func (s *env) report(what string, err error) error {
 	var aborted *assent.AbortedError
 	switch {
 	case err == nil:
@@ -98,8 +98,8 @@ func (s *stage) tell(what string, err error) error {
 	return nil
 }
 
-// show prints the text that a query finds at a service.
-func (s *stage) show(ctx context.Context, what string, at *service, query string) error {
+// show prints the result of a query on a service's database.
+func (s *env) show(ctx context.Context, what string, at *service, query string) error {
 	var text string
 	if err := at.db.QueryRowContext(ctx, query).Scan(&text); err != nil {
 		return err
@@ -108,9 +108,9 @@ func (s *stage) show(ctx context.Context, what string, at *service, query string
 	return nil
 }
 
-// drain takes the services out of the registry. The coordinator lets each go when it has nothing
-// more to ask of it.
-func (s *stage) drain(ctx context.Context) error {
+// drain unregisters the services and waits until they are gone. The coordinator removes a service once
+// it has no more calls to make to it.
+func (s *env) drain(ctx context.Context) error {
 	for _, name := range s.names {
 		status, err := s.call(ctx, http.MethodDelete, "/v1/services/"+name)
 		for err == nil && status != http.StatusNotFound {
@@ -125,7 +125,7 @@ func (s *stage) drain(ctx context.Context) error {
 	return nil
 }
 
-func (s *stage) call(ctx context.Context, method, path string) (status int, err error) {
+func (s *env) call(ctx context.Context, method, path string) (status int, err error) {
 	req, err := http.NewRequestWithContext(ctx, method, s.url+path, nil)
 	if err != nil {
 		return 0, err
@@ -137,7 +137,7 @@ func (s *stage) call(ctx context.Context, method, path string) (status int, err 
 	return resp.StatusCode, resp.Body.Close()
 }
 
-func (s *stage) close(ctx context.Context) error {
+func (s *env) close(ctx context.Context) error {
 	err := s.drain(ctx)
 	s.client.Close()
 	for _, stop := range slices.Backward(s.stops) {
