@@ -26,7 +26,7 @@ rm -f "$out"/go/*
 	done
 )
 
-# The parser of the release, read by the test of today.
+# Run the current test against the release's command-line parser.
 mkdir -p "$release/internal/test/compat"
 cp internal/test/compat/compat.go internal/test/compat/usage.go "$release/internal/test/compat"
 cp cmd/assent/usage_test.go "$release/cmd/assent"

@@ -1,4 +1,4 @@
--- Two databases, each with one account and a role for its agent. setup.sh has made the passwords.
+-- Two databases, each with one account and a role for its agent. setup.sh generates the passwords.
 \set a `cat /keys/bank-a`
 \set b `cat /keys/bank-b`
 CREATE ROLE "bank-a" LOGIN PASSWORD :'a';

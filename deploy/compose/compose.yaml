@@ -1,4 +1,4 @@
-# Three protected nodes, two PostgreSQL databases, Prometheus and Grafana. See README.md.
+# Three nodes with TLS and authentication, two PostgreSQL databases, Prometheus and Grafana. See README.md.
 name: assent
 
 x-assent: &assent
@@ -25,14 +25,14 @@ x-node: &node
   command: serve --config /keys/assent.yaml
   depends_on: *after-setup
   restart: unless-stopped
-  stop_grace_period: 20s # above --shutdown-timeout
+  stop_grace_period: 20s # longer than --shutdown-timeout
   healthcheck:
     <<: *health
     test: [CMD, assent, service, list, "--url=https://localhost:7070", --ca=/keys/ca.pem, --token-file=/keys/token]
 
 x-agent: &agent
   <<: *assent
-  # Lock keys protect the data. At the default, serializable, operations on different rows would wait for each other.
+  # Lock keys protect the data. At the default level, serializable, operations on different rows would wait for each other.
   entrypoint: >-
     assent agent postgres --listen :7081 --dsn-file /keys/dsn --isolation 'read committed'
     --service-key-file /keys/service.key --tls-cert /keys/tls.pem --tls-key /keys/tls.key
@@ -45,7 +45,7 @@ x-agent: &agent
     n3: {condition: service_healthy}
 
 services:
-  # Setup needs both assent and a shell. A new volume is filled from the image that first mounts it.
+  # Setup needs both assent and a shell. A new volume is populated from the image that first mounts it.
   program:
     <<: *assent
     command: version
@@ -97,7 +97,7 @@ services:
     restart: unless-stopped
     healthcheck:
       <<: *health
-      # Over TCP, which stays closed until banks.sql has run.
+      # Check over TCP, because the port stays closed until banks.sql has run.
       test: [CMD, pg_isready, --host=127.0.0.1, --username=postgres]
     volumes:
       - ./banks.sql:/docker-entrypoint-initdb.d/banks.sql:ro,z
@@ -142,7 +142,7 @@ services:
     user: "472:0"
     environment:
       GF_SECURITY_ADMIN_PASSWORD__FILE: /keys/password
-      GF_AUTH_ANONYMOUS_ENABLED: "true" # to view, not to change
+      GF_AUTH_ANONYMOUS_ENABLED: "true" # read-only
     depends_on: *after-setup
     restart: unless-stopped
     healthcheck:
@@ -156,7 +156,7 @@ services:
       - grafana-keys:/keys:ro
       - grafana-data:/var/lib/grafana
 
-  # The command line, logged in as admin. Its profile keeps "up" from starting it.
+  # The CLI, authenticated as admin. Its profile keeps "up" from starting it.
   assent:
     <<: *assent
     profiles: [tools]

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes all keys, tokens and passwords at the first "docker compose up".
-# Each folder in /keys is a volume that only one other container sees.
+# Generates all keys, tokens and passwords on the first "docker compose up".
+# Each directory in /keys is a volume that only one other container mounts.
 set -eu
 umask 077
 
@@ -8,7 +8,7 @@ cd /authority
 if [ -e complete ]; then
 	exit
 fi
-rm -rf secure # of a run that was interrupted; no container has started with it
+rm -rf secure # left by an interrupted run; no container has used it
 
 password() { od -An -N16 -tx1 /dev/urandom | tr -d ' \n'; }
 

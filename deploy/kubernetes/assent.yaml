@@ -1,5 +1,5 @@
 # Three nodes. They need a Secret and an image: see ../helm/assent/README.md.
-# Made from the chart by: go -C deploy test -tags deploy ./kubernetes -run Plain -update
+# Generated from the chart by: go -C deploy test -tags deploy ./kubernetes -run Plain -update
 ---
 # Source: assent/templates/disruptionbudget.yaml
 apiVersion: policy/v1
@@ -60,7 +60,7 @@ metadata:
     app.kubernetes.io/instance: "assent"
 spec:
   clusterIP: None
-  # No node is ready before the others have reached it by its name.
+  # A node becomes ready only after the others have reached it by its DNS name.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: assent
@@ -99,7 +99,7 @@ spec:
         checksum/settings: "6953ea6632a1a06d857244bef48984f530587f71b331663bd2ccb9413e9ef3d4"
     spec:
       automountServiceAccountToken: false
-      # Their variables would begin with ASSENT_, as settings do.
+      # Service links would add variables that start with ASSENT_, the prefix of settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -125,7 +125,7 @@ spec:
             - serve
             - --config=/etc/assent/settings/assent.yaml
             - --node=$(POD_NAME)
-            # Below the top of the volume, whose owner and mode are not the node's to choose.
+            # A subdirectory, because the node cannot set the owner and mode of the volume's root.
             - --data=/var/lib/assent/data
             - --shutdown-timeout=10s
             - --http=:7070
@@ -134,7 +134,7 @@ spec:
             - --advertise-http=https://$(POD_NAME).assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7070
             - --advertise-grpc=$(POD_NAME).assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7071
             - --advertise-peer=$(POD_NAME).assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
-            # The first three found the cluster. All others join it, at any node that is ready.
+            # The first three pods bootstrap the cluster. The others join it through any ready node.
             - --cluster=assent-0=assent-0.assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
             - --cluster=assent-1=assent-1.assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
             - --cluster=assent-2=assent-2.assent-nodes.$(POD_NAMESPACE).svc.cluster.local:7072
@@ -161,19 +161,19 @@ spec:
             - {name: peer, containerPort: 7072}
           readinessProbe:
             httpGet: {scheme: HTTPS, port: 7070, path: /readyz}
-            # For so long, DNS caches may still give other nodes this pod's former address, so the next pod
+            # During this delay, DNS caches may still give other nodes this pod's old address, so the next pod
             # must not stop. minReadySeconds cannot ensure that: evictions ignore it, and so do rolling
             # updates of Parallel StatefulSets before Kubernetes 1.34.
             initialDelaySeconds: 30
             periodSeconds: 2
             timeoutSeconds: 2
-          # It also passes while the node reads its log or waits for others.
+          # This probe also passes while the node replays its log or waits for other nodes.
           livenessProbe:
             httpGet: {scheme: HTTPS, port: 7070, path: /healthz}
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
-            # Until the Service sends no new connections here.
+            # Wait until the Service stops routing new connections to this pod.
             preStop: {sleep: {seconds: 5}}
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
@@ -196,7 +196,7 @@ spec:
         - name: secret
           secret:
             secretName: "assent"
-            defaultMode: 288 # 0440: a node refuses keys that every user can read
+            defaultMode: 288 # 0440: a node rejects world-readable keys
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,5 +1,5 @@
 # Pauses a rolling update of Assent while a pod is down. Without it, the StatefulSet controller also
-# deletes a healthy pod, and two of three nodes are gone. See "Upgrade" in ../helm/assent/README.md.
+# deletes a healthy pod, which leaves two of three nodes down. See "Upgrade" in ../helm/assent/README.md.
 #
 # Apply it once, as a cluster administrator: it covers every release in every namespace. It is not
 # part of the chart because a release may be installed with rights to one namespace only.
@@ -16,7 +16,7 @@ spec:
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE]}
   matchConditions:
-    # People can still delete any pod, and evictions follow the disruption budget.
+    # Users can still delete any pod, and evictions follow the disruption budget.
     - name: by-the-controller
       expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
   variables:

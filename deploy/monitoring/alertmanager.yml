@@ -1,7 +1,7 @@
-# A sample for Alertmanager; docs/guides/monitoring.md explains it.
+# Sample Alertmanager configuration; docs/guides/monitoring.md explains it.
 route:
   receiver: operators
-  # One message for each cause, however many nodes see it.
+  # Send one notification for each cause, however many nodes report it.
   group_by: [alertname, job, cluster, service]
   group_wait: 30s
   group_interval: 5m

@@ -1,8 +1,8 @@
 # Prometheus rules for Assent: one alert for each kind of finding, with the thresholds of internal/findings.
 # docs/reference/runbook.md explains each. After a change, run: promtool test rules alerts_test.yaml
 #
-# The labels job and cluster tell clusters apart; either is enough. What every replica reports is
-# aggregated with max, what only leaders report with sum.
+# The labels job and cluster distinguish clusters; either is enough. Metrics that every replica reports are
+# aggregated with max, and those that only leaders report with sum.
 groups:
   - name: assent
     rules:
@@ -58,7 +58,7 @@ groups:
           ) > 0
         labels: {severity: critical, finding: hazard}
         annotations:
-          summary: "A transaction has a hazard that a person must resolve"
+          summary: "A transaction has a hazard that an operator must resolve"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
 
       - alert: AssentUndoStuck
@@ -73,7 +73,7 @@ groups:
         for: 5m
         labels: {severity: warning, finding: message_failing}
         annotations:
-          summary: "A message to {{ $labels.service }} has failed for {{ $value | humanizeDuration }}"
+          summary: "A message to {{ $labels.service }} has been failing for {{ $value | humanizeDuration }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
 
       - alert: AssentOrphanedBranch
@@ -106,7 +106,7 @@ groups:
           summary: "The old cluster may have ended restored transactions differently"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrestoredunresolved
 
-      # Neither half is enough: a node may be cut off from the leader, or the leader from Prometheus.
+      # Neither condition is enough by itself: a node may be cut off from the leader, or the leader from Prometheus.
       - alert: AssentShardWithoutLeader
         expr: |
           max by (job, cluster) (assent_shards_without_leader) > 0
@@ -114,7 +114,7 @@ groups:
         for: 1m
         labels: {severity: critical, finding: no_leader}
         annotations:
-          summary: "A shard has no leader, so its transactions wait"
+          summary: "A shard has no leader, so its transactions are blocked"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentshardwithoutleader
 
       # The nodes' reports about each other count only while Prometheus reaches them all.
@@ -168,21 +168,21 @@ groups:
         expr: assent_disk_free_bytes < assent_disk_min_free_bytes
         labels: {severity: critical, finding: disk_low}
         annotations:
-          summary: "{{ $labels.instance }} rejects new transactions for lack of disk space"
+          summary: "{{ $labels.instance }} is rejecting new transactions because its disk is almost full"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
 
       - alert: AssentCertificateExpires
         expr: assent_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning, finding: certificate_expires}
         annotations:
-          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} has less than 14 days left"
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} is valid for less than 14 more days"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
 
       - alert: AssentCertificateExpires
         expr: assent_certificate_expiry_timestamp_seconds - time() < 2 * 86400
         labels: {severity: critical, finding: certificate_expires}
         annotations:
-          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} has less than 2 days left"
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} is valid for less than 2 more days"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
 
       - alert: AssentFileUnusable
@@ -190,7 +190,7 @@ groups:
         for: 1m
         labels: {severity: warning, finding: file_unusable}
         annotations:
-          summary: "The file of {{ $labels.flag }} at {{ $labels.instance }} is unusable"
+          summary: "The {{ $labels.flag }} file on {{ $labels.instance }} is unusable"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
       - alert: AssentFileExposed
@@ -198,7 +198,7 @@ groups:
         for: 15m
         labels: {severity: warning, finding: file_exposed}
         annotations:
-          summary: "Every user of {{ $labels.instance }} can read or change the file of {{ $labels.flag }}"
+          summary: "Every user on {{ $labels.instance }} can read or modify the {{ $labels.flag }} file"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileexposed
 
       - alert: AssentBackupOld
@@ -216,7 +216,7 @@ groups:
         for: 5m
         labels: {severity: info, finding: backup_old}
         annotations:
-          summary: "No backup is known"
+          summary: "No backup has been recorded"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbackupold
 
       - alert: AssentOverloaded
@@ -224,7 +224,7 @@ groups:
         for: 5m
         labels: {severity: warning, finding: overload}
         annotations:
-          summary: "Requests are rejected with {{ $labels.reason }}"
+          summary: "Requests are being rejected with {{ $labels.reason }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
 
       - alert: AssentKeyQueueLong
@@ -232,7 +232,7 @@ groups:
         for: 5m
         labels: {severity: warning, finding: key_queue}
         annotations:
-          summary: "{{ $value }} transactions wait for one key"
+          summary: "{{ $value }} transactions are waiting for one key"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentkeyqueuelong
 
       - alert: AssentServiceDeclaresNoKeys

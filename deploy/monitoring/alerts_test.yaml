@@ -1,10 +1,10 @@
 # promtool test rules alerts_test.yaml
-# Samples are a minute apart. Cluster a is in trouble. Cluster b comes close, and must stay quiet.
+# Samples are a minute apart. Cluster a has the problem. Cluster b comes close, and must not alert.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: a silent service is one alert, however many nodes wait for it
+  - name: an unresponsive service raises one alert, however many nodes wait for it
     interval: 1m
     input_series:
       - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="silent"}', values: 0+60x3 0}
@@ -25,7 +25,7 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
       - {alertname: AssentServiceSilent, eval_time: 4m, exp_alerts: []}
 
-  - name: a silent service that owes nothing counts only while it is called
+  - name: an unresponsive service without pending branches alerts only while it is called
     interval: 1m
     input_series:
       - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="silent"}', values: 0+60x6}
@@ -41,7 +41,7 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
       - {alertname: AssentServiceSilent, eval_time: 6m, exp_alerts: []}
 
-  - name: a refusing service is one alert, however many nodes wait for it
+  - name: a service that rejects calls raises one alert, however many nodes wait for it
     interval: 1m
     input_series:
       - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="refusing"}', values: 0+60x3 0}
@@ -62,7 +62,7 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
       - {alertname: AssentServiceRefusing, eval_time: 4m, exp_alerts: []}
 
-  - name: a refusing service that owes nothing counts only while it is called
+  - name: a rejecting service without pending branches alerts only while it is called
     interval: 1m
     input_series:
       - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="refusing"}', values: 0+60x6}
@@ -108,11 +108,11 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: hazard, severity: critical}
             exp_annotations:
-              summary: "A transaction has a hazard that a person must resolve"
+              summary: "A transaction has a hazard that an operator must resolve"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
       - {alertname: AssentHazardOpen, eval_time: 2m, exp_alerts: []}
 
-  - name: what was settled as decided is a warning, and hides no hazard
+  - name: a branch that was settled as decided is a warning, and does not hide a hazard
     interval: 1m
     input_series:
       - {series: 'assent_hazards_open{cluster="a", instance="a1"}', values: 0 500 501}
@@ -133,10 +133,10 @@ tests:
           - *settled
           - exp_labels: {cluster: a, finding: hazard, severity: critical}
             exp_annotations:
-              summary: "A transaction has a hazard that a person must resolve"
+              summary: "A transaction has a hazard that an operator must resolve"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
 
-  - name: stuck undos of all leaders add up
+  - name: stuck compensations are summed over all leaders
     interval: 1m
     input_series:
       - {series: 'assent_service_stuck_undos{cluster="a", instance="a1", service="bank"}', values: 0 1 0}
@@ -172,7 +172,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: no_leader, severity: critical}
             exp_annotations:
-              summary: "A shard has no leader, so its transactions wait"
+              summary: "A shard has no leader, so its transactions are blocked"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentshardwithoutleader
       - {alertname: AssentShardWithoutLeader, eval_time: 3m, exp_alerts: []}
 
@@ -195,7 +195,7 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
       - {alertname: AssentNodeDown, eval_time: 5m, exp_alerts: []}
 
-  - name: only the nodes miss one
+  - name: Prometheus reaches every node, but the nodes report one as down
     interval: 1m
     input_series:
       - {series: 'up{cluster="a", instance="a1", job="assent"}', values: 1x4}
@@ -301,11 +301,11 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
           - exp_labels: {cluster: a, finding: disk_low, severity: critical, instance: a1}
             exp_annotations:
-              summary: "a1 rejects new transactions for lack of disk space"
+              summary: "a1 is rejecting new transactions because its disk is almost full"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
       - {alertname: AssentDiskLow, eval_time: 3m, exp_alerts: []}
 
-  - name: a certificate nears its end, and is renewed
+  - name: a certificate is about to expire, and is renewed
     interval: 1m
     input_series:
       - {series: 'assent_certificate_expiry_timestamp_seconds{cluster="a", instance="a1", use="api"}', values: 1209600 1209600 172800 9999999}
@@ -316,18 +316,18 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
             exp_annotations:
-              summary: "The api certificate of a1 has less than 14 days left"
+              summary: "The api certificate of a1 is valid for less than 14 more days"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
       - alertname: AssentCertificateExpires
         eval_time: 2m
         exp_alerts:
           - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
             exp_annotations:
-              summary: "The api certificate of a1 has less than 14 days left"
+              summary: "The api certificate of a1 is valid for less than 14 more days"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
           - exp_labels: {cluster: a, finding: certificate_expires, severity: critical, instance: a1, use: api}
             exp_annotations:
-              summary: "The api certificate of a1 has less than 2 days left"
+              summary: "The api certificate of a1 is valid for less than 2 more days"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
       - {alertname: AssentCertificateExpires, eval_time: 3m, exp_alerts: []}
 
@@ -342,7 +342,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: file_unusable, severity: warning, instance: a1, flag: --identities}
             exp_annotations:
-              summary: "The file of --identities at a1 is unusable"
+              summary: "The --identities file on a1 is unusable"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
       - {alertname: AssentFileUnusable, eval_time: 4m, exp_alerts: []}
 
@@ -376,11 +376,11 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: backup_old, severity: info}
             exp_annotations:
-              summary: "No backup is known"
+              summary: "No backup has been recorded"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbackupold
       - {alertname: AssentBackupOld, eval_time: 7m, exp_alerts: []}
 
-  - name: refusals go on; b has one burst
+  - name: rejections continue; b has one burst
     interval: 1m
     input_series:
       - {series: 'assent_overload_refusals_total{cluster="a", instance="a1", reason="OVERLOADED"}', values: 0+9x6 54x3}
@@ -392,7 +392,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: overload, severity: warning, reason: OVERLOADED}
             exp_annotations:
-              summary: "Requests are rejected with OVERLOADED"
+              summary: "Requests are being rejected with OVERLOADED"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
       - {alertname: AssentOverloaded, eval_time: 9m, exp_alerts: []}
 
@@ -409,11 +409,11 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: key_queue, severity: warning}
             exp_annotations:
-              summary: "100 transactions wait for one key"
+              summary: "100 transactions are waiting for one key"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentkeyqueuelong
       - {alertname: AssentKeyQueueLong, eval_time: 6m, exp_alerts: []}
 
-  - name: operations keep coming without keys; b has had one
+  - name: operations keep arriving without keys; b had only one
     interval: 1m
     input_series:
       - {series: 'assent_undeclared_key_operations_total{cluster="a", instance="a1", service="bank"}', values: 0+1x16 16x3}
@@ -445,7 +445,7 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentunprotected
       - {alertname: AssentUnprotected, eval_time: 16m, exp_alerts: []}
 
-  - name: a message keeps failing, while brief failures stay quiet
+  - name: a message keeps failing, while brief failures do not alert
     interval: 1m
     input_series:
       - {series: 'assent_service_failing_message_seconds{cluster="a", instance="a1", service="mail"}', values: 0+60x6 0}
@@ -458,7 +458,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: message_failing, severity: warning, service: mail}
             exp_annotations:
-              summary: "A message to mail has failed for 6m 0s"
+              summary: "A message to mail has been failing for 6m 0s"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
       - {alertname: AssentMessageFailing, eval_time: 7m, exp_alerts: []}
 
@@ -542,6 +542,6 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, instance: a1, flag: --credential, finding: file_exposed, severity: warning}
             exp_annotations:
-              summary: "Every user of a1 can read or change the file of --credential"
+              summary: "Every user on a1 can read or modify the --credential file"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileexposed
       - {alertname: AssentFileExposed, eval_time: 16m, exp_alerts: []}

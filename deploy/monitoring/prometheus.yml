@@ -1,4 +1,4 @@
-# A sample for Prometheus; docs/guides/monitoring.md explains it. Paths are relative to this file.
+# Sample Prometheus configuration; see docs/guides/monitoring.md. Paths are relative to this file.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -15,7 +15,7 @@ scrape_configs:
   # One job for each cluster, with a name that begins with "assent".
   - job_name: assent
     static_configs:
-      # Every node, not a load balancer: each knows only its own part.
+      # List every node, not a load balancer: each node reports only its own metrics.
       - targets: ["10.0.0.1:7070", "10.0.0.2:7070", "10.0.0.3:7070"]
         labels:
           cluster: production
@@ -25,4 +25,4 @@ scrape_configs:
     tls_config:
       ca_file: ca.pem
     authorization:
-      credentials_file: prometheus.token # of an identity with the role "read"
+      credentials_file: prometheus.token # API token of an identity with the role "read"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stands in for the entrypoint of the postgres image, as its documentation describes it.
+# Emulates the documented behavior of the postgres image's entrypoint.
 set -eu
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
 	initdb --username postgres --pwfile "$POSTGRES_PASSWORD_FILE" --no-sync

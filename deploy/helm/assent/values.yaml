@@ -10,14 +10,14 @@ replicas: 3
 # The Secret with certificates, keys and identities. Default: the name of the release.
 secretName: ""
 
-# The nodes' configuration file: flags of `assent serve` by name. Agents need pods of their own.
+# The nodes' configuration file: flags of `assent serve` by name. Agents need separate pods.
 settings:
   log-format: json
   participant-ca: /etc/assent/secret/ca.pem
   participant-cert: /etc/assent/secret/peer.pem
   participant-key: /etc/assent/secret/peer.key
 
-# Time for in-flight requests when a pod terminates. The grace period follows from it.
+# Time for in-flight requests when a pod terminates. The grace period is derived from it.
 shutdownSeconds: 10
 
 resources:
@@ -29,9 +29,9 @@ resources:
 # The volume of each node. Kubernetes does not let an upgrade change these.
 storage:
   size: 10Gi
-  className: "" # default: that of the cluster
+  className: "" # default: the cluster's default storage class
 
-# "required" gives each node a machine of its own. "preferred" also runs on fewer, for trying it out.
+# "required" puts each node on a separate machine. "preferred" also runs on fewer machines, for evaluation.
 antiAffinity: required
 
 clusterDomain: cluster.local
@@ -42,7 +42,7 @@ kubernetesLogins: false
 # Lets the upgrade to this revision of the release proceed while a pod is down. See "Upgrade" in README.md.
 unsafeUpgradeRevision: 0
 
-# These go into the pod as they are.
+# These are copied into the pod unchanged.
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs after an installation and after an upgrade, with dpkg, rpm and apk alike.
+# Runs after an installation and after an upgrade, under dpkg, rpm and apk.
 set -e
 
 case "$1" in abort-*) exit 0 ;; esac
@@ -8,8 +8,8 @@ config=/etc/assent/assent.yaml
 deploy_guide=https://github.com/assent-tx/assent/blob/main/docs/guides/deploy.md
 upgrade_guide=https://github.com/assent-tx/assent/blob/main/docs/guides/upgrade.md
 
-# A node without a peer address is alone. When in doubt, as with a changed command line, it is not.
-alone() {
+# A node without a peer address is standalone. If in doubt, as with a changed command line, assume a cluster.
+standalone() {
 	process=/proc/$(systemctl show --property MainPID --value assent.service)
 	[ "$(tr '\0' ' ' <"$process/cmdline")" = "/usr/bin/assent serve --secure --config $config " ] || return 1
 	environment=$(tr '\0' '\n' <"$process/environ") || return 1
@@ -31,9 +31,9 @@ restart() {
 }
 
 upgrade() {
-	if ! alone; then
+	if ! standalone; then
 		not_restarted "it may be part of a cluster" "systemctl restart assent"
-	# The new version may write what the old one cannot read. Then a backup is the only way back.
+	# The new version may write data that the old one cannot read, so a downgrade needs a backup.
 	elif systemctl is-active --quiet assent-backup.timer && ! systemctl start assent-backup.service; then
 		not_restarted "the backup failed" "systemctl restart assent"
 	else
@@ -53,7 +53,7 @@ elif [ -e /run/openrc/started/assent ]; then
 	not_restarted "apk leaves that to you" "rc-service assent restart"
 else
 	start="systemctl enable --now assent"
-	[ ! -e /etc/assent/backup.token ] || start="$start assent-backup.timer" # a removal has disabled it
+	[ ! -e /etc/assent/backup.token ] || start="$start assent-backup.timer" # removing the package disables the timer
 	[ ! -e /etc/init.d/assent ] || start="rc-update add assent && rc-service assent start"
 	echo "Assent is not running. To start it (see $deploy_guide):"
 	if [ ! -e "$config" ]; then

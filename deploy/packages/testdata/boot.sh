@@ -1,9 +1,9 @@
 #!/bin/sh
-# Boots the root directory $1 with systemd, below the control group $2, and prints the id of its init.
+# Boots the root directory $1 with systemd, under the cgroup $2, and prints the PID of its init process.
 set -eu
 
 name=$(basename "$1")
-# Every systemd needs a tree of its own.
+# Each systemd instance needs its own cgroup tree.
 for tree in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
 	if [ -e "$tree/cgroup.procs" ]; then
 		mkdir -p "$tree/$2/$name"

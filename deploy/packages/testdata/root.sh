@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes the root directory $1 of a machine without a network download: the programs of this one
-# under an overlay, with none of its settings, users, packages or enabled services.
+# Builds a root file system in $1 without downloading anything. It overlays the host's programs,
+# but has none of its settings, users, packages or enabled services.
 set -eu
 umask 022
 

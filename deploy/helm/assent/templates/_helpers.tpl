@@ -7,7 +7,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ .Values.secretName | default .Release.Name }}
 {{- end }}
 
-{{/* The rest of the limit is for what Go does not count, such as the program itself. */}}
+{{/* The rest of the limit is for memory that Go does not count, such as the binary itself. */}}
 {{- define "assent.goMemoryLimit" -}}
 {{- $limit := .Values.resources.limits.memory -}}
 {{ mulf (regexFind "[0-9.]+" $limit) (ternary 1024 1 (hasSuffix "Gi" $limit)) 0.8 | int }}MiB
@@ -21,7 +21,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 - serve
 - --config=/etc/assent/settings/assent.yaml
 - --node=$(POD_NAME)
-# Below the top of the volume, whose owner and mode are not the node's to choose.
+# A subdirectory, because the node cannot set the owner and mode of the volume's root.
 - --data=/var/lib/assent/data
 - --shutdown-timeout={{ .Values.shutdownSeconds }}s
 - --http=:7070
@@ -30,7 +30,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 - --advertise-http=https://$(POD_NAME).{{ $nodes }}:7070
 - --advertise-grpc=$(POD_NAME).{{ $nodes }}:7071
 - --advertise-peer=$(POD_NAME).{{ $nodes }}:7072
-# The first three found the cluster. All others join it, at any node that is ready.
+# The first three pods bootstrap the cluster. The others join it through any ready node.
 {{- range until 3 }}
 - --cluster={{ $name }}-{{ . }}={{ $name }}-{{ . }}.{{ $nodes }}:7072
 {{- end }}

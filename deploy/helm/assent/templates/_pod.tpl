@@ -13,7 +13,7 @@ spec:
   serviceAccountName: {{ .Release.Name }}
   {{- end }}
   automountServiceAccountToken: {{ .Values.kubernetesLogins | default false }}
-  # Their variables would begin with ASSENT_, as settings do.
+  # Service links would add variables that start with ASSENT_, the prefix of settings.
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ add .Values.shutdownSeconds 20 }}
   securityContext:
@@ -58,19 +58,19 @@ spec:
         - {name: peer, containerPort: 7072}
       readinessProbe:
         httpGet: {scheme: HTTPS, port: 7070, path: /readyz}
-        # For so long, DNS caches may still give other nodes this pod's former address, so the next pod
+        # During this delay, DNS caches may still give other nodes this pod's old address, so the next pod
         # must not stop. minReadySeconds cannot ensure that: evictions ignore it, and so do rolling
         # updates of Parallel StatefulSets before Kubernetes 1.34.
         initialDelaySeconds: 30
         periodSeconds: 2
         timeoutSeconds: 2
-      # It also passes while the node reads its log or waits for others.
+      # This probe also passes while the node replays its log or waits for other nodes.
       livenessProbe:
         httpGet: {scheme: HTTPS, port: 7070, path: /healthz}
         timeoutSeconds: 5
         failureThreshold: 6
       lifecycle:
-        # Until the Service sends no new connections here.
+        # Wait until the Service stops routing new connections to this pod.
         preStop: {sleep: {seconds: 5}}
       terminationMessagePolicy: FallbackToLogsOnError
       resources:
@@ -93,7 +93,7 @@ spec:
     - name: secret
       secret:
         secretName: {{ include "assent.secret" . | quote }}
-        defaultMode: 288 # 0440: a node refuses keys that every user can read
+        defaultMode: 288 # 0440: a node rejects world-readable keys
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -1,12 +1,12 @@
-{{/* Identifies the pod template, so that an upgrade can tell whether it restarts the pods. */}}
+{{/* Identifies the pod template, so that an upgrade can detect whether it restarts the pods. */}}
 {{- define "assent.podChecksum" -}}
 {{ include "assent.pod" . | fromYaml | toJson | sha256sum }}
 {{- end }}
 
 {{/*
 Fails an upgrade that would delete a ready pod while another is down. The controller replaces pods from
-the highest number down, and waits only for those that it has passed. So unready pods are harmless if
-they have the highest numbers, which is also how a bad image gets replaced.
+the highest ordinal down, and waits only for those that it has already visited. So unready pods are
+harmless if they have the highest ordinals, which is also how a bad image gets replaced.
 
 lookup finds nothing in `helm template`, and `helm rollback` renders no templates.
 */}}

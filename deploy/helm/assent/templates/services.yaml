@@ -20,7 +20,7 @@ metadata:
     {{- include "assent.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # No node is ready before the others have reached it by its name.
+  # A node becomes ready only after the others have reached it by its DNS name.
   publishNotReadyAddresses: true
   selector:
     {{- include "assent.labels" . | nindent 4 }}
