@@ -1,4 +1,4 @@
-package assent_test
+package client
 
 import (
 	"context"
