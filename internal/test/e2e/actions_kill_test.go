@@ -83,6 +83,7 @@ func (s story) play(ctx context.Context, a *agency) played {
 // TestKillAroundActions: the coordinator kills itself before and after every record and call
 // of transactions with actions, and each ends as it would have without that.
 func TestKillAroundActions(t *testing.T) {
+	t.Parallel()
 	build(t)
 	var all sync.WaitGroup // they mostly wait for starts: t.Parallel would run only one for each core
 	for _, s := range stories {

@@ -16,6 +16,7 @@ import (
 // has to do with actions, and none runs it as something that it knows. Then they work, also
 // beside an agent that is still old.
 func TestActionsAfterUpgrade(t *testing.T) {
+	t.Parallel()
 	eachRelease(t, func(r *release) bool { return !r.hasActions() }, actionsAfterUpgrade)
 }
 

@@ -19,6 +19,7 @@ import (
 // is found. That one has never heard of the transaction that the agent has prepared a branch
 // of, and the agent must not take it for aborted.
 func TestSweepAsksItsOwnCluster(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	binary, dir := build(t), t.TempDir()

@@ -61,6 +61,7 @@ func pay(ctx context.Context, t *testing.T, proc *serveproc.Process, told map[st
 // knows what the backup knew, does not run again what came later, and the one that it
 // replaces is refused.
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	binary, dir := build(t), t.TempDir() // before the deadline starts: a cold build takes minutes
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

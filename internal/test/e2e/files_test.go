@@ -19,6 +19,7 @@ import (
 // TestIdleClients: more connections than the process may open files, held by clients that do
 // nothing, at every port. The log goes on, and so does who is served.
 func TestIdleClients(t *testing.T) {
+	t.Parallel()
 	binary, dir := build(t), t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -395,6 +395,7 @@ func nothingPrepared(t *testing.T, servers []*pgtest.Cluster) {
 // call of interactive transactions, and of locks over several shards, under load. What
 // the clients were told is strictly serializable, and nothing is left.
 func TestKillAtEveryStep(t *testing.T) {
+	t.Parallel()
 	h, servers, proc := listsInPostgres(t, build(t), "3")
 	h.mixed = true
 	t.Cleanup(proc.Kill)

@@ -16,6 +16,7 @@ import (
 // with the reason, and nothing lands there. Once the service was removed it may have the name.
 // A coordinator that was begun anew gets neither database before they are given to it.
 func TestOneNameOneDatabase(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	binary, dir := build(t), t.TempDir()

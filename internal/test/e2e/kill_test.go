@@ -1,4 +1,7 @@
 // Package e2e tests the built binary as a whole: real processes, real disks.
+//
+// A test that mostly waits, and does not depend on how quickly a process responds, calls t.Parallel.
+// Tests that measure, count elections or keep the CPUs busy run alone, before the parallel ones.
 package e2e
 
 import (
@@ -61,6 +64,7 @@ func points() []string {
 // TestKillAtEveryPoint arms one point after the other, lets the coordinator kill
 // itself there under load, restarts it on the same data, and audits both ledgers.
 func TestKillAtEveryPoint(t *testing.T) {
+	t.Parallel()
 	binary := build(t)
 	dir := t.TempDir()
 	books := openBooks(t, dir)

@@ -59,6 +59,7 @@ func abridges(short, full any) bool {
 // TestManual runs the quickstart and the examples of the API reference and the Go client guide in one
 // shell, changing only the ports. It also compares the README's response with the real one.
 func TestManual(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	repo, err := filepath.Abs(filepath.Join("..", "..", ".."))

@@ -240,6 +240,7 @@ func auditPostgres(ctx context.Context, t *testing.T, servers []*pgtest.Cluster,
 // TestServeHostsAgents: databases of the configuration file take part, also one
 // that does not answer when the coordinator starts.
 func TestServeHostsAgents(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	dir := t.TempDir()

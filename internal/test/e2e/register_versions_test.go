@@ -32,6 +32,7 @@ const actionWithField = `{"actions":{"pay":{"do":"http://127.0.0.1:1/pay","undo"
 // rejected and never stored without it, whichever version receives the request and whichever
 // leads. The current SDK and agent register all the same.
 func TestVersionsRegister(t *testing.T) {
+	t.Parallel()
 	eachRelease(t, func(r *release) bool { return r.level < txn.LevelDoubt }, registerWhileMixed)
 }
 

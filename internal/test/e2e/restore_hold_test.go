@@ -21,6 +21,7 @@ import (
 // TestRestoreWithHold follows "Backup and restore" in docs/guides/backup.md, for a backup with open
 // sagas, a message that is due and one that is delayed.
 func TestRestoreWithHold(t *testing.T) {
+	t.Parallel()
 	binary, dir := build(t), t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -17,6 +17,7 @@ import (
 // The release writes the data during the test. A saga's timeout and a message's delay are
 // absolute, so files in testdata would expire.
 func TestStoredSagas(t *testing.T) {
+	t.Parallel()
 	eachRelease(t, (*release).hasActions, func(t *testing.T, r *release) {
 		for _, from := range []string{"directory", "backup"} {
 			t.Run(from, func(t *testing.T) {

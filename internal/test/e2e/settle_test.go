@@ -50,6 +50,7 @@ func (l *ledgerChild) balance(ctx context.Context, account int) string {
 // TestLostParticipant: a participant dies with a branch prepared, and is given up. Its keys are
 // free and it can be removed. When it comes back after all it is told what was decided.
 func TestLostParticipant(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	binary := build(t)

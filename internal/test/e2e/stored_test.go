@@ -81,7 +81,10 @@ func (s *storedTxn) hasEnded() bool { return s.state == "committed" || s.state =
 // TestStored: what a release stored is whole for this source. What had ended is
 // known, what was open goes on with the branches that services and databases have
 // prepared, and nothing is executed twice.
-func TestStored(t *testing.T) { eachRelease(t, nil, openStored) }
+func TestStored(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, nil, openStored)
+}
 
 func openStored(t *testing.T, r *release) {
 	if *makeStored == r.commit {

@@ -16,6 +16,7 @@ import (
 // TestServiceWake: an operator sees that a service does not answer, mends it, and has it asked
 // at once.
 func TestServiceWake(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	binary := build(t)
