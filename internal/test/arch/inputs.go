@@ -35,19 +35,19 @@ func Inputs(t *Tree, exempt map[string]string) (found []Finding) {
 	t.each(false, func(f *File) {
 		for _, decl := range f.AST.Decls {
 			raw := t.rawInputs(f, decl)
-			place := f.Dir
-			if fn, ok := decl.(*ast.FuncDecl); ok && exempt[place] == "" {
-				place += "." + funcName(fn)
+			location := f.Dir
+			if fn, ok := decl.(*ast.FuncDecl); ok && exempt[location] == "" {
+				location += "." + funcName(fn)
 			}
-			needed[place] = needed[place] || len(raw) > 0
-			if exempt[place] == "" {
+			needed[location] = needed[location] || len(raw) > 0
+			if exempt[location] == "" {
 				found = append(found, raw...)
 			}
 		}
 	})
-	for _, place := range slices.Sorted(maps.Keys(exempt)) {
-		if !needed[place] {
-			found = append(found, Finding{Text: place + " reads no raw input any more: remove it from RawInputs in internal/test/arch"})
+	for _, location := range slices.Sorted(maps.Keys(exempt)) {
+		if !needed[location] {
+			found = append(found, Finding{Text: location + " reads no raw input any more: remove it from RawInputs in internal/test/arch"})
 		}
 	}
 	return found
@@ -72,18 +72,18 @@ func (t *Tree) rawInputs(f *File, decl ast.Decl) (found []Finding) {
 				}
 			}
 		case *ast.SelectorExpr:
-			name, instead := n.Sel.Name, rawMethods[n.Sel.Name]
+			name, replacement := n.Sel.Name, rawMethods[n.Sel.Name]
 			m := imported[n.Pos()]
 			switch _, qualified := n.X.(*ast.Ident); {
 			case qualified && m == member{"github.com/alecthomas/kong", "New"} && f.Dir != "internal/config" && !uses[member{config, "Flags"}]:
-				instead = "the option config.Flags"
+				replacement = "the option config.Flags"
 			case qualified && m.pkg != "":
-				instead = rawReaders[m.pkg][name]
+				replacement = rawReaders[m.pkg][name]
 			case name == "ParseForm" && !uses[member{typed, "Form"}], name == "Query" && isURL(n.X):
-				instead = "typed.Form"
+				replacement = "typed.Form"
 			}
-			if instead != "" && !cleaned[n] {
-				found = append(found, t.finding(n.Pos(), "%s takes input as it stands: use %s, or list the function in RawInputs if no person writes this input", name, instead))
+			if replacement != "" && !cleaned[n] {
+				found = append(found, t.finding(n.Pos(), "%s takes input as it stands: use %s, or list the function in RawInputs if no person writes this input", name, replacement))
 			}
 		}
 		return true

@@ -55,8 +55,8 @@ func Purity(c *Checked) (found []Finding) {
 // effect. The comment goes on the loop's line or on the line before it.
 const OrderMark = "// order does not matter: "
 
-// orderFree lists the functions of package maps that do not depend on iteration order.
-var orderFree = map[string]bool{"Clone": true, "Copy": true, "Equal": true, "EqualFunc": true, "Insert": true, "Collect": true}
+// orderIndependent lists the functions of package maps that do not depend on iteration order.
+var orderIndependent = map[string]bool{"Clone": true, "Copy": true, "Equal": true, "EqualFunc": true, "Insert": true, "Collect": true}
 
 // MapOrder finds iterations over maps whose order may be observable. It allows:
 //   - collecting into a slice that the very next statement sorts;
@@ -84,14 +84,14 @@ func MapOrder(c *Checked) (found []Finding) {
 		ast.Inspect(f, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.BlockStmt:
-				follow(after, n.List)
+				recordSuccessors(after, n.List)
 			case *ast.CaseClause:
-				follow(after, n.Body)
+				recordSuccessors(after, n.Body)
 			case *ast.CallExpr:
 				if pkg, name := c.callee(n); pkg == "slices" && strings.HasPrefix(name, "Sorted") && len(n.Args) > 0 {
 					sorted[n.Args[0]] = true
 				}
-				if pkg, name := c.callee(n); pkg == "maps" && !orderFree[name] && !sorted[n] {
+				if pkg, name := c.callee(n); pkg == "maps" && !orderIndependent[name] && !sorted[n] {
 					report(n.Pos(), "maps."+name+" in map order: hand it to slices.Sorted, or say why the order does not matter")
 				}
 			case *ast.RangeStmt:
@@ -105,7 +105,7 @@ func MapOrder(c *Checked) (found []Finding) {
 	return found
 }
 
-func follow(after map[ast.Stmt]ast.Stmt, list []ast.Stmt) {
+func recordSuccessors(after map[ast.Stmt]ast.Stmt, list []ast.Stmt) {
 	for i := 1; i < len(list); i++ {
 		after[list[i-1]] = list[i]
 	}

@@ -30,16 +30,16 @@ func Imports(t *Tree, table map[string]Package, libraries map[string][]string) (
 			if spec.Name != nil && spec.Name.Name == "." {
 				found = append(found, t.finding(spec.Pos(), "dot import of %s hides where names come from", p))
 			}
-			ours, isOurs := strings.CutPrefix(p, Module+"/")
+			relative, inModule := strings.CutPrefix(p, Module+"/")
 			if p == Module {
-				ours, isOurs = ".", true
+				relative, inModule = ".", true
 			}
-			if !isOurs {
+			if !inModule {
 				found = append(found, t.library(f, spec, p, row.Ring, libraries)...)
 				continue
 			}
-			if !slices.Contains(row.Imports, ours) && !slices.Contains(row.Imports, "...") {
-				found = append(found, t.finding(spec.Pos(), "%s may not import %s: see the table of internal/test/arch", f.Dir, ours))
+			if !slices.Contains(row.Imports, relative) && !slices.Contains(row.Imports, "...") {
+				found = append(found, t.finding(spec.Pos(), "%s may not import %s: see the table of internal/test/arch", f.Dir, relative))
 			}
 		}
 	})

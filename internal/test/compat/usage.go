@@ -28,53 +28,53 @@ const (
 )
 
 // UsageBreaks describes each way in which a command line that was valid for old breaks under now.
-func UsageBreaks(old, now []Usage) []string {
+func UsageBreaks(old, current []Usage) []string {
 	var broken []string
-	say := func(u Usage, format string, args ...any) {
+	report := func(u Usage, format string, args ...any) {
 		broken = append(broken, u.Name+": "+fmt.Sprintf(format, args...))
 	}
-	known := map[string]Usage{}
-	for _, u := range now {
-		known[u.Name] = u
+	byName := map[string]Usage{}
+	for _, u := range current {
+		byName[u.Name] = u
 	}
-	before := map[string]bool{}
-	for _, was := range old {
-		before[was.Name] = true
-		is, there := known[was.Name]
+	existed := map[string]bool{}
+	for _, oldUsage := range old {
+		existed[oldUsage.Name] = true
+		newUsage, exists := byName[oldUsage.Name]
 		switch {
-		case was.Hidden:
+		case oldUsage.Hidden:
 			continue
-		case !there:
-			say(was, "gone")
+		case !exists:
+			report(oldUsage, "gone")
 			continue
-		case was.Kind != is.Kind && was.Kind != Group && (was.Kind != Value || is.Kind != List):
-			say(was, "was a %s, is a %s", was.Kind, is.Kind)
-		case was.Position != is.Position:
-			say(was, "was argument %d, is argument %d", was.Position, is.Position)
+		case oldUsage.Kind != newUsage.Kind && oldUsage.Kind != Group && (oldUsage.Kind != Value || newUsage.Kind != List):
+			report(oldUsage, "was a %s, is a %s", oldUsage.Kind, newUsage.Kind)
+		case oldUsage.Position != newUsage.Position:
+			report(oldUsage, "was argument %d, is argument %d", oldUsage.Position, newUsage.Position)
 		}
-		if was.Default != is.Default {
-			say(was, "default was %q, is %q", was.Default, is.Default)
+		if oldUsage.Default != newUsage.Default {
+			report(oldUsage, "default was %q, is %q", oldUsage.Default, newUsage.Default)
 		}
-		if is.Required && !was.Required {
-			say(was, "has become required")
+		if newUsage.Required && !oldUsage.Required {
+			report(oldUsage, "has become required")
 		}
-		for _, name := range was.Other {
-			if !slices.Contains(is.Other, name) {
-				say(was, "no longer called %s", name)
+		for _, name := range oldUsage.Other {
+			if !slices.Contains(newUsage.Other, name) {
+				report(oldUsage, "no longer called %s", name)
 			}
 		}
-		for _, value := range was.Values {
-			if len(is.Values) > 0 && !slices.Contains(is.Values, value) {
-				say(was, "no longer takes %s", value)
+		for _, value := range oldUsage.Values {
+			if len(newUsage.Values) > 0 && !slices.Contains(newUsage.Values, value) {
+				report(oldUsage, "no longer takes %s", value)
 			}
 		}
-		if len(was.Values) == 0 && len(is.Values) > 0 {
-			say(was, "took anything, takes only %s", strings.Join(is.Values, ", "))
+		if len(oldUsage.Values) == 0 && len(newUsage.Values) > 0 {
+			report(oldUsage, "took anything, takes only %s", strings.Join(newUsage.Values, ", "))
 		}
 	}
-	for _, is := range now {
-		if command := is.Name[:max(0, strings.LastIndex(is.Name, " "))]; is.Required && !before[is.Name] && before[command] {
-			say(is, "is new, and %s does not work without it", command)
+	for _, newUsage := range current {
+		if command := newUsage.Name[:max(0, strings.LastIndex(newUsage.Name, " "))]; newUsage.Required && !existed[newUsage.Name] && existed[command] {
+			report(newUsage, "is new, and %s does not work without it", command)
 		}
 	}
 	return broken

@@ -59,14 +59,14 @@ func (c *Cluster) startBouncer(t testing.TB, settings []string) (*Bouncer, error
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	gone := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // usually an error, because it is killed
-		close(gone)
+		close(exited)
 	}()
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill() // fails only if it has already exited
-		<-gone
+		<-exited
 	})
 	b := &Bouncer{Port: port}
 	ctx, cancel := context.WithTimeout(t.Context(), startWait)
@@ -77,7 +77,7 @@ func (c *Cluster) startBouncer(t testing.TB, settings []string) (*Bouncer, error
 			return b, nil
 		}
 		select {
-		case <-gone:
+		case <-exited:
 		case <-ctx.Done():
 		case <-time.After(20 * time.Millisecond):
 			continue

@@ -28,11 +28,11 @@ import (
 type Cluster struct {
 	Port int
 
-	bin  string
-	dir  string
-	cred *syscall.Credential // user to run as; nil means the current user
-	cmd  *exec.Cmd
-	gone chan struct{} // closed when the postmaster has exited
+	bin    string
+	dir    string
+	cred   *syscall.Credential // user to run as; nil means the current user
+	cmd    *exec.Cmd
+	exited chan struct{} // closed when the postmaster has exited
 }
 
 // startWait is the timeout for startup, including crash recovery. Recovery syncs every data file, which
@@ -66,7 +66,7 @@ func (c *Cluster) run(t testing.TB, err error) *Cluster {
 }
 
 func create(settings []string) (*Cluster, error) {
-	c, err := place()
+	c, err := allocate()
 	if err != nil {
 		return c, err
 	}
@@ -84,11 +84,11 @@ func create(settings []string) (*Cluster, error) {
 	} else if major >= 14 {
 		conf = append(conf, "recovery_init_sync_method = syncfs") // faster than syncing each file after a crash
 	}
-	return c, c.configure(append(c.own(), conf...))
+	return c, c.configure(append(c.uniqueSettings(), conf...))
 }
 
-// place chooses a port, a directory and a user for a new server.
-func place() (*Cluster, error) {
+// allocate chooses a port, a directory and a user for a new server.
+func allocate() (*Cluster, error) {
 	bin, err := binaries()
 	if err != nil {
 		return nil, err
@@ -125,8 +125,8 @@ func freePort() (int, error) {
 	return int(at.Port()), err
 }
 
-// own returns the settings that are unique to this server.
-func (c *Cluster) own() []string {
+// uniqueSettings returns the settings that are unique to this server.
+func (c *Cluster) uniqueSettings() []string {
 	return []string{"listen_addresses = '127.0.0.1'", fmt.Sprintf("port = %d", c.Port), fmt.Sprintf("unix_socket_directories = '%s'", c.dir)}
 }
 
@@ -167,7 +167,7 @@ func (c *Cluster) Restart() error {
 				return err
 			}
 		}
-		err := c.accepts(ctx)
+		err := c.waitReady(ctx)
 		// The backends of a killed postmaster exit on their own. Until they have, a new postmaster rejects
 		// the data directory and exits, so retry.
 		if err == nil || ctx.Err() != nil {
@@ -189,23 +189,23 @@ func (c *Cluster) launch() error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	gone := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // usually an error, because it is killed
-		close(gone)
+		close(exited)
 	}()
-	c.cmd, c.gone = cmd, gone
+	c.cmd, c.exited = cmd, exited
 	return nil
 }
 
-// accepts waits until the server accepts connections. It fails if the server exits or ctx is done.
-func (c *Cluster) accepts(ctx context.Context) error {
+// waitReady waits until the server accepts connections. It fails if the server exits or ctx is done.
+func (c *Cluster) waitReady(ctx context.Context) error {
 	for {
 		if c.SQL(ctx, "postgres", "SELECT 1") == nil {
 			return nil
 		}
 		select {
-		case <-c.gone:
+		case <-c.exited:
 			return fmt.Errorf("the server does not start:\n%s", c.Log())
 		case <-ctx.Done():
 			return fmt.Errorf("the server takes no connections:\n%s", c.Log())
@@ -216,11 +216,11 @@ func (c *Cluster) accepts(ctx context.Context) error {
 
 // Running reports whether the postmaster is running.
 func (c *Cluster) Running() bool {
-	if c.gone == nil {
+	if c.exited == nil {
 		return false
 	}
 	select {
-	case <-c.gone:
+	case <-c.exited:
 		return false
 	default:
 		return true
@@ -239,7 +239,7 @@ func (c *Cluster) Shutdown() { c.signal(syscall.SIGINT) }
 func (c *Cluster) signal(s syscall.Signal) {
 	if c.Running() {
 		_ = c.cmd.Process.Signal(s) // fails only if it has already exited
-		<-c.gone
+		<-c.exited
 	}
 }
 

@@ -16,7 +16,7 @@ func (c *Cluster) Standby(t testing.TB) *Cluster {
 }
 
 func (c *Cluster) backup() (*Cluster, error) {
-	s, err := place()
+	s, err := allocate()
 	if err != nil {
 		return s, err
 	}
@@ -30,7 +30,7 @@ func (c *Cluster) backup() (*Cluster, error) {
 // Follow configures this server, which must be stopped, as a standby of primary. This server is either
 // new, or a former primary that was shut down before primary was promoted.
 func (c *Cluster) Follow(primary *Cluster) error {
-	if err := c.configure(append(c.own(), fmt.Sprintf("primary_conninfo = '%s application_name=standby'", primary.replication()))); err != nil {
+	if err := c.configure(append(c.uniqueSettings(), fmt.Sprintf("primary_conninfo = '%s application_name=standby'", primary.replication()))); err != nil {
 		return err
 	}
 	return c.Provide("standby.signal", nil)
