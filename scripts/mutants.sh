@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Plants every known bug, one at a time, and asks the layer that should find it to
-# fail. Test binaries are built once, with the build tag "mutants"; without a bug
-# they must pass. Exits 1 if a bug survives, if a bug in the source stands not in
-# the table, or if the table names one that the source does not have.
+# Plants each known bug and requires the tests that the table names for it to fail.
+# The test binaries are built once, with the build tag "mutants", and must pass
+# without a bug. Exits 1 if a bug survives, or if the table and the source do not
+# name the same bugs.
 #
 #   scripts/mutants.sh [MUTANT...]
 set -euo pipefail
@@ -161,45 +161,67 @@ for m in ${only[@]+"${only[@]}"}; do
 	grep -qx -- "$m" <<<"$listed" || { echo "no planted bug is called $m" >&2; exit 1; }
 done
 
+selected() { rows | while IFS='|' read -r m rest; do if wanted "$m"; then echo "$m|$rest"; fi; done; }
+
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 binary() { echo "$dir/${1//\//-}.test"; }
 
-run() { # bug package tests arguments: output to $dir/out
-	(cd "$2" && ASSENT_MUTANT="$1" timeout 300 "$(binary "$2")" -test.run "$3" -test.timeout 280s -test.failfast $4) >"$dir/out" 2>&1
-}
+# Tests of these packages use virtual time. They run in parallel and at low priority,
+# so that `make test` can run them beside tests that depend on the real clock.
+simulated='^[^|]*\|internal/(lock|txn|shard|test/sim/[a-z]+)\|'
 
-# ---- without a bug everything passes
-survivors=()
-while IFS='|' read -r package tests args; do
-	[ -e "$(binary "$package")" ] || go test -c -tags mutants -o "$(binary "$package")" "./$package"
-	if ! run "" "$package" "$tests" "$args"; then
-		echo "fails without any bug: $package $tests $args" >&2
-		tail -n 30 "$dir/out" >&2
+# check_row runs one row and prints its verdict. A row without a bug must pass.
+check_row() {
+	local bug package tests args out verdict found launcher=(env) timeout=280s
+	IFS='|' read -r bug package tests args <<<"$1"
+	if [[ $1 =~ $simulated ]]; then launcher=(nice env) timeout=30m; fi
+	out=$(mktemp "$dir/out.XXXXXX")
+	# shellcheck disable=SC2086 # args is a list of words
+	if (cd "$package" && "${launcher[@]}" ASSENT_MUTANT="$bug" "$(binary "$package")" \
+		-test.run "$tests" -test.timeout "$timeout" -test.failfast $args) >"$out" 2>&1; then
+		[ -n "$bug" ] || return 0
+		verdict=SURVIVES
+	elif [ -z "$bug" ]; then
+		printf 'fails without any bug: %s\n%s\n' "$package $tests $args" "$(tail -n 30 "$out")" >&2
+		echo "$package $tests" >>"$dir/failed"
+		return 0
+	elif found=$(grep -m1 -oE 'seed [0-9]+, step [0-9]+' "$out"); then
+		verdict=$found
+	elif found=$(grep -m1 -oE 'after [0-9]+ choices:' "$out"); then
+		verdict=${found%:}
+	elif found=$(grep -m1 -oE '^ *--- FAIL: [^ ]+' "$out"); then
+		verdict=${found##* }
+	elif grep -q '^panic: test timed out' "$out"; then
+		verdict='SURVIVES (timeout)' # a busy machine must not count as a test that found the bug
+	elif grep -qE '^panic:|^fatal error:' "$out"; then
+		verdict=panic
+	else
+		verdict=SURVIVES
+	fi
+	case $verdict in SURVIVES*) echo "$bug ($package)" >>"$dir/failed" ;; esac
+	printf '%-34s %-28s %s\n' "$bug" "$package" "$verdict"
+}
+export dir simulated
+export -f binary check_row
+
+# check_rows runs the rows in $1, and exits with the message $2 if any has the wrong result.
+check_rows() {
+	in_parallel "$(getconf _NPROCESSORS_ONLN)" < <(grep -E "$simulated" <<<"$1")
+	in_parallel 1 < <(grep -vE "$simulated" <<<"$1")
+	if [ -e "$dir/failed" ]; then
+		printf '%s:\n%s\n' "$2" "$(sort "$dir/failed")" >&2
 		exit 1
 	fi
-done < <(rows | while IFS='|' read -r m rest; do wanted "$m" && echo "$rest" || true; done | sort -u)
+}
+in_parallel() {
+	# Some versions of xargs run the command once if there is no input.
+	tr '\n' '\0' | xargs -0 -n 1 -P "$1" bash -euc '[ $# -eq 0 ] || check_row "$1"' mutants
+}
 
-# ---- with each bug something fails
-printf '%-30s %-16s %s\n' BUG LAYER 'FOUND BY'
-while IFS='|' read -r m package tests args; do
-	wanted "$m" || continue
-	verdict=SURVIVES
-	if ! run "$m" "$package" "$tests" "$args"; then
-		if seed=$(grep -m1 -oE 'seed [0-9]+, step [0-9]+' "$dir/out"); then
-			verdict=$seed
-		elif choices=$(grep -m1 -oE 'after [0-9]+ choices:' "$dir/out"); then
-			verdict=${choices%:}
-		elif failed=$(grep -m1 -oE '^ *--- FAIL: [^ ]+' "$dir/out"); then
-			verdict=${failed##* }
-		elif grep -qE '^panic:|^fatal error:' "$dir/out"; then
-			verdict='panic'
-		fi
-	fi
-	[ "$verdict" = SURVIVES ] && survivors+=("$m ($package)")
-	printf '%-30s %-16s %s\n' "$m" "$package" "$verdict"
-done < <(rows)
-if [ ${#survivors[@]} -gt 0 ]; then
-	echo "not found: ${survivors[*]}" >&2
-	exit 1
-fi
+for package in $(selected | cut -d'|' -f2 | sort -u); do
+	nice go test -c -vet=off -tags mutants -o "$(binary "$package")" "./$package"
+done
+check_rows "$(selected | sed 's/^[^|]*//' | sort -u)" 'these tests fail without any bug'
+printf '%-34s %-28s %s\n' BUG LAYER 'FOUND BY'
+check_rows "$(selected)" 'not found'
