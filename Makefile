@@ -1,4 +1,4 @@
-# Assent. `make help` lists what there is; `make test` is what must pass.
+# Assent. `make help` lists the targets. Run `make check` while you work; `make test` must pass before a merge.
 
 GO       ?= go
 SEEDS    ?= 20000
@@ -16,9 +16,19 @@ BENCH    ?= .
 export CGO_ENABLED := 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 
-# These tests only compute, and the race detector makes them many times slower. That shards share
-# no memory is shown by internal/test/sim/single, which runs with it.
-COMPUTING = /internal/test/(arch|compat|check|sim/(actions|cluster|exhaust|sessions|steady))$$
+# packages lists the packages that match the regular expression $(2); with $(1) = -v, those that do not.
+packages = $$($(GO) list ./... | grep $(1) -E '$(2)')
+
+# These tests only compute, and the race detector makes them many times slower, so they run without
+# it. internal/test/sim/single runs with it, to show that shards share no memory.
+SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|sessions|steady)$$
+CHECKERS    = /internal/test/(check|compat)$$
+
+# `make check` leaves out these packages, whose tests take minutes or need other programs.
+SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(agent/.*|cluster|console|replog|test/(check|client|e2e|[a-z]+test|sim/(cluster|exhaust|sessions|steady))))$$
+
+# `make lint` includes every check of vet, so `go test` need not repeat them for each kind of build.
+GOTEST = $(GO) test -vet=off
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.
 GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
@@ -26,15 +36,19 @@ GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.1
 # Go files under version control or about to be; generated ones are formatted too.
 GOFILES = $(shell find . -name '*.go' -not -path './.*/*' -not -path '*/testdata/*')
 
+# The packages with generated files, or with files for one of the tests' build tags.
+VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|failpoints|previouslevel)' $(GOFILES))))
+
 .DEFAULT_GOAL := help
-.PHONY: help deps build release test test-deploy lint fmt fuzz sim mutants kill kill-postgres chaos failover versions neighbours history bench proto demo
+.PHONY: help deps build release check test test-real-time test-simulated test-servers test-deploy lint lint-go lint-console
+.PHONY: fmt fuzz sim mutants kill kill-postgres chaos failover versions neighbours history bench proto demo
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
 	@echo "  make sim SEEDS=$(SEEDS) CLUSTERS=$(CLUSTERS)   make fuzz FUZZTIME=$(FUZZTIME)   make kill ROUNDS=$(ROUNDS)   make mutants MUTANTS='name name'"
 
-deps: ## install what the tests need and this machine lacks (a C compiler for the race detector, PostgreSQL, Prometheus, a browser)
+deps: ## install the missing programs that the tests need (a C compiler for the race detector, databases, Prometheus, a browser)
 	@scripts/install-test-deps.sh
 
 build: ## bin/assent, static
@@ -43,20 +57,35 @@ build: ## bin/assent, static
 release: ## dist/: binaries, packages, image, SBOM and checksums; VERSION, TARGETS and PUSH are optional
 	$(GO) -C deploy run ./release --out ../dist --version "$(VERSION)" --targets "$(TARGETS)" --push "$(PUSH)"
 
-# Cheapest first. The tests hold a bounded share of everything below: simulated
-# seeds, the corpora of the fuzz targets, one round of kills, and at the end every
-# planted bug.
-test: deps ## everything that must pass, in about 45 minutes on two cores
-	$(GO) vet ./...
-	$(GO) vet -tags mutants,failpoints ./...
-	@unformatted="$$(gofmt -l $(GOFILES))"; test -z "$$unformatted" || { echo "gofmt -w is needed for:" $$unformatted; exit 1; }
-	$(GO) test ./internal/test/arch
-	$(MAKE) lint
-	$(GO) test -timeout 30m $$($(GO) list ./... | grep -E '$(COMPUTING)')
-	$(GO) -C deploy test ./...
-	CGO_ENABLED=1 $(GO) test -race -timeout 45m ./internal/test/e2e $$($(GO) list ./... | grep -vE '$(COMPUTING)') # the longest first
-	$(GO) test -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
+check: lint ## formatting, linters and the fast tests, in about five minutes with a warm cache
+	$(GOTEST) $(call packages,-v,$(SLOW)|/internal/test/arch$$)
+
+# The tests include a bounded share of the long runs below: simulated seeds, the corpora of the fuzz
+# targets, one round of kills, and every planted bug. Each -j2 pairs a job that often waits with one
+# that only computes.
+test: ## everything that must pass
+	$(MAKE) -j2 deps lint-go
+	$(MAKE) lint-console
+	$(MAKE) -j2 test-real-time test-simulated
+
+# Tests that depend on the real clock. The longest packages are named first, so that they start first.
+test-real-time:
+	$(GOTEST) $(call packages,,$(CHECKERS))
+	$(GOTEST) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
+	CGO_ENABLED=1 $(GOTEST) -race -timeout 45m ./internal/test/e2e ./participant ./rm/rmtest \
+		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/(arch|sim/single)$$)
+	$(GO) -C deploy test -vet=off ./...
+
+# Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle, so
+# they do not delay its processes but need long timeouts. mutants.sh lowers its own priority.
+test-simulated:
+	nice $(GOTEST) -timeout 90m $(call packages,,$(SIMULATIONS))
+	CGO_ENABLED=1 nice $(GOTEST) -race -timeout 90m ./internal/test/sim/single
 	scripts/mutants.sh $(MUTANTS)
+
+test-servers: ## the agents and the SDK against other servers and versions, which it installs
+	@scripts/install-test-deps.sh servers
+	scripts/test-servers.sh
 
 test-deploy: ## the whole release, packages under systemd, the chart and the Compose file, with real processes
 	@scripts/install-test-deps.sh deploy
@@ -68,11 +97,19 @@ NPM = internal/console/testdata
 $(NPM)/node_modules/.package-lock.json: $(NPM)/package-lock.json
 	cd $(NPM) && npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
 
-lint: $(NPM)/node_modules/.package-lock.json ## golangci-lint, the types of the console's script, and the API definition against its generated files
+lint: lint-go lint-console ## formatting, vet and other linters, the architecture's rules, generated files, and the console's types
+
+# golangci-lint includes vet. `go vet` covers what it skips: generated files, and files with build tags.
+lint-go:
+	@unformatted="$$(gofmt -l $(GOFILES))"; test -z "$$unformatted" || { echo "gofmt -w is needed for:" $$unformatted; exit 1; }
+	$(GOTEST) ./internal/test/arch
 	$(GOLANGCI) run ./...
 	cd deploy && $(GOLANGCI) run ./...
-	$(NPM)/node_modules/.bin/tsc --allowJs --checkJs --noEmit --strict --noUnusedLocals --skipLibCheck --target es2022 --moduleDetection force internal/console/static/console.js
+	$(GO) vet -tags mutants,failpoints,previouslevel $(VET)
 	scripts/proto.sh --check
+
+lint-console: $(NPM)/node_modules/.package-lock.json
+	$(NPM)/node_modules/.bin/tsc --allowJs --checkJs --noEmit --strict --noUnusedLocals --skipLibCheck --target es2022 --moduleDetection force internal/console/static/console.js
 
 fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...
@@ -90,13 +127,13 @@ fuzz: ## every fuzz target for FUZZTIME
 		done; \
 	done
 
-mutants: ## plant every known bug (or MUTANTS), one at a time: some test must fail for each
+mutants: ## plant each known bug (or MUTANTS): some test must fail for each
 	scripts/mutants.sh $(MUTANTS)
 
 kill: ## ROUNDS of SIGKILL at every named point under load, with an audit after each
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run Kill -kill.rounds $(ROUNDS)
 
-history: ## HISTORY_SECONDS of killing while clients append and read, and what they were told is checked; SESSIONS seeds of the same in simulation
+history: ## HISTORY_SECONDS of killing while clients append and read, with a check of their results; SESSIONS seeds of the same in simulation
 	$(GO) test ./internal/test/sim/sessions -count=1 -timeout 0 -v -run 'TestSessions$$' -seeds $(SESSIONS)
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run TestHistories -history.seconds $(HISTORY_SECONDS)
 
@@ -109,7 +146,7 @@ chaos: ## MINUTES of breaking nodes, networks, services and databases of a clust
 failover: ## KILLS of leaders under load: how long nothing commits
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestFailoverGap$$' -failover.kills $(KILLS)
 
-neighbours: ## MINUTES of a cluster with a dead service, a shard that is away now and then and a wrong clock, beside one without: whoever has nothing to do with these notices nothing
+neighbours: ## MINUTES of a cluster with a dead service, a shard that is intermittently absent and a wrong clock, beside a healthy one: unrelated transactions must be unaffected
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestNeighbours$$' -neighbours.minutes $(MINUTES)
 
 versions: ## ROUNDS of changing the nodes of a cluster to this version and back to the last release, under load
