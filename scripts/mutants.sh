@@ -42,7 +42,7 @@ forgotten-below-now          |$sim
 foreign-give-way-once        |internal/test/sim/sessions|^TestDeaths$|
 foreign-answered-by-follower |$cluster
 foreign-any-request          |$sessions
-foreign-never-inquires       |$sessions
+foreign-never-inquires       |internal/shard|^TestLostReleaseIsFound$|
 foreign-release-early        |$sessions
 foreign-token-ignored        |$sessions
 foreign-yield-prepared       |$sessions
