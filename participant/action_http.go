@@ -15,44 +15,33 @@ import (
 
 // An action is called like an ordinary HTTP API: the body is the payload, and the rest is in headers.
 //
-//	POST …/actions/NAME/do      the payload                 200 the result, 422 refused
-//	POST …/actions/NAME/undo    {"payload":…,"result":…}    200
+//	POST …/actions/NAME/do        the payload                 200 the result, 422 refused
+//	POST …/actions/NAME/undo      {"payload":…,"result":…}    200
+//	POST …/actions/NAME/validate  the payload                 200 valid, 422 refused
 //
-// Any other response is indefinite, and the coordinator retries.
+// Any other response is indefinite: the coordinator retries a do or an undo, and ignores a validation.
 
-// acting is a Resource with actions.
-type acting interface {
-	action(name string) *Action // nil if there is no such action
-	do(ctx context.Context, c *Call) (Vote, error)
-	undo(ctx context.Context, c *Call) error
+// actionNameIn returns the name of the action that a URL path refers to.
+func actionNameIn(urlPath string) string { return path.Base(path.Dir(urlPath)) }
+
+// servesAction reports whether the resource has the named action, and the action supports phase.
+func (h *binding) servesAction(name string, phase Phase) bool {
+	if h.actions == nil {
+		return false
+	}
+	info, ok := h.actions.Actions()[name]
+	return ok && info.Supports(phase)
 }
 
-func (p *Participant) action(name string) *Action {
-	if a, has := p.cfg.Actions[name]; has {
-		return &a
-	}
-	return nil
-}
-
-// actionAt returns the action named by a URL path, or nil if it is unknown or lacks that phase.
-func (h *binding) actionAt(at string, phase Phase) *Action {
-	r, can := h.resource.(acting)
-	if !can {
-		return nil
-	}
-	a := r.action(path.Base(path.Dir(at)))
-	if a == nil || phase == PhaseUndo && a.Undo == nil {
-		return nil
-	}
-	return a
-}
-
-func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Request, a *Action, phase Phase) {
+// serveAction handles a call for which servesAction holds.
+func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *http.Request, phase Phase) {
+	name := actionNameIn(r.URL.Path)
+	info := h.actions.Actions()[name]
 	body := h.readBody(w, r)
 	afterCommit := r.Header.Get("Assent-When") == "after_commit"
 	// Clock skew may fail a call only while the transaction can still abort.
-	recent := phase == PhaseDo && a.Undo != nil && !afterCommit
-	subject := signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: path.Base(path.Dir(r.URL.Path))}
+	recent := phase == PhaseDo && info.Undo && !afterCommit
+	subject := signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: name}
 	if body == nil || !h.auth.checkSignature(w, r, body, recent) || !h.auth.checkSubject(w, r, subject) {
 		return
 	}
@@ -65,30 +54,27 @@ func (h *binding) act(ctx context.Context, w http.ResponseWriter, r *http.Reques
 		fail(w, http.StatusMisdirectedRequest, fmt.Sprintf("Assent-Service: %q, but this is %q", clip(c.Service, 128), h.service))
 		return
 	}
-	c.action, c.AfterCommit = a, afterCommit
-	resource := h.resource.(acting) //nolint:forcetypeassert // actionAt has checked it
-	if phase == PhaseUndo {
-		if err := resource.undo(ctx, c); err != nil {
-			h.writeError(w, string(phase), c, err)
-			return
-		}
-		reply(w, http.StatusOK, struct{}{})
-		return
+	c.Action, c.AfterCommit = name, afterCommit
+	result := json.RawMessage("{}")
+	switch phase {
+	case PhaseUndo:
+		err = h.actions.Undo(ctx, c)
+	case PhaseValidate:
+		err = h.actions.Validate(ctx, c)
+	default:
+		result, err = h.actions.Do(ctx, c)
 	}
-	v, err := resource.do(ctx, c)
+	var no *refusal
 	switch {
-	case err != nil:
-		h.writeError(w, string(phase), c, err)
-	case v.Vote == "no":
-		// "refused":true promises that no attempt has taken effect or ever will, so it needs a stored row.
+	case err == nil:
+		reply(w, http.StatusOK, orNull(result))
+	case phase != PhaseUndo && errors.As(err, &no):
 		reply(w, http.StatusUnprocessableEntity, struct {
 			Refused bool   `json:"refused,omitempty"`
 			Reason  string `json:"reason"`
-		}{a.marked || c.mayRefuse(), v.Reason})
-	case len(v.Results) == 0:
-		reply(w, http.StatusOK, nil)
+		}{info.RefusalIsFinal(c), no.reason})
 	default:
-		reply(w, http.StatusOK, v.Results[0])
+		h.writeError(w, string(phase), c, err)
 	}
 }
 
@@ -100,7 +86,7 @@ func parseAction(h http.Header, phase Phase, body []byte) (*Call, error) {
 	}
 	c := &Call{
 		Phase: phase, Transaction: key[0], Service: h.Get("Assent-Service"), Cluster: h.Get("Assent-Cluster"), Identity: h.Get("Assent-Identity"),
-		Token: h.Get("Assent-Token"), ForgottenBelow: h.Get("Assent-Forgotten-Below"), OnePhase: true,
+		Token: h.Get("Assent-Token"), ForgottenBelow: h.Get("Assent-Forgotten-Below"),
 	}
 	branch, err := strconv.ParseUint(key[1], 10, 32)
 	if err != nil {
@@ -135,7 +121,6 @@ func parseAction(h http.Header, phase Phase, body []byte) (*Call, error) {
 		return nil, errors.New("the payload is missing or is not valid JSON")
 	}
 	c.Operations, c.Count = []json.RawMessage{payload}, 1
-	c.Digest = Digest(c.Operations)
 	return c, nil
 }
 

@@ -5,66 +5,16 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
 )
-
-// forgetter deletes the outcome rows of ended branches that the coordinator has forgotten. It runs in
-// the background, in small transactions.
-//
-// Ordering: the watermark is durable before any row below it is deleted. A call that finds no row reads
-// the watermark afterwards, so it cannot mistake a deleted tombstone for a branch that never existed.
-type forgetter struct {
-	p    *Participant
-	mu   sync.Mutex
-	seen map[home]string // the highest forgotten_below received
-	done map[home]string // the watermark up to which rows have been deleted
-
-	wake chan struct{} // capacity 1
-	stop context.CancelFunc
-	end  chan struct{}
-}
 
 const (
 	forgetBatchRows = 500    // rows deleted per local transaction
 	forgetScanRows  = 10_000 // rows scanned per query, outside a transaction
 )
 
+// start starts deleting the outcome rows that the coordinator has forgotten, in small transactions.
 func (f *forgetter) start(p *Participant) {
-	ctx, cancel := context.WithCancel(context.Background())
-	f.p, f.stop = p, cancel
-	f.seen, f.done = make(map[home]string), make(map[home]string)
-	f.wake, f.end = make(chan struct{}, 1), make(chan struct{})
-	go f.run(ctx)
-}
-
-func (f *forgetter) close() {
-	f.stop()
-	<-f.end
-}
-
-// observe remembers the call's forgotten_below if it is the highest.
-func (f *forgetter) observe(c *Call) {
-	if c.ForgottenBelow == "" || c.Shards == 0 {
-		return
-	}
-	h := home{c.Shard, c.Shards}
-	f.mu.Lock()
-	raised := c.ForgottenBelow > f.seen[h]
-	if raised {
-		f.seen[h] = c.ForgottenBelow
-	}
-	f.mu.Unlock()
-	if raised {
-		f.wakeUp()
-	}
-}
-
-func (f *forgetter) wakeUp() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	f.startWith(p.log.With("service", p.cfg.Service), p.cfg.ForgetInterval, p.deleteForgotten)
 }
 
 // isForgotten reports whether the transaction is below the watermark that this process has received,
@@ -78,9 +28,7 @@ func (p *Participant) isForgotten(ctx context.Context, tx *sql.Tx, c *Call) (boo
 		}
 		shards, shard, place = -1, -1, -1 // matches no row; the statement must still run to reset the insert's short lock timeout
 	}
-	p.forget.mu.Lock()
-	below := c.Transaction < p.forget.seen[home{c.Shard, c.Shards}]
-	p.forget.mu.Unlock()
+	below := p.forget.covers(c)
 	if below && !p.runsActions {
 		return true, nil
 	}
@@ -95,67 +43,9 @@ func (p *Participant) isForgotten(ctx context.Context, tx *sql.Tx, c *Call) (boo
 	}
 	below = below || c.Transaction < forgotten.String
 	if below && p.runsActions {
-		return true, fmt.Errorf("%w: %s", ErrStale, forgottenReason)
+		return true, ErrForgotten
 	}
 	return below, nil
-}
-
-func (f *forgetter) run(ctx context.Context) {
-	defer close(f.end)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-f.wake:
-		}
-		for h, below := range f.due() {
-			f.mu.Lock()
-			from, known := f.done[h]
-			f.mu.Unlock()
-			if !known {
-				from = unknownProgress
-			}
-			if err := f.p.deleteForgotten(ctx, h, from, below); err != nil {
-				if ctx.Err() == nil {
-					f.p.log.Warn("deleting forgotten outcome rows failed; retrying", "service", f.p.cfg.Service, "error", err)
-				}
-				f.wakeUp()
-				continue
-			}
-			f.mu.Lock()
-			f.done[h] = below
-			f.mu.Unlock()
-		}
-		timer := time.NewTimer(f.p.cfg.ForgetInterval)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		case <-timer.C:
-		}
-	}
-}
-
-func (f *forgetter) due() map[home]string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	due := make(map[home]string)
-	for h, below := range f.seen {
-		if f.done[h] < below {
-			due[h] = below
-		}
-	}
-	return due
-}
-
-// reopen is called when a prepared branch has ended. If its row is in the range that was already
-// cleaned, the next round starts from the beginning.
-func (f *forgetter) reopen(c *Call) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if h := (home{c.Shard, c.Shards}); c.Transaction < f.done[h] {
-		f.done[h] = ""
-	}
 }
 
 // mark is a row of assent_watermark.

@@ -60,9 +60,9 @@ func (l Limits) withDefaults() Limits {
 }
 
 // NewHandler serves a Resource over HTTP as the given service. It handles POST to paths that end in
-// /prepare, /commit, /rollback, /status or /execute, and GET /in-doubt. For a Participant with actions
-// it also handles POST to /actions/NAME/do and /actions/NAME/undo. It can be mounted under any path.
-// A nil logger means slog.Default().
+// /prepare, /commit, /rollback, /status or /execute, and GET /in-doubt. For a resource with actions
+// (see ActionsOf) it also handles POST to /actions/NAME/do, /undo and /validate. It can be mounted under
+// any path. A nil logger means slog.Default().
 //
 // Calls to a Participant are authenticated according to its Config, and calls to any other Resource
 // according to the zero Trust. If the key file cannot be read, the handler rejects all calls.
@@ -97,9 +97,10 @@ func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *authe
 	l = l.withDefaults()
 	d.warnIfOpen()
 	return &binding{
-		service: service, resource: r, limits: l, log: log, auth: d,
+		service: service, resource: r, actions: ActionsOf(r), limits: l, log: log, auth: d,
 		// The limits are separate so that a flood of prepares cannot starve the calls that end branches,
-		// and executes that wait for an open branch's rows cannot starve that branch's prepare.
+		// and executes that wait for an open branch's rows cannot starve that branch's prepare. Validations
+		// count as executes, so that slow actions cannot starve them.
 		executes: make(chan struct{}, l.MaxInFlight),
 		prepares: make(chan struct{}, l.MaxInFlight),
 		others:   make(chan struct{}, l.MaxInFlight),
@@ -109,6 +110,7 @@ func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *authe
 type binding struct {
 	service                    string
 	resource                   Resource
+	actions                    ActionResource // nil if the resource has none
 	limits                     Limits
 	log                        *slog.Logger
 	auth                       *authenticator
@@ -126,7 +128,7 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	route := path.Base(r.URL.Path)
 	method, slots := http.MethodPost, h.others
-	var action *Action
+	isAction := false
 	switch route {
 	case "prepare":
 		slots = h.prepares
@@ -135,13 +137,16 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "commit", "rollback", "status":
 	case "in-doubt":
 		method = http.MethodGet
-	case string(PhaseDo), string(PhaseUndo):
-		if action = h.actionAt(r.URL.Path, Phase(route)); action == nil {
-			fail(w, http.StatusNotFound, "no such action: want actions/NAME/do, or undo if it can be undone")
+	case string(PhaseDo), string(PhaseUndo), string(PhaseValidate):
+		if isAction = h.servesAction(actionNameIn(r.URL.Path), Phase(route)); !isAction {
+			fail(w, http.StatusNotFound, "no such action: want actions/NAME/do, or undo or validate if the action supports them")
 			return
 		}
-		if route == string(PhaseDo) {
+		switch route {
+		case string(PhaseDo):
 			slots = h.prepares
+		case string(PhaseValidate):
+			slots = h.executes
 		}
 	default:
 		// No outcome in the body: this 404 says nothing about any branch.
@@ -168,8 +173,8 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
-	if action != nil {
-		h.act(ctx, w, r, action, Phase(route))
+	if isAction {
+		h.serveAction(ctx, w, r, Phase(route))
 		return
 	}
 	if c := h.readCall(w, r, Phase(route)); c != nil {
@@ -326,10 +331,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Identity string    `json:"identity,omitempty"`
 		Branches []InDoubt `json:"branches"`
 		Next     string    `json:"next,omitempty"`
-	}{Service: h.service, Branches: append([]InDoubt{}, list...)}
-	if data, has := h.resource.(interface{ Identity() string }); has {
-		page.Identity = data.Identity()
-	}
+	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
 	for i := range page.Branches {
 		if b := &page.Branches[i]; b.AgeMs == 0 && b.SinceMs > 0 {
 			b.AgeMs = ageMs(b.SinceMs)

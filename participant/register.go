@@ -55,6 +55,9 @@ type Endpoints struct {
 type ActionEndpoints struct {
 	Do   string `json:"do"`
 	Undo string `json:"undo,omitempty"` // empty if the action cannot be undone; it then runs after the commit
+	// Validate is called before the commit to check the payload of an action that will run after it. It
+	// is omitted from the registration while the coordinator is too old to support it.
+	Validate string `json:"validate,omitempty"`
 	// Tombstone declares that an undo which arrives first makes the action refuse permanently, and
 	// that the undo does not depend on the result that it is sent.
 	Tombstone bool  `json:"tombstone,omitempty"`
@@ -81,37 +84,71 @@ type RegistrationLimits struct {
 // Registration returns the registration of this participant, whose Handler the coordinator reaches under
 // baseURL. The caller may modify it before registering.
 func (p *Participant) Registration(baseURL string) Registration {
-	base := strings.TrimRight(baseURL, "/")
-	endpoints := Endpoints{
-		Prepare: base + "/prepare", Commit: base + "/commit",
-		Rollback: base + "/rollback", Status: base + "/status", InDoubt: base + "/in-doubt",
-	}
-	if p.executor != nil {
-		endpoints.Execute = base + "/execute"
-	}
-	r := Registration{
-		HTTP:         endpoints,
-		Capabilities: []string{"one_phase", "read_only", "list_in_doubt", "tombstone"},
-		Limits:       &RegistrationLimits{MaxInFlight: p.cfg.Limits.MaxInFlight},
-		Identity:     p.identity,
+	r := RegistrationFor(p, baseURL)
+	r.Limits = &RegistrationLimits{MaxInFlight: p.cfg.Limits.MaxInFlight}
+	if p.executor == nil {
+		r.HTTP.Execute = ""
 	}
 	if p.preparer == (onlyActions{}) {
 		r.HTTP, r.Capabilities = Endpoints{}, nil
-	}
-	for name, a := range p.cfg.Actions { // in any order: the result is a map
-		at := ActionEndpoints{Do: base + "/actions/" + name + "/do"}
-		if a.Undo != nil {
-			at.Undo, at.Tombstone = base+"/actions/"+name+"/undo", true
-		}
-		if r.Actions == nil {
-			r.Actions = make(map[string]ActionEndpoints)
-		}
-		r.Actions[name] = at
 	}
 	if p.native != nil {
 		r.bound = p.native.boundTo
 	}
 	return r
+}
+
+// RegistrationFor returns the registration of a resource that NewHandler serves under baseURL. It
+// declares every capability of the participant contract, and the caller may modify it. If the resource
+// has the method Identity() string, that identity is registered. If it has the method
+// Cluster(ctx) (string, error), it is registered only with the cluster that the method returns, if any.
+func RegistrationFor(resource Resource, baseURL string) Registration {
+	base := strings.TrimRight(baseURL, "/")
+	r := Registration{Identity: identityOf(resource)}
+	if _, only := resource.(actionsOnly); !only {
+		r.HTTP = Endpoints{
+			Prepare: base + "/prepare", Commit: base + "/commit",
+			Rollback: base + "/rollback", Status: base + "/status", InDoubt: base + "/in-doubt",
+		}
+		r.Capabilities = []string{"one_phase", "read_only", "list_in_doubt", "tombstone"}
+	}
+	if _, ok := resource.(executing); ok {
+		r.HTTP.Execute = base + "/execute"
+	}
+	if bound, ok := resource.(interface {
+		Cluster(ctx context.Context) (string, error)
+	}); ok {
+		r.bound = bound.Cluster
+	}
+	if actions := ActionsOf(resource); actions != nil {
+		r.Actions = make(map[string]ActionEndpoints)
+		for name, info := range actions.Actions() { // in any order: the result is a map
+			prefix := base + "/actions/" + name
+			endpoints := ActionEndpoints{Do: prefix + "/do"}
+			if info.Undo {
+				endpoints.Undo, endpoints.Tombstone = prefix+"/undo", true
+			}
+			if info.Validate {
+				endpoints.Validate = prefix + "/validate"
+			}
+			r.Actions[name] = endpoints
+		}
+	}
+	return r
+}
+
+// validates reports whether any action has a validation URL.
+func (r *Registration) validates() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(r.Actions)), func(a ActionEndpoints) bool { return a.Validate != "" })
+}
+
+// dropValidation removes the validation URLs, without modifying the caller's map.
+func (r *Registration) dropValidation() {
+	r.Actions = maps.Clone(r.Actions)
+	for name, a := range r.Actions { // in any order: the result is a map
+		a.Validate = ""
+		r.Actions[name] = a
+	}
 }
 
 const (
@@ -140,6 +177,9 @@ func (p *Participant) Register(ctx context.Context, coordinatorURL, baseURL stri
 // transactions can end, and Register registers it again after the removal. So start serving before you
 // register. If nothing is listening at the endpoints yet, the removal might never finish, so Register
 // returns without waiting, and the service is not registered after the removal.
+//
+// A coordinator that is too old for validation gets the registration without it, and a warning is
+// logged. KeepRegistered adds it once the cluster is upgraded.
 //
 // The error wraps ErrIdentity if the name is registered with another identity, and ErrCluster if the
 // database belongs to another coordinator cluster.
@@ -222,14 +262,24 @@ func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, ser
 func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registrationState) error {
 	reduced := *r
 	err := reduced.registerOnce(ctx, nodes, service)
-	tooNew := isRejected(err, discovery.ReasonUnknownField) || isRejected(err, discovery.ReasonUpgradePending)
-	if tooNew && reduced.HTTP.InDoubt != "" && (!now.registered || !now.identified) {
+	tooNew := func() bool {
+		return isRejected(err, discovery.ReasonUnknownField) || isRejected(err, discovery.ReasonUpgradePending)
+	}
+	if tooNew() && reduced.validates() && (!now.registered || !now.identified || now.unswept) {
+		reduced.dropValidation()
+		err = reduced.registerOnce(ctx, nodes, service)
+	}
+	if tooNew() && reduced.HTTP.InDoubt != "" && (!now.registered || !now.identified) {
 		reduced.HTTP.InDoubt = ""
 		err = reduced.registerOnce(ctx, nodes, service)
 	}
 	if isRejected(err, discovery.ReasonUnknownField) && reduced.Identity != "" && !now.registered {
 		reduced.Identity = ""
 		err = reduced.registerOnce(ctx, nodes, service)
+	}
+	if err == nil && r.validates() && !reduced.validates() {
+		nodes.Logger().WarnContext(ctx, "assent: the service is registered without validation, which the cluster does not support yet: "+
+			"an invalid payload does not abort its transaction until all nodes are upgraded", "service", service)
 	}
 	return err
 }
@@ -247,8 +297,11 @@ func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string,
 	if every <= 0 {
 		every = registrationCheckInterval
 	}
-	tick := time.NewTicker(every)
-	defer tick.Stop()
+	// A new cluster accepts validation URLs shortly after it starts, so check sooner at first.
+	interval := every
+	if r.validates() {
+		interval = min(every, time.Second)
+	}
 	giveUp := func(err error) bool { // another cluster's registry says nothing about this service
 		return errors.Is(err, ErrCluster) || isPermanent(err) && !lookUp(ctx, nodes, service, &r).mayBeAcceptedLater(err)
 	}
@@ -259,7 +312,7 @@ func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string,
 			if err = r.register(ctx, nodes, service, giveUp); err == nil && onRegistered != nil {
 				onRegistered()
 			}
-		case !now.identified || now.unswept: // the coordinator was too old for a field, and may have been upgraded
+		case !now.identified || now.unswept || now.unvalidated: // the coordinator was too old for a field, and may have been upgraded
 			if err = r.registerCompatible(ctx, nodes, service, now); !giveUp(err) {
 				err = nil
 			}
@@ -273,7 +326,8 @@ func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string,
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("register %s: %w", service, ctx.Err())
-		case <-tick.C:
+		case <-time.After(interval):
+			interval = min(2*interval, every)
 		}
 	}
 }
@@ -287,11 +341,12 @@ func IsRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r
 
 // registrationState is the state of a service's registration.
 type registrationState struct {
-	registered bool // see IsRegistered
-	identified bool // its identity is registered, or it has none
-	unswept    bool // it is registered without its in-doubt URL
-	known      bool // it is registered in some way
-	draining   bool // it is being removed
+	registered  bool // see IsRegistered
+	identified  bool // its identity is registered, or it has none
+	unswept     bool // it is registered without its in-doubt URL
+	unvalidated bool // it is registered without a validation URL
+	known       bool // it is registered in some way
+	draining    bool // it is being removed
 }
 
 // mayBeAcceptedLater reports whether the rejected registration may be accepted once the service has no open
@@ -341,14 +396,17 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 		now.HTTP.InDoubt = r.HTTP.InDoubt
 	}
 	prepares := now.HTTP == r.HTTP && (r.HTTP == (Endpoints{}) || slices.Equal(now.Capabilities, want))
+	unvalidated := false
 	acts := maps.EqualFunc(now.Actions, r.Actions, func(a, b ActionEndpoints) bool {
-		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone
+		unvalidated = unvalidated || a.Validate == "" && b.Validate != ""
+		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone && (a.Validate == "" || a.Validate == b.Validate)
 	})
 	return registrationState{
-		registered: prepares && acts && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
-		identified: now.Identity != "" || r.Identity == "",
-		unswept:    unswept,
-		known:      true,
+		registered:  prepares && acts && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
+		identified:  now.Identity != "" || r.Identity == "",
+		unswept:     unswept,
+		unvalidated: unvalidated,
+		known:       true,
 	}
 }
 

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -11,11 +12,13 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Agent runs a database as a participant in transactions.
+// Agent runs a database or queue as a participant in transactions.
 type Agent struct {
 	settings *Settings
 	baseURL  string
-	db       Database
+	backend  Backend
+	db       Database // the backend, if it is a Database; otherwise nil
+	resource participant.Resource
 	coord    *coordinator
 	metrics  *Metrics
 	log      *slog.Logger
@@ -40,9 +43,9 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 		settings: s, baseURL: baseURL, coord: coord, metrics: newMetrics(), log: log.With("service", s.Service),
 		suspect: map[string]bool{}, warned: map[string]bool{},
 	}
-	a.db, err = s.Database.Open(ctx, &Environment{Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer})
+	backend, err := s.Database.Open(ctx, &Environment{Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer})
 	if err == nil {
-		err = a.metrics.register(registerer, a.db)
+		err = a.attach(backend, registerer)
 	}
 	if err != nil {
 		a.Close()
@@ -51,8 +54,31 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	return a, nil
 }
 
+// attach finds out which parts the backend has, and registers the metrics for them.
+func (a *Agent) attach(backend Backend, registerer prometheus.Registerer) error {
+	a.backend = backend
+	a.db, _ = backend.(Database)
+	var collectors []prometheus.Collector
+	if branches, ok := backend.(participant.Resource); ok {
+		a.resource, collectors = branches, a.metrics.branchCollectors(backend)
+	}
+	if actions, ok := backend.(participant.ActionResource); ok {
+		metered := newMeteredActions(a.resource, actions)
+		a.resource, collectors = metered, append(collectors, metered.calls, metered.seconds)
+	}
+	if a.resource == nil {
+		return errors.New("the backend has neither prepared branches nor actions")
+	}
+	for _, c := range collectors {
+		if err := registerer.Register(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Resource returns the handler of the coordinator's calls, whether they arrive over HTTP or in process.
-func (a *Agent) Resource() participant.Resource { return a.db }
+func (a *Agent) Resource() participant.Resource { return a.resource }
 
 // Run registers the agent, maintains its registration and sweeps for orphans until ctx is done. It returns early
 // if the coordinator rejects the registration permanently.
@@ -60,7 +86,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var swept sync.WaitGroup
-	swept.Go(func() { a.sweepForever(ctx) })
+	if a.db != nil {
+		swept.Go(func() { a.sweepForever(ctx) })
+	}
 	defer swept.Wait()
 	defer cancel()
 	return participant.KeepRegistered(ctx, a.coord.nodes, a.settings.Service, a.registration(), 0, func() {
@@ -69,16 +97,22 @@ func (a *Agent) Run(ctx context.Context) error {
 }
 
 func (a *Agent) registration() participant.Registration {
-	r := a.db.Registration(a.baseURL)
+	r := a.backend.Registration(a.baseURL)
 	r.RequireKeys = a.settings.RequireKeys
 	r.Limits = a.settings.limits()
+	for name, action := range r.Actions { // in any order: the result is a map
+		if action.Timeout == "" {
+			action.Timeout = a.settings.ActionTimeout.String()
+			r.Actions[name] = action
+		}
+	}
 	return r
 }
 
 // Close releases the agent's resources. Run must have returned. Prepared branches stay prepared.
 func (a *Agent) Close() {
-	if a.db != nil {
-		a.db.Close()
+	if a.backend != nil {
+		a.backend.Close()
 	}
 	a.coord.close()
 }

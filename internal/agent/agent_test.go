@@ -34,7 +34,7 @@ type holding struct {
 
 func (h *holding) Validate() error { return nil }
 
-func (h *holding) Open(context.Context, *Environment) (Database, error) { return h, nil }
+func (h *holding) Open(context.Context, *Environment) (Backend, error) { return h, nil }
 
 func (h *holding) Prepare(context.Context, *participant.Call) (participant.Vote, error) {
 	return participant.Vote{}, errors.New("nobody prepares here")

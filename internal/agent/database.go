@@ -9,22 +9,27 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Kind describes a type of database for which an agent exists.
+// Kind describes a type of database or queue for which an agent exists.
 type Kind struct {
 	Name     string        // used in `assent agent NAME` and in the configuration file
 	Help     string        // one-line description of the command
 	Detail   string        // text that --help prints before the flags
 	Settings func() Opener // returns empty settings for the parser to fill in
+
+	DSNExample string // shown in the help of --dsn; optional
+	// ActionsOnly means that the backend has no prepared branches. Its command then lacks the flags that
+	// concern them.
+	ActionsOnly bool
 }
 
-// Opener holds the settings that are specific to one kind of database. It must be a pointer to a struct whose
+// Opener holds the settings that are specific to one kind of backend. It must be a pointer to a struct whose
 // fields are flags, tagged for github.com/alecthomas/kong.
 type Opener interface {
 	// Validate rejects settings that can never work, before anything is started.
 	Validate() error
 	// Open connects to the database and creates the objects that the agent keeps there. Its errors must say how
 	// to fix the problem, and must not contain a password. It is called again after an UnreachableError.
-	Open(ctx context.Context, of *Environment) (Database, error)
+	Open(ctx context.Context, of *Environment) (Backend, error)
 }
 
 // Environment is what an agent provides to its database.
@@ -36,19 +41,34 @@ type Environment struct {
 	Registerer  prometheus.Registerer // for the database's own metrics, once it is open
 }
 
-// Database stores branches and their outcomes. If it also has the optional Execute method described at
-// participant.Resource, operations can be executed before the prepare.
-type Database interface {
-	participant.Resource
-	// Registration describes the database as a participant whose endpoints are under baseURL.
+// Backend is the database or queue that an agent connects to. It must implement at least one of the first two
+// of these optional parts:
+//
+//   - participant.Resource, for prepared branches. With the Execute method described there, operations can be
+//     executed before the prepare.
+//   - participant.ActionResource, for actions.
+//   - Binder. A backend with prepared branches needs it to be swept for orphans and rebound.
+type Backend interface {
+	// Registration describes the backend as a participant whose endpoints are under baseURL.
 	Registration(baseURL string) participant.Registration
-	// Cluster returns the id of the cluster that the database is bound to, which is the first one that called
-	// it. It returns "" if none has called yet.
-	Cluster(ctx context.Context) (string, error)
-	// Rebind moves the database from one cluster to another. It fails if the database is not bound to from.
-	Rebind(ctx context.Context, from, to string) error
 	// Close rolls back branches that are open and not prepared. Prepared branches stay prepared.
 	Close()
+}
+
+// Binder is a backend that serves only one coordinator cluster.
+type Binder interface {
+	// Cluster returns the id of the cluster that the backend is bound to, which is the first one that called
+	// it. It returns "" if none has called yet.
+	Cluster(ctx context.Context) (string, error)
+	// Rebind moves the backend from one cluster to another. It fails if the backend is not bound to from.
+	Rebind(ctx context.Context, from, to string) error
+}
+
+// Database is a backend that holds prepared branches for one cluster.
+type Database interface {
+	Backend
+	participant.Resource
+	Binder
 }
 
 // UnreachableError is returned by Opener.Open when the database is unavailable now but may be available later.

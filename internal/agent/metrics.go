@@ -46,20 +46,15 @@ func newMetrics() *Metrics {
 	return m
 }
 
-// register registers the metrics of an agent whose database is open.
-func (m *Metrics) register(r prometheus.Registerer, db Database) error {
+// branchCollectors returns the metrics of a backend that has prepared branches.
+func (m *Metrics) branchCollectors(db Backend) []prometheus.Collector {
 	all := []prometheus.Collector{m.votes, m.executes, m.prepared, m.oldest, m.sweeps, m.sweepErrors, m.orphans, m.hazards}
 	if opens, ok := db.(interface{ OpenBranches() int }); ok {
 		all = append(all, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "assent_agent_open_branches", Help: "Branches whose local transaction is open between calls; each has a connection.",
 		}, func() float64 { return float64(opens.OpenBranches()) }))
 	}
-	for _, c := range all {
-		if err := r.Register(c); err != nil {
-			return err
-		}
-	}
-	return nil
+	return all
 }
 
 // Votes initializes the counters of the given kinds of vote to 0. Otherwise the first vote of each kind would

@@ -13,6 +13,8 @@ import (
 // A database is bound to one coordinator, because only that coordinator can decide its prepared branches. If the
 // coordinator is permanently lost, an operator decides those branches and binds the database to another one.
 
+var errNoBranches = errors.New("this kind of agent has no prepared branches and is not bound to a coordinator")
+
 // Binding describes which cluster a database is bound to.
 type Binding struct {
 	Cluster     string                // the cluster that it is bound to; empty if none has called yet
@@ -22,6 +24,9 @@ type Binding struct {
 
 // Binding returns the database's current binding.
 func (a *Agent) Binding(ctx context.Context) (*Binding, error) {
+	if a.db == nil {
+		return nil, errNoBranches
+	}
 	b := &Binding{}
 	var status struct{ Cluster string }
 	err := a.coord.request(ctx, transaction{}, http.MethodGet, "/v1/cluster", &status)

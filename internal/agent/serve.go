@@ -67,7 +67,12 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	served, err := s.Trust().Handler(s.Service, agent.db, participant.Limits{MaxInFlight: agent.settings.MaxInFlight}, p.Logger)
+	limits := participant.Limits{MaxInFlight: agent.settings.MaxInFlight}
+	if agent.db == nil {
+		// An action is canceled with its call, so allow for the longest timeout of a retry.
+		limits.CallTimeout = maxTimeoutGrowth * agent.settings.ActionTimeout
+	}
+	served, err := s.Trust().Handler(s.Service, agent.resource, limits, p.Logger)
 	if err != nil {
 		agent.Close()
 		return nil, errors.Join(err, l.Close())
@@ -89,6 +94,9 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 	go func() { a.failed <- a.server.Serve(l) }()
 	return a, nil
 }
+
+// maxTimeoutGrowth is the factor by which the coordinator extends the timeout of an action that keeps timing out.
+const maxTimeoutGrowth = 8
 
 // path is the URL prefix of the coordinator's calls.
 const path = "/assent"

@@ -13,9 +13,9 @@ import (
 )
 
 // Settings holds all settings of an agent, from flags or a file: those common to all agents, and those of its
-// database.
+// backend. A flag with the tag "only" exists only for one of the two sorts of Kind; see Kind.HasFlag.
 type Settings struct {
-	Service string `required:"" placeholder:"NAME" help:"Service name to register the database under."`
+	Service string `required:"" placeholder:"NAME" help:"Service name to register under."`
 
 	Database Opener `embed:""`
 
@@ -29,14 +29,20 @@ type Settings struct {
 	// OwnNode replaces Coordinator and Credentials when the agent runs in a node's process.
 	OwnNode *discovery.Config `kong:"-" json:"-"`
 
-	RequireKeys    bool          `group:"registration" help:"Reject operations that declare no lock key."`
+	RequireKeys    bool          `group:"registration" only:"branches" help:"Reject operations that declare no lock key."`
 	MaxInFlight    int           `group:"registration" default:"64" help:"Maximum number of concurrent calls from the coordinator."`
-	PrepareTimeout time.Duration `group:"registration" default:"3s" help:"Timeout for one prepare attempt."`
-	FinishTimeout  time.Duration `group:"registration" default:"0" help:"Timeout for one commit or rollback attempt (default: the coordinator's --finish-timeout)."`
+	PrepareTimeout time.Duration `group:"registration" only:"branches" default:"3s" help:"Timeout for one prepare attempt."`
+	FinishTimeout  time.Duration `group:"registration" only:"branches" default:"0" help:"Timeout for one commit or rollback attempt (default: the coordinator's --finish-timeout)."`
+	ActionTimeout  time.Duration `group:"registration" only:"actions" default:"10s" help:"Timeout for one attempt of an action."`
 
-	SweepInterval time.Duration `group:"orphans" default:"30s" help:"Interval between sweeps for orphaned prepared transactions."`
-	OrphanAfter   time.Duration `group:"orphans" default:"1m" help:"Age at which a prepared transaction is checked with the coordinator."`
-	WarnAfter     time.Duration `group:"orphans" default:"5m" help:"Age at which a prepared transaction causes a warning."`
+	SweepInterval time.Duration `group:"orphans" only:"branches" default:"30s" help:"Interval between sweeps for orphaned prepared transactions."`
+	OrphanAfter   time.Duration `group:"orphans" only:"branches" default:"1m" help:"Age at which a prepared transaction is checked with the coordinator."`
+	WarnAfter     time.Duration `group:"orphans" only:"branches" default:"5m" help:"Age at which a prepared transaction causes a warning."`
+}
+
+// HasFlag reports whether agents of this kind have a flag, given the value of its tag "only".
+func (k *Kind) HasFlag(only string) bool {
+	return only == "" || (only == "actions") == k.ActionsOnly
 }
 
 // Validate rejects settings that can never work. The database's settings have their own Validate.
@@ -64,6 +70,7 @@ func (s *Settings) complete() (*Settings, error) {
 			*d = v
 		}
 	}
+	fill(&c.ActionTimeout, 10*time.Second)
 	fill(&c.SweepInterval, 30*time.Second)
 	fill(&c.OrphanAfter, time.Minute)
 	fill(&c.WarnAfter, 5*time.Minute)
@@ -75,7 +82,10 @@ func (s *Settings) complete() (*Settings, error) {
 
 // limits returns the limits that the registration asks the coordinator to observe.
 func (s *Settings) limits() *participant.RegistrationLimits {
-	l := &participant.RegistrationLimits{MaxInFlight: s.MaxInFlight, PrepareTimeout: s.PrepareTimeout.String()}
+	l := &participant.RegistrationLimits{MaxInFlight: s.MaxInFlight}
+	if s.PrepareTimeout != 0 {
+		l.PrepareTimeout = s.PrepareTimeout.String()
+	}
 	if s.FinishTimeout != 0 {
 		l.FinishTimeout = s.FinishTimeout.String()
 	}

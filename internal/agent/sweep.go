@@ -40,6 +40,9 @@ func (a *Agent) sweepForever(ctx context.Context) {
 
 // Sweep runs a single sweep.
 func (a *Agent) Sweep(ctx context.Context) error {
+	if a.db == nil {
+		return errNoBranches
+	}
 	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	branches, err := a.db.InDoubt(queryCtx, "", 0, maxSweepBranches)
@@ -57,7 +60,7 @@ func (a *Agent) Sweep(ctx context.Context) error {
 		if age >= a.settings.WarnAfter {
 			warned[key] = true
 			if !a.warned[key] {
-				a.log.Warn("a branch has been prepared for a long time: it holds its locks and blocks the database's cleanup of old rows",
+				a.log.Warn("a branch has been prepared for a long time: it holds its locks, and may block the database's cleanup of old rows",
 					"transaction", b.Transaction, "branch", b.Branch, "age", age.Round(time.Second))
 			}
 		}

@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -23,6 +24,23 @@ func (d Databases) named(name string) *agent.Kind {
 		}
 	}
 	return nil
+}
+
+// tailor adapts the common flags of each agent's command, at or below command, to the kind of agent.
+func (d Databases) tailor(command *kong.Node) {
+	for _, child := range command.Children {
+		d.tailor(child)
+	}
+	kind := d.named(command.Name)
+	if kind == nil {
+		return
+	}
+	command.Flags = slices.DeleteFunc(command.Flags, func(flag *kong.Flag) bool { return !kind.HasFlag(flag.Tag.Get("only")) })
+	for _, flag := range command.Flags {
+		if flag.Name == "dsn" && kind.DSNExample != "" {
+			flag.Help = strings.Replace(flag.Help, ".", ", such as "+kind.DSNExample+".", 1)
+		}
+	}
 }
 
 // kinds lists, for error messages, the lines that can start an agent in the file, such as "- postgres:".

@@ -22,6 +22,7 @@ import (
 func Flags(databases ...agent.Kind) kong.Option {
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, option := range append(numbers(), kong.Bind(Databases(databases)), kong.PostBuild(func(k *kong.Kong) error {
+			Databases(databases).tailor(k.Model.Node)
 			settle(k.Model.Node)
 			return nil
 		})) {

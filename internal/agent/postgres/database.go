@@ -30,7 +30,7 @@ type database struct {
 var _ agent.Database = (*database)(nil)
 
 // Open implements agent.Opener. It checks the server's settings and creates any missing SDK tables.
-func (s *Settings) Open(ctx context.Context, of *agent.Environment) (agent.Database, error) {
+func (s *Settings) Open(ctx context.Context, of *agent.Environment) (agent.Backend, error) {
 	conf, err := s.pool()
 	if err != nil {
 		return nil, err

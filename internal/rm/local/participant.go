@@ -18,6 +18,7 @@ import (
 type Participant struct {
 	service  string
 	resource participant.Resource
+	actions  participant.ActionResource // nil if the resource has none
 	log      *slog.Logger
 }
 
@@ -27,7 +28,7 @@ func New(service string, r participant.Resource, log *slog.Logger) *Participant 
 	if log == nil {
 		log = slog.Default()
 	}
-	return &Participant{service: service, resource: r, log: log}
+	return &Participant{service: service, resource: r, actions: participant.ActionsOf(r), log: log}
 }
 
 // call dispatches a call to the resource.
@@ -48,7 +49,8 @@ func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm
 		return p.outcome(ctx, c, participant.PhaseStatus, p.resource.Status)
 	case rm.List:
 		return p.list(ctx, c.After)
-	case rm.Do, rm.Undo: // sent over HTTP; see Transport.Ask
+	case rm.Do, rm.Undo, rm.Validate:
+		return p.act(ctx, c)
 	}
 	return indefinite("the call has an unknown phase")
 }

@@ -46,11 +46,11 @@ func (t *Transport) Serve(host string, p *Participant) {
 }
 
 // Ask implements queue.Transport. The participant's context ends at the attempt's deadline. Ask waits
-// even for a participant that ignores this, since its work may still take effect. Actions are not
-// handled here: a participant.Resource has none, and anything else at its address is called over HTTP.
+// even for a participant that ignores this, since its work may still take effect. An action that is
+// registered at the participant's address, but is not one of its own, is left to the HTTP transport.
 func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, handled bool) {
 	p := t.at(e.URL(c))
-	if p == nil || c.Phase.Acts() {
+	if p == nil || c.Phase.Acts() && !p.servesAction(c, e.URL(c)) {
 		return r, false
 	}
 	defer t.Tracer.Answering(c.Service, c.Phase.String(), c.TraceParent)()

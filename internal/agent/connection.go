@@ -1,0 +1,102 @@
+package agent
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/typed"
+)
+
+// Connection holds the flags that tell an agent how to reach its server. Embed it in an Opener. Its errors never
+// contain the DSN.
+type Connection struct {
+	DSN     string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Connection string. Other users can read it on the command line: use the environment or --dsn-file."`
+	DSNFile string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
+	DSNCA   string `name:"dsn-ca" placeholder:"FILE" help:"CA that issued the server's certificate (PEM); turns on TLS (default: the system's CAs)."`
+	DSNCert string `name:"dsn-cert" placeholder:"FILE" help:"Client certificate to present to the server (PEM); turns on TLS and requires --dsn-key."`
+	DSNKey  string `name:"dsn-key" placeholder:"FILE" help:"Private key of --dsn-cert (PEM)."`
+}
+
+// maxDSNBytes limits the size of a DSN file.
+const maxDSNBytes = 8 << 10
+
+var errHalfKeyPair = errors.New("--dsn-cert and --dsn-key must be set together")
+
+// ReadDSN returns the DSN as it is written in the flag, the environment or the file, without the file's comment
+// lines. It also rejects combinations of the flags that cannot work.
+func (c *Connection) ReadDSN() (string, error) {
+	given := typed.Value(c.DSN) != ""
+	switch {
+	case (c.DSNCert == "") != (c.DSNKey == ""):
+		return "", errHalfKeyPair
+	case given && c.DSNFile != "":
+		return "", errors.New("--dsn (or ASSENT_AGENT_DSN) and --dsn-file are both set: specify only one")
+	case given:
+		return c.DSN, nil
+	case c.DSNFile == "":
+		return "", errors.New("no server specified: set ASSENT_AGENT_DSN, or use --dsn-file or --dsn")
+	}
+	text, err := typed.ReadFile(c.DSNFile, maxDSNBytes)
+	if err != nil {
+		// A DSN that was passed as the file's name is part of the error.
+		return "", fmt.Errorf("--dsn-file: %w", &redactedError{text: typed.Masked(err.Error()), cause: err})
+	}
+	var lines []string
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			lines = append(lines, line)
+		}
+	}
+	if len(lines) == 0 {
+		return "", fmt.Errorf("--dsn-file: %s contains no DSN: the file must contain only the DSN", c.DSNFile)
+	}
+	return strings.Join(lines, "\n"), nil
+}
+
+// URL reads the DSN and parses it with ParseURL.
+func (c *Connection) URL(defaultPort string, schemes ...string) (*URL, error) {
+	text, err := c.ReadDSN()
+	if err != nil {
+		return nil, err
+	}
+	return ParseURL(CleanDSN(text), defaultPort, schemes...)
+}
+
+// UsesTLS reports whether a flag names a file for TLS. The agent must then use TLS, whatever the DSN says.
+func (c *Connection) UsesTLS() bool { return c.DSNCA != "" || c.DSNCert != "" }
+
+// TLS returns the configuration for TLS connections to the server, without a ServerName. The client certificate
+// is reloaded when its files change, and failures to do so go to log, which may be nil.
+func (c *Connection) TLS(log *slog.Logger) (*tls.Config, error) {
+	if (c.DSNCert == "") != (c.DSNKey == "") {
+		return nil, errHalfKeyPair
+	}
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.DSNCA != "" {
+		pem, err := typed.ReadFile(c.DSNCA, maxCABytes)
+		if err != nil {
+			return nil, fmt.Errorf("--dsn-ca: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		if err := typed.AddAuthorities(config.RootCAs, pem); err != nil {
+			return nil, fmt.Errorf("--dsn-ca: %s: %w", c.DSNCA, err)
+		}
+	}
+	if c.DSNCert == "" {
+		return config, nil
+	}
+	cert, err := typed.Renew(func() (*tls.Certificate, error) { return typed.KeyPair(c.DSNCert, c.DSNKey) }, func(err error) {
+		if log != nil {
+			log.Warn("cannot reload --dsn-cert; keeping the previous certificate", "error", err)
+		}
+	}, c.DSNCert, c.DSNKey)
+	if err != nil {
+		return nil, fmt.Errorf("--dsn-cert, --dsn-key: %w", err)
+	}
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert.Fresh(), nil }
+	return config, nil
+}
