@@ -76,7 +76,7 @@ func (b *fixture) database(t *testing.T) string {
 // openAgent opens an agent without a listener; tests call its methods directly.
 func openAgent(t *testing.T, dsn string, edit func(*agent.Settings, *Settings)) (*agent.Agent, *prometheus.Registry) {
 	t.Helper()
-	s := &Settings{DSN: dsn, LockTimeout: 300 * time.Millisecond}
+	s := &Settings{Connection: agent.Connection{DSN: dsn}, LockTimeout: 300 * time.Millisecond}
 	all := &agent.Settings{Service: "bank", Database: s, Coordinator: "http://127.0.0.1:1"}
 	if edit != nil {
 		edit(all, s)
@@ -104,7 +104,7 @@ func databaseOf(a *agent.Agent) *database { return a.Resource().(*database) } //
 
 // tryOpen opens and closes an agent, and returns the error.
 func tryOpen(ctx context.Context, dsn string) error {
-	a, err := agent.Open(ctx, &agent.Settings{Service: "a", Database: &Settings{DSN: dsn}, Coordinator: "http://127.0.0.1:1"}, "http://127.0.0.1:2", nil, slog.New(slog.DiscardHandler))
+	a, err := agent.Open(ctx, &agent.Settings{Service: "a", Database: &Settings{Connection: agent.Connection{DSN: dsn}}, Coordinator: "http://127.0.0.1:1"}, "http://127.0.0.1:2", nil, slog.New(slog.DiscardHandler))
 	if err == nil {
 		a.Close()
 	}

@@ -30,17 +30,17 @@ type database struct {
 var _ agent.Database = (*database)(nil)
 
 // Open implements agent.Opener. It checks the server's settings and creates any missing SDK tables.
-func (s *Settings) Open(ctx context.Context, of *agent.Environment) (agent.Backend, error) {
-	conf, err := s.pool()
+func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Backend, error) {
+	log := env.Logger.With("service", env.Service)
+	conf, err := s.pool(log)
 	if err != nil {
 		return nil, err
 	}
-	log := of.Logger.With("service", of.Service)
 	if !s.warnedOfHost && hostless(conf.ConnString()) {
 		log.Warn("the DSN specifies no host: using PGHOST, or else the local machine")
 		s.warnedOfHost = true
 	}
-	d, err := connect(ctx, s.complete(), conf, of, log)
+	d, err := connect(ctx, s.complete(), conf, env, log)
 	if err != nil {
 		err = fmt.Errorf("%w%s", err, poolerHint(err))
 		if unreachable(err) {
@@ -51,10 +51,10 @@ func (s *Settings) Open(ctx context.Context, of *agent.Environment) (agent.Backe
 	return d, nil
 }
 
-func connect(ctx context.Context, s Settings, conf *pgxpool.Config, of *agent.Environment, log *slog.Logger) (*database, error) {
+func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.Environment, log *slog.Logger) (*database, error) {
 	conn := conf.ConnConfig
 	if _, set := conn.RuntimeParams["application_name"]; !set {
-		conn.RuntimeParams["application_name"] = "assent agent " + of.Service
+		conn.RuntimeParams["application_name"] = "assent agent " + env.Service
 	}
 	configureSessions(conn)
 	conf.MaxConns = int32(s.MaxConnections) //nolint:gosec // complete has bounded it
@@ -64,16 +64,16 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, of *agent.En
 	if err != nil {
 		return nil, err
 	}
-	d := &database{db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(of.Metrics), log: log}
-	cfg := s.Config(of, d.db)
+	d := &database{db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
+	cfg := s.Config(env, d.db)
 	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), &worker{d.metrics}
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
-		err = d.warnAboutSettings(ctx, &s, of.MaxInFlight)
+		err = d.warnAboutSettings(ctx, &s, env.MaxInFlight)
 	}
 	if err == nil {
-		err = d.metrics.register(of.Registerer, pool)
+		err = d.metrics.register(env.Registerer, pool)
 	}
 	if err != nil {
 		d.Close()

@@ -1,10 +1,14 @@
 package postgres
 
 import (
+	"crypto/tls"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/agent"
 )
 
 func TestDSN(t *testing.T) {
@@ -35,12 +39,12 @@ func TestDSN(t *testing.T) {
 		if err := os.WriteFile(file, []byte("\ufeff"+"# of the bank\r\n"+text+"\r\n\r\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := (&Settings{DSNFile: file}).readDSN(); err != nil || got != want {
+		if got, err := (&Settings{Connection: agent.Connection{DSNFile: file}}).readDSN(); err != nil || got != want {
 			t.Errorf("a file with %q: %q, %v", text, got, err)
 		}
 	}
-	anyKeyword := "host=h # the bank's server\r\n  user=a # by name\r\npassword=b"
-	if got, err := ParseDSN(anyKeyword); err != nil || strings.Join(strings.Fields(got), " ") != "host=h user=a password=b" {
+	multiline := "host=h # the bank's server\r\n  user=a # by name\r\npassword=b"
+	if got, err := ParseDSN(multiline); err != nil || strings.Join(strings.Fields(got), " ") != "host=h user=a password=b" {
 		t.Errorf("words in lines: %q, %v", got, err)
 	}
 	for _, text := range []string{
@@ -64,7 +68,7 @@ func TestDSN(t *testing.T) {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
-	if _, err := (&Settings{DSNFile: "postgres://app:secret@h/d"}).readDSN(); err == nil || strings.Contains(err.Error(), "secret") {
+	if _, err := (&Settings{Connection: agent.Connection{DSNFile: "postgres://app:secret@h/d"}}).readDSN(); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Error(err)
 	}
 }
@@ -76,6 +80,31 @@ func TestHostless(t *testing.T) {
 	} {
 		if got := hostless(dsn); got != want {
 			t.Errorf("%s: %v", dsn, got)
+		}
+	}
+}
+
+func TestTLSFlags(t *testing.T) {
+	ca := newAuthority(t)
+	cert, key := ca.issue(t, "app")
+	flags := agent.Connection{DSNCA: ca.file, DSNCert: filepath.Join(t.TempDir(), "cert"), DSNKey: filepath.Join(t.TempDir(), "key")}
+	if err := errors.Join(os.WriteFile(flags.DSNCert, cert, 0o600), os.WriteFile(flags.DSNKey, key, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for _, flags.DSN = range []string{"postgres://app@a,b/bank", "postgres://app@a,b/bank?sslmode=verify-full", "host=a,b user=app password="} {
+		conf, err := (&Settings{Connection: flags}).pool(nil)
+		if err != nil || len(conf.ConnConfig.Fallbacks) != 1 {
+			t.Fatalf("%s: %v", flags.DSN, err)
+		}
+		for host, c := range map[string]*tls.Config{"a": conf.ConnConfig.TLSConfig, "b": conf.ConnConfig.Fallbacks[0].TLSConfig} {
+			if c == nil || c.ServerName != host || c.InsecureSkipVerify || c.RootCAs == nil || c.GetClientCertificate == nil {
+				t.Errorf("%s: host %s has %+v", flags.DSN, host, c)
+			}
+		}
+	}
+	for _, flags.DSN = range []string{"postgres://a/bank?sslmode=prefer", "host=a sslrootcert=other.pem"} {
+		if _, err := (&Settings{Connection: flags}).pool(nil); err == nil || !strings.Contains(err.Error(), "--dsn-ca") {
+			t.Errorf("%s: got %v, want a conflict with the flags", flags.DSN, err)
 		}
 	}
 }

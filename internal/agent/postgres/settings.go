@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"strings"
 	"time"
 	"unicode"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
-	"github.com/assent-tx/assent/internal/typed"
 )
 
 // Kind describes the command `assent agent postgres`.
@@ -34,15 +34,14 @@ The server needs max_prepared_transactions above 0: ALTER SYSTEM SET
 max_prepared_transactions = 200, then restart it. The agent creates its tables,
 registers itself and keeps itself registered. It can be stopped and started at any
 time; prepared branches stay prepared. See docs/guides/postgresql.md for details.`,
-		Settings: func() agent.Opener { return &Settings{} },
+		DSNExample: "postgres://user@host:port/database?sslmode=verify-full, or key=value pairs",
+		Settings:   func() agent.Opener { return &Settings{} },
 	}
 }
 
 // Settings holds the PostgreSQL-specific settings of an agent.
 type Settings struct {
-	DSN     string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Database connection string: postgres://user@host:port/database?sslmode=verify-full, or key=value pairs. Other users can read it on the command line: use the environment or --dsn-file."`
-	DSNFile string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
-
+	agent.Connection
 	sqlagent.Sessions
 	LockTimeout time.Duration `group:"database" default:"1.5s" help:"Maximum wait for a database lock, after which the branch votes no. Keep it below --prepare-timeout, and above the server's deadlock_timeout."`
 
@@ -54,7 +53,7 @@ func (s *Settings) Validate() error {
 	if err := s.Check(); err != nil {
 		return err
 	}
-	_, err := s.pool()
+	_, err := s.pool(nil)
 	return err
 }
 
@@ -68,8 +67,8 @@ func (s *Settings) complete() Settings {
 	return c
 }
 
-// pool returns the connection pool's configuration, parsed from the DSN.
-func (s *Settings) pool() (*pgxpool.Config, error) {
+// pool returns the connection pool's configuration, parsed from the DSN. log may be nil.
+func (s *Settings) pool(log *slog.Logger) (*pgxpool.Config, error) {
 	dsn, err := s.readDSN()
 	if err != nil {
 		return nil, err
@@ -85,7 +84,7 @@ func (s *Settings) pool() (*pgxpool.Config, error) {
 	case err != nil: // err may contain the DSN and its password
 		return nil, errors.New("the DSN cannot be parsed" + causeOf(err) + ": use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
 	}
-	return conf, nil
+	return conf, s.useClientCertificate(&conf.ConnConfig.Config, log)
 }
 
 // causeOf returns the driver's reason for rejecting a DSN if it is one of the known messages that contain no
@@ -116,36 +115,18 @@ func checkParameters(params map[string]string) error {
 	return nil
 }
 
-// maxDSNBytes limits the size of a DSN file.
-const maxDSNBytes = 8 << 10
-
-// readDSN returns the DSN from the flag, the environment or the file. Errors never contain it.
+// readDSN returns the DSN in the driver's form. Errors never contain it.
 func (s *Settings) readDSN() (string, error) {
-	given := typed.Value(s.DSN) != ""
+	text, err := s.ReadDSN()
+	if err != nil {
+		return "", err
+	}
+	dsn, err := ParseDSN(text)
 	switch {
-	case given && s.DSNFile != "":
-		return "", errors.New("--dsn (or ASSENT_AGENT_DSN) and --dsn-file are both set: specify only one")
-	case given:
-		return ParseDSN(s.DSN)
-	case s.DSNFile == "":
-		return "", errors.New("no database specified: set ASSENT_AGENT_DSN, or use --dsn-file or --dsn")
-	}
-	text, err := typed.ReadFile(s.DSNFile, maxDSNBytes)
-	if err != nil {
-		return "", fmt.Errorf("--dsn-file: %w", err)
-	}
-	var lines []string
-	for line := range strings.Lines(string(text)) {
-		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-			lines = append(lines, line)
-		}
-	}
-	if len(lines) == 0 {
-		return "", fmt.Errorf("--dsn-file: %s contains no DSN: the file must contain only the DSN", s.DSNFile)
-	}
-	dsn, err := ParseDSN(strings.Join(lines, "\n"))
-	if err != nil {
+	case err != nil && s.DSNFile != "":
 		return "", fmt.Errorf("--dsn-file %s: %w", s.DSNFile, err)
+	case err != nil:
+		return "", err
 	}
-	return dsn, nil
+	return s.withTLSFlags(dsn)
 }

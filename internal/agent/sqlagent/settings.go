@@ -13,7 +13,7 @@ import (
 // is not among them, because its default and its resolution depend on the server.
 type Sessions struct {
 	Isolation        string        `group:"database" enum:"serializable,repeatable read,read committed" default:"serializable" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. A branch that executes before prepare uses read committed."`
-	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections; never less than 2."`
+	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`
 	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
 	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
 	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
