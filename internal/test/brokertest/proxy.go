@@ -1,0 +1,119 @@
+package brokertest
+
+import (
+	"net"
+	"sync"
+	"testing"
+)
+
+// Verdict is what a proxy does with a chunk of data.
+type Verdict int
+
+// The verdicts of a Filter.
+const (
+	Forward Verdict = iota
+	Discard         // lose the chunk, and keep the connection
+	Cut             // lose the chunk, and close the connection
+)
+
+// Filter decides about each chunk that a proxy has read. It is called concurrently, and may block.
+type Filter func(toServer bool, chunk []byte) Verdict
+
+// Proxy forwards TCP connections to a server.
+type Proxy struct {
+	Address string
+
+	running sync.WaitGroup
+	mu      sync.Mutex
+	filter  Filter
+	down    bool
+	conns   map[net.Conn]struct{}
+}
+
+// NewProxy starts a proxy for the server at address. It is closed when the test ends.
+func NewProxy(t testing.TB, address string) *Proxy {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &Proxy{Address: listener.Addr().String(), conns: map[net.Conn]struct{}{}}
+	p.running.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			server, err := net.Dial("tcp", address)
+			if err != nil {
+				_ = client.Close()
+				continue
+			}
+			p.running.Go(func() { p.copy(server, client, true) })
+			p.running.Go(func() { p.copy(client, server, false) })
+		}
+	})
+	t.Cleanup(func() {
+		_ = listener.Close()
+		p.SetDown(true)
+		p.running.Wait()
+	})
+	return p
+}
+
+// SetFilter replaces the filter. nil forwards everything.
+func (p *Proxy) SetFilter(filter Filter) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.filter = filter
+}
+
+// SetDown closes all connections, and all new ones until it is called with false.
+func (p *Proxy) SetDown(down bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.down = down; down {
+		for c := range p.conns {
+			_ = c.Close()
+		}
+	}
+}
+
+func (p *Proxy) copy(to, from net.Conn, toServer bool) {
+	p.mu.Lock()
+	p.conns[from] = struct{}{}
+	down := p.down
+	p.mu.Unlock()
+	defer func() {
+		_, _ = from.Close(), to.Close()
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.conns, from)
+	}()
+	if down {
+		return
+	}
+	buffer := make([]byte, 64<<10)
+	for {
+		n, err := from.Read(buffer)
+		if err != nil {
+			return
+		}
+		p.mu.Lock()
+		filter := p.filter
+		p.mu.Unlock()
+		verdict := Forward
+		if filter != nil {
+			verdict = filter(toServer, buffer[:n])
+		}
+		switch verdict {
+		case Forward:
+			if _, err := to.Write(buffer[:n]); err != nil {
+				return
+			}
+		case Discard:
+		case Cut:
+			return
+		}
+	}
+}
