@@ -1,0 +1,38 @@
+package publish
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+// Cause classifies a refusal. It is the prefix of the reason that the client gets, and a label of a metric.
+type Cause string
+
+// The causes of a refusal.
+const (
+	InvalidPayload Cause = "invalid_payload"
+	NoDestination  Cause = "no_destination" // the topic, stream or exchange does not exist
+	TooLarge       Cause = "too_large"
+	NotAuthorized  Cause = "not_authorized" // the agent may not publish to the destination
+)
+
+// RefusalError means that an operation cannot be published as long as the broker is configured as it is. In
+// a validation it aborts the transaction, so a Broker must never return it for an outage.
+type RefusalError struct {
+	Cause  Cause
+	Reason string
+}
+
+func (e *RefusalError) Error() string { return string(e.Cause) + ": " + e.Reason }
+
+// Refuse returns a *RefusalError. The reason should say how to fix the problem.
+func Refuse(cause Cause, format string, args ...any) error {
+	return &RefusalError{cause, fmt.Sprintf(format, args...)}
+}
+
+// unavailableError gets the status 503, with the broker's error as its text.
+type unavailableError struct{ err error }
+
+func (e *unavailableError) Error() string   { return e.err.Error() }
+func (e *unavailableError) Unwrap() []error { return []error{e.err, participant.ErrOverloaded} }

@@ -1,0 +1,162 @@
+package publish
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// Action is the name of the action.
+const Action = "publish"
+
+// Broker sends messages to one kind of message broker. Its methods are called concurrently.
+//
+// An error from Refuse gets the status 422. participant.ErrStale, ErrIdentity and ErrCluster keep their
+// meaning. Any other error means that the broker is unavailable, and gets 503. The text of every error
+// reaches the coordinator, so it must not contain a password.
+//
+// A Broker that keeps records of what it has published also has the method Identity() string, which
+// identifies those records.
+type Broker[D Destination] interface {
+	// Validate checks that the messages could be published now. It changes nothing.
+	Validate(ctx context.Context, op *Operation[D]) error
+	// Publish returns nil once the broker has stored all messages. The same operation may be passed again,
+	// also concurrently, and also after Publish has succeeded.
+	Publish(ctx context.Context, op *Operation[D]) error
+	// Close releases the connections.
+	Close()
+}
+
+// Operations above largePayloadBytes share a budget while they are published. This bounds the memory that a
+// slow broker ties up, and leaves smaller operations unaffected.
+const (
+	largePayloadBytes = 64 << 10
+	largeBudgetBytes  = 2 * maxPayloadBytes
+)
+
+// Publisher is the agent.Backend of a Broker.
+type Publisher[D Destination] struct {
+	broker   Broker[D]
+	identity string
+	large    *semaphore.Weighted
+	log      *slog.Logger
+	warning  rate.Sometimes
+
+	messages, bytes prometheus.Counter
+	refusals        *prometheus.CounterVec
+}
+
+// New registers the common metrics and the broker's own. The Publisher owns the broker; if New fails, it
+// closes the broker.
+func New[D Destination](broker Broker[D], env *agent.Environment, metrics ...prometheus.Collector) (*Publisher[D], error) {
+	p := &Publisher[D]{
+		broker: broker, large: semaphore.NewWeighted(largeBudgetBytes),
+		log: env.Logger.With("service", env.Service), warning: rate.Sometimes{Interval: 10 * time.Second},
+		messages: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "assent_agent_published_messages_total", Help: "Messages in publish calls that succeeded, including repeated calls.",
+		}),
+		bytes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "assent_agent_published_bytes_total", Help: "Bytes in the values of those messages.",
+		}),
+		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "assent_agent_publish_refusals_total",
+			Help: "Refused publish calls. A refusal in the phase validate aborts the transaction; one in the phase do is retried.",
+		}, []string{"phase", "cause"}),
+	}
+	// Even a broker without records needs an identity. The coordinator assumes that a service without one
+	// shares its data with all others, so its undelivered messages would delay their cleanup.
+	p.identity = fmt.Sprintf("%.16x", sha256.Sum256([]byte(Action+"/"+env.Service)))
+	if own, ok := broker.(interface{ Identity() string }); ok {
+		p.identity = own.Identity()
+	}
+	for _, cause := range []Cause{InvalidPayload, NoDestination, TooLarge, NotAuthorized} {
+		p.refusals.WithLabelValues(string(participant.PhaseValidate), string(cause))
+		p.refusals.WithLabelValues(string(participant.PhaseDo), string(cause))
+	}
+	if env.Registerer == nil {
+		return p, nil
+	}
+	for _, c := range append([]prometheus.Collector{p.messages, p.bytes, p.refusals}, metrics...) {
+		if err := env.Registerer.Register(c); err != nil {
+			broker.Close()
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+var actions = map[string]participant.ActionInfo{Action: {Validate: true}}
+
+// Actions implements participant.ActionResource.
+func (p *Publisher[D]) Actions() map[string]participant.ActionInfo { return actions }
+
+// Identity identifies the data behind the service.
+func (p *Publisher[D]) Identity() string { return p.identity }
+
+// Registration implements agent.Backend.
+func (p *Publisher[D]) Registration(baseURL string) participant.Registration {
+	return participant.RegistrationFor(participant.ActionsOnly(p), baseURL)
+}
+
+// Validate implements participant.ActionResource.
+func (p *Publisher[D]) Validate(ctx context.Context, c *participant.Call) error {
+	op, err := Decode[D](c)
+	if err == nil {
+		err = p.broker.Validate(ctx, op)
+	}
+	return p.classify(participant.PhaseValidate, err)
+}
+
+// Do implements participant.ActionResource. The action has no result.
+func (p *Publisher[D]) Do(ctx context.Context, c *participant.Call) (json.RawMessage, error) {
+	if size := int64(len(c.Operations[0])); size > largePayloadBytes && size <= maxPayloadBytes {
+		if !p.large.TryAcquire(size) {
+			return nil, fmt.Errorf("%w: too many large operations are being published", participant.ErrOverloaded)
+		}
+		defer p.large.Release(size)
+	}
+	op, err := Decode[D](c)
+	if err == nil {
+		err = p.broker.Publish(ctx, op)
+	}
+	if err != nil {
+		p.warning.Do(func() {
+			p.log.Warn("publishing failed; the coordinator will retry", "transaction", c.Transaction, "branch", c.Branch, "error", err)
+		})
+		return nil, p.classify(participant.PhaseDo, err)
+	}
+	p.messages.Add(float64(len(op.Messages)))
+	for i := range op.Messages {
+		p.bytes.Add(float64(len(op.Messages[i].Value)))
+	}
+	return nil, nil
+}
+
+// Undo implements participant.ActionResource. It is never called, because the action declares no undo.
+func (p *Publisher[D]) Undo(context.Context, *participant.Call) error { return errors.ErrUnsupported }
+
+// Close implements agent.Backend.
+func (p *Publisher[D]) Close() { p.broker.Close() }
+
+// classify converts a Broker's error to the one that selects the status of the response.
+func (p *Publisher[D]) classify(phase participant.Phase, err error) error {
+	if refusal, ok := errors.AsType[*RefusalError](err); ok {
+		p.refusals.WithLabelValues(string(phase), string(refusal.Cause)).Inc()
+		return participant.No(refusal.Error())
+	}
+	if err == nil || errors.Is(err, participant.ErrStale) || errors.Is(err, participant.ErrIdentity) || errors.Is(err, participant.ErrCluster) {
+		return err
+	}
+	return &unavailableError{err}
+}
