@@ -179,7 +179,7 @@ func TestErrors(t *testing.T) {
 		{name: "agents no list", file: "data: d\nagents: postgres\n", want: []string{"line 2", "must be a list"}},
 		{name: "agent of no kind", file: "data: d\nagents:\n  - service: bank\n", want: []string{"line 3", "- postgres:"}},
 		{name: "agent's unknown key", file: "data: d\nagents:\n  - postgres:\n      service: bank\n      dns: x\n", want: []string{"line 5", `"dns"`}},
-		{name: "agent without a database", file: "data: d\nagents:\n  - postgres:\n      service: bank\n", want: []string{"no database specified"}},
+		{name: "agent without a database", file: "data: d\nagents:\n  - postgres:\n      service: bank\n", want: []string{"no server specified"}},
 		{name: "agent without a name", file: "data: d\nagents:\n  - postgres:\n      dsn: host=x\n", want: []string{"--service"}},
 		{name: "agent's bad value", file: "data: d\nagents:\n  - postgres:\n      service: bank\n      dsn: host=x\n      isolation: chaos\n", want: []string{"line 3", "--isolation"}},
 		{name: "more open branches than connections allow", file: "data: d\nagents:\n  - postgres: {service: bank, dsn: host=x, max-connections: 7, max-open-branches: 4}\n", want: []string{"line 3", "--max-open-branches is 4: use 1 to 3"}},

@@ -5,6 +5,8 @@
 //		rmtest.Run(t, rmtest.Target{Service: "ledger-a", BaseURL: url, …})
 //	}
 //
+// RunActions does the same for an action.
+//
 // The suite is written against the contract and shares no code with the SDK. It interprets responses with
 // the coordinator's own code, so a participant passes only if the coordinator understands it. The suite
 // creates its own transactions and effects, and can run against a participant that holds other data.

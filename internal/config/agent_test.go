@@ -1,0 +1,45 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/agent"
+)
+
+type stubSettings struct{ agent.Connection }
+
+func (*stubSettings) Validate() error { return nil }
+
+func (*stubSettings) Open(context.Context, *agent.Environment) (agent.Backend, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func TestAgentFlagsFollowTheKind(t *testing.T) {
+	settings := func() agent.Opener { return &stubSettings{} }
+	kinds := Databases{{Name: "store", Settings: settings}, {Name: "queue", Settings: settings, ActionsOnly: true, DSNExample: "queue://host"}}
+	for flag, owner := range map[string]string{
+		"--require-keys": "store", "--prepare-timeout=1s": "store", "--finish-timeout=1s": "store", "--sweep-interval=1s": "store",
+		"--orphan-after=1s": "store", "--warn-after=1s": "store", "--action-timeout=1s": "queue",
+	} {
+		for _, kind := range kinds {
+			_, err := kinds.Agent(kind.Name, "--service=a", "--dsn=x", "--dsn-ca=ca.pem", flag)
+			if unknown := err != nil && strings.Contains(err.Error(), "unknown flag"); unknown == (kind.Name == owner) || !unknown && err != nil {
+				t.Errorf("%s %s: %v", kind.Name, flag, err)
+			}
+		}
+	}
+	_, parser, err := agentParser(&kinds[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	help := map[string]string{}
+	for _, flag := range parser.Model.Flags {
+		help[flag.Name] = flag.Help
+	}
+	if !strings.HasPrefix(help["dsn"], "Connection string, such as queue://host. ") {
+		t.Errorf("the help of --dsn: %s", help["dsn"])
+	}
+}

@@ -1,0 +1,89 @@
+package participant_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/participant"
+)
+
+// upgradingRegistry rejects validation URLs a number of times, and then accepts them.
+type upgradingRegistry struct {
+	status     int
+	reason     string
+	onUpgraded func()
+
+	mu         sync.Mutex
+	rejections int
+	accepted   [][]byte
+}
+
+func (u *upgradingRegistry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	reject := func(status int, reason string) {
+		w.WriteHeader(status)
+		fmt.Fprintf(w, `{"code":9,"message":"no","details":[{"@type":"type.googleapis.com/google.rpc.ErrorInfo","reason":%q,"domain":"assent"}]}`, reason)
+	}
+	body, _ := io.ReadAll(r.Body)
+	validates := bytes.Contains(body, []byte(`"validate":`))
+	switch {
+	case r.Method == http.MethodGet && len(u.accepted) == 0:
+		reject(http.StatusNotFound, discovery.ReasonNotFound)
+	case r.Method == http.MethodGet:
+		_, _ = w.Write(u.accepted[len(u.accepted)-1])
+	case validates && u.rejections > 0:
+		u.rejections--
+		reject(u.status, u.reason)
+	default:
+		if u.accepted = append(u.accepted, body); validates {
+			u.onUpgraded()
+		}
+	}
+}
+
+func TestValidationIsAddedAfterAnUpgrade(t *testing.T) {
+	for reason, status := range map[string]int{discovery.ReasonUnknownField: http.StatusBadRequest, discovery.ReasonUpgradePending: http.StatusConflict} {
+		t.Run(reason, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			registry := &upgradingRegistry{status: status, reason: reason, rejections: 3, onUpgraded: cancel}
+			server := httptest.NewServer(registry)
+			defer server.Close()
+			var log bytes.Buffer
+			nodes, err := discovery.New(discovery.Config{Endpoints: []string{server.URL}, Static: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer nodes.Close()
+			r := participant.RegistrationFor(participant.ActionsOnly(&publisher{}), "http://events")
+			r.HTTP = participant.Endpoints{Prepare: "http://events/prepare", InDoubt: "http://events/in-doubt"}
+			r.Capabilities = []string{"tombstone"}
+			if err := participant.KeepRegistered(ctx, nodes, "events", r, time.Millisecond, nil); !errors.Is(err, context.Canceled) {
+				t.Fatal(err)
+			}
+			registry.mu.Lock()
+			defer registry.mu.Unlock()
+			if len(registry.accepted) != 2 {
+				t.Fatalf("registrations: %s; want one without validation and one with it", registry.accepted)
+			}
+			if first := string(registry.accepted[0]); !strings.Contains(first, "in_doubt") || !strings.Contains(first, "broker-1") {
+				t.Errorf("more than validation was omitted: %s", first)
+			}
+			if n := strings.Count(log.String(), "without validation"); n != 1 {
+				t.Errorf("%d warnings: %s", n, &log)
+			}
+		})
+	}
+}
