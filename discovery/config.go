@@ -93,8 +93,8 @@ func masked(base string) string {
 	if at < 0 {
 		return base
 	}
-	scheme, _, lookupResult := strings.Cut(base[:at], "://")
-	if !lookupResult {
+	scheme, _, found := strings.Cut(base[:at], "://")
+	if !found {
 		return "***" + base[at:]
 	}
 	return scheme + "://***" + base[at:]

@@ -458,10 +458,10 @@ func TestNames(t *testing.T) {
 // TestNamesWithoutAddress: a resolver may find nobody just now, and say so with an empty list.
 func TestNamesWithoutAddress(t *testing.T) {
 	for name, addresses := range map[string][]string{"nil": nil, "empty": {}} {
-		lookupResult := node(t, "n1")
+		found := node(t, "n1")
 		now := addresses
 		n := nodes(t, discovery.Config{
-			Endpoints: []string{strings.Replace(lookupResult.URL, "127.0.0.1", "assent.internal", 1)},
+			Endpoints: []string{strings.Replace(found.URL, "127.0.0.1", "assent.internal", 1)},
 			Resolve:   func(context.Context, string) ([]string, error) { return now, nil },
 		})
 		if _, err := n.Do(t.Context(), &discovery.Request{Method: http.MethodGet, Path: "/x"}); err == nil || !strings.Contains(err.Error(), "assent.internal cannot be resolved: it has no address (") {

@@ -48,12 +48,12 @@ func (w *world) backUp(m *machine) (b *wire.Backup, parts [][]byte) {
 // leads says who leads each shard, and in which term: a lead may move and come back.
 func (w *world) leads() string {
 	w.t.Helper()
-	helloResult := ""
+	text := ""
 	for shard := range w.shards {
 		m := w.leader(shard)
-		helloResult += fmt.Sprint(m.name, " in ", m.Driver.Shard(shard).Term, "; ")
+		text += fmt.Sprint(m.name, " in ", m.Driver.Shard(shard).Term, "; ")
 	}
-	return helloResult
+	return text
 }
 
 // isGone waits for the leader to say that what it, or the one before, had captured is let go.

@@ -34,18 +34,18 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // machine is one of a test's cluster, in this process.
 type machine struct {
 	*node.Node // its node; nil: it does not run
-	t            *testing.T
-	name         string
-	dir          string
-	peer         string // its address
-	listen       string // likewise, where a network stands between; empty: peer
-	told         int    // --replicas
-	election     int    // time-out in ms; 0: 500
-	dies         bool   // once the cluster is made, before its log is open
-	names        func(context.Context, string) ([]string, error)
-	full         atomic.Bool // its disk
-	fatal        chan error  // takes why its log fails; nil: it must not
-	lacks        []string    // calls that its version does not know
+	t          *testing.T
+	name       string
+	dir        string
+	peer       string // its address
+	listen     string // likewise, where a network stands between; empty: peer
+	told       int    // --replicas
+	election   int    // time-out in ms; 0: 500
+	dies       bool   // once the cluster is made, before its log is open
+	names      func(context.Context, string) ([]string, error)
+	full       atomic.Bool // its disk
+	fatal      chan error  // takes why its log fails; nil: it must not
+	lacks      []string    // calls that its version does not know
 
 	change   func(*node.Config) // may be nil
 	registry *prometheus.Registry
@@ -613,8 +613,8 @@ func TestRemovedNode(t *testing.T) {
 	if _, err := at.RemoveMember(t.Context(), "n3"); err != nil {
 		t.Fatal(err)
 	}
-	helloResult := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
-	w.await("it says that it was removed", helloResult)
+	reportsRemoval := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
+	w.await("it says that it was removed", reportsRemoval)
 	// Whoever waits for the removal may be asking this very node.
 	if v, err := gone.Cluster(t.Context()); err != nil || slices.ContainsFunc(v.Members, func(m wire.Member) bool { return m.Name == "n3" }) {
 		t.Errorf("it still lists itself: %+v, %v", v.Members, err)
@@ -623,7 +623,7 @@ func TestRemovedNode(t *testing.T) {
 	if err := gone.start(1, nil, ""); err != nil {
 		t.Fatal(err)
 	}
-	w.await("it says so again", helloResult)
+	w.await("it says so again", reportsRemoval)
 }
 
 // TestTreatment: what is asked at different nodes at once is decided in one order, not all

@@ -36,11 +36,11 @@ func (s *Server) admit(m *method, a arrival) (finish func(), err error) {
 	if err := s.checkClusterID(a.header(rest.ClusterHeader)); err != nil {
 		return nil, err
 	}
-	release, err := s.admission.hold(m.workClass, a.connections)
+	release, err := s.admission.hold(m.work, a.connections)
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.admission.enter(m.workClass, a.bytes)
+	done, err := s.admission.enter(m.work, a.bytes)
 	if err != nil {
 		release()
 		return nil, err

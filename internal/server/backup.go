@@ -60,10 +60,10 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 		return err
 	}
 	defer b.Release()
-	writeJSONHeader := backup.Header{
+	header := backup.Header{
 		Cluster: b.Cluster, Incarnation: b.Incarnation, Shards: uint32(len(b.Sizes)), Version: s.version, TakenAt: time.Now().UTC().Truncate(time.Millisecond),
 	}
-	size, err := backup.Size(writeJSONHeader, b.Sizes)
+	size, err := backup.Size(header, b.Sizes)
 	if err != nil {
 		return err
 	}
@@ -72,15 +72,15 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 	h["X-Content-Type-Options"] = noSniff
 	h["Cache-Control"] = noStore
 	h["Content-Length"] = []string{strconv.FormatInt(size, 10)}
-	h["Content-Disposition"] = []string{fmt.Sprintf("attachment; filename=%q", "assent-"+writeJSONHeader.TakenAt.Format("20060102T150405Z")+".backup")}
-	if err := writeBackup(ctx, &pacedWriter{w, s.limits.WriteTimeout}, writeJSONHeader, b); err != nil {
+	h["Content-Disposition"] = []string{fmt.Sprintf("attachment; filename=%q", "assent-"+header.TakenAt.Format("20060102T150405Z")+".backup")}
+	if err := writeBackup(ctx, &pacedWriter{w, s.limits.WriteTimeout}, header, b); err != nil {
 		return truncatedError{err}
 	}
 	return nil
 }
 
-func writeBackup(ctx context.Context, to io.Writer, writeJSONHeader backup.Header, b *wire.Backup) error {
-	w, err := backup.NewWriter(to, writeJSONHeader)
+func writeBackup(ctx context.Context, to io.Writer, header backup.Header, b *wire.Backup) error {
+	w, err := backup.NewWriter(to, header)
 	if err != nil {
 		return err
 	}

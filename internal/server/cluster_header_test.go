@@ -47,13 +47,13 @@ func TestAnotherClustersRequests(t *testing.T) {
 	c := dial(t, s)
 	away := metadata.AppendToOutgoingContext(testContext(t), rest.ClusterHeader, otherCluster)
 	for name := range calls() {
-		var writeJSONHeader metadata.MD
-		err := c.Invoke(away, name, &emptypb.Empty{}, &emptypb.Empty{}, grpc.Header(&writeJSONHeader))
+		var header metadata.MD
+		err := c.Invoke(away, name, &emptypb.Empty{}, &emptypb.Empty{}, grpc.Header(&header))
 		st := status.Convert(err)
 		if st.Code() != codes.FailedPrecondition || len(st.Details()) == 0 || st.Details()[0].(*errdetails.ErrorInfo).GetReason() != "WRONG_CLUSTER" {
 			t.Errorf("%s: %v", name, err)
 		}
-		if got := writeJSONHeader.Get(rest.ClusterHeader); len(got) != 1 || got[0] != own {
+		if got := header.Get(rest.ClusterHeader); len(got) != 1 || got[0] != own {
 			t.Errorf("%s: the refusal is of cluster %q", name, got)
 		}
 	}
@@ -98,10 +98,10 @@ func (submits) Submit(context.Context, wire.Submission) (wire.Transaction, error
 
 func TestNoClusterToName(t *testing.T) {
 	s := newServer(t, submits{}, Limits{})
-	var writeJSONHeader metadata.MD
+	var header metadata.MD
 	_, err := assentv1.NewTransactionServiceClient(dial(t, s)).SubmitTransaction(testContext(t),
-		&assentv1.SubmitTransactionRequest{Id: someID, Operations: []*assentv1.Operation{{Service: "ledger-a", Payload: []byte("1")}}}, grpc.Header(&writeJSONHeader))
-	if err != nil || writeJSONHeader.Get(rest.ClusterHeader) != nil {
-		t.Errorf("%v, of cluster %q", err, writeJSONHeader.Get(rest.ClusterHeader))
+		&assentv1.SubmitTransactionRequest{Id: someID, Operations: []*assentv1.Operation{{Service: "ledger-a", Payload: []byte("1")}}}, grpc.Header(&header))
+	if err != nil || header.Get(rest.ClusterHeader) != nil {
+		t.Errorf("%v, of cluster %q", err, header.Get(rest.ClusterHeader))
 	}
 }

@@ -82,8 +82,8 @@ func TestMovesArePassedOn(t *testing.T) {
 func TestLeaderIsTold(t *testing.T) {
 	s := newServer(t, &fake{noLeader: true}, Limits{})
 	w := send(t, s, "POST", "/v1/cluster/nodes/n2:drain", "")
-	errorBody := readError(t, w).Details[0]
-	if w.Code != 503 || errorBody.Reason != "NOT_READY" || errorBody.Metadata["leader"] != "n2" || errorBody.Metadata["leader_http"] != "http://127.0.0.1:7270" {
+	info := readError(t, w).Details[0]
+	if w.Code != 503 || info.Reason != "NOT_READY" || info.Metadata["leader"] != "n2" || info.Metadata["leader_http"] != "http://127.0.0.1:7270" {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 	if w.Header().Get("Retry-After") == "" {
@@ -97,7 +97,7 @@ func TestBackup(t *testing.T) {
 	s.version = "v9"
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
-	get := func(method string) (writeJSONHeader http.Response, body []byte, err error) {
+	get := func(method string) (response http.Response, body []byte, err error) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), method, server.URL+"/v1/backup", http.NoBody)
 		if err != nil {
@@ -105,7 +105,7 @@ func TestBackup(t *testing.T) {
 		}
 		resp, err := server.Client().Do(req)
 		if err != nil {
-			return writeJSONHeader, nil, err
+			return response, nil, err
 		}
 		defer func() { _ = resp.Body.Close() }()
 		body, err = io.ReadAll(resp.Body)

@@ -85,7 +85,7 @@ func (s *Server) gate(ctx context.Context, m *method, v sender) (context.Context
 		}
 		err = m.rule.check(identity, m.name)
 	}
-	if err == nil && m.workClass == submission {
+	if err == nil && m.work == submission {
 		err = s.rates.take(identity.Name, time.Now())
 	}
 	if err != nil {
@@ -107,9 +107,9 @@ func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identi
 	if ids == nil {
 		return unchecked, nil
 	}
-	if optional := v.header("Authorization"); len(optional) > 0 {
-		scheme, token, _ := strings.Cut(optional[0], " ")
-		if token = strings.TrimSpace(token); len(optional) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
+	if values := v.header("Authorization"); len(values) > 0 {
+		scheme, token, _ := strings.Cut(values[0], " ")
+		if token = strings.TrimSpace(token); len(values) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
 			return nil, reason.New(reason.Unauthenticated, "send it once, as Authorization: Bearer TOKEN", "the Authorization header is not a single bearer token")
 		}
 		return ids.Token(ctx, token)
@@ -142,13 +142,13 @@ func (r rule) check(identity *access.Identity, request string) error {
 	return reason.New(reason.PermissionDenied, roleHint, "%s needs the role %v, which %q does not have", request, r.roles, identity.Name)
 }
 
-func operatorReason(optional []string) (string, error) {
-	if len(optional) == 0 {
+func operatorReason(values []string) (string, error) {
+	if len(values) == 0 {
 		return "", nil
 	}
-	text, err := url.PathUnescape(optional[0])
+	text, err := url.PathUnescape(values[0])
 	hidden := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
-	if err != nil || len(optional) > 1 || len(text) > wire.MaxReasonBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, hidden) {
+	if err != nil || len(values) > 1 || len(text) > wire.MaxReasonBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, hidden) {
 		return "", reason.InField(reason.New(reason.InvalidField, "send it once, in percent-encoded UTF-8", "it is not valid text of at most %d bytes", wire.MaxReasonBytes), rest.ReasonHeader)
 	}
 	return text, nil

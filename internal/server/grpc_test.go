@@ -196,8 +196,8 @@ func TestBothProtocolsAnswerTheSame(t *testing.T) {
 	same("list deadlocks", cycles, err, "GET", "/v1/deadlocks", "")
 	cluster, err := assentv1.NewClusterServiceClient(conn).GetCluster(ctx, &assentv1.GetClusterRequest{})
 	same("cluster", cluster, err, "GET", "/v1/cluster", "")
-	auditLog, err := assentv1.NewClusterServiceClient(conn).ListAuditEntries(ctx, &assentv1.ListAuditEntriesRequest{})
-	same("audit", auditLog, err, "GET", "/v1/audit", "")
+	entries, err := assentv1.NewClusterServiceClient(conn).ListAuditEntries(ctx, &assentv1.ListAuditEntriesRequest{})
+	same("audit", entries, err, "GET", "/v1/audit", "")
 }
 
 func dropResults(v any) {

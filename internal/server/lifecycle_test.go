@@ -151,16 +151,16 @@ func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 	s := newServer(t, &fake{ready: true, submit: waiting(entered)}, Limits{})
 	url, grpcAddr := serve(t, s)
 	c := newClient(t)
-	responseBudget := make(chan string, 2)
+	results := make(chan string, 2)
 	go func() {
 		r, err := c.Post(url+"/v1/transactions", "application/json", strings.NewReader(someBody))
 		if err != nil {
-			responseBudget <- err.Error()
+			results <- err.Error()
 			return
 		}
 		body, _ := io.ReadAll(r.Body)
 		_ = r.Body.Close()
-		responseBudget <- string(body)
+		results <- string(body)
 	}()
 	conn, err := grpc.NewClient(grpcAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -172,7 +172,7 @@ func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 		tx, err := assentv1.NewTransactionServiceClient(conn).SubmitTransaction(ctx, &assentv1.SubmitTransactionRequest{
 			Operations: []*assentv1.Operation{{Service: "a", Payload: []byte("1")}},
 		})
-		responseBudget <- fmt.Sprint(tx.GetState(), err)
+		results <- fmt.Sprint(tx.GetState(), err)
 	}()
 	<-entered
 	<-entered
@@ -207,7 +207,7 @@ func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 		t.Errorf("Shutdown: %v", err)
 	}
 	for range 2 {
-		if a := <-responseBudget; !strings.Contains(strings.ToLower(a), "preparing") {
+		if a := <-results; !strings.Contains(strings.ToLower(a), "preparing") {
 			t.Errorf("a waiting request was answered %q", a)
 		}
 	}

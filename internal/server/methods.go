@@ -13,13 +13,13 @@ import (
 // method describes a request that clients can make. It is either an RPC of the proto file together with its
 // annotated route, or a page that is served only over HTTP.
 type method struct {
-	name      string // name of the RPC or page
-	rule      rule
-	verb      string
-	pattern   string
-	query     []string // accepted query parameters
-	workClass workClass
-	serve     func(s *Server, ctx context.Context, r *request) (any, error)
+	name    string // name of the RPC or page
+	rule    rule
+	verb    string
+	pattern string
+	query   []string // accepted query parameters
+	work    workClass
+	serve   func(s *Server, ctx context.Context, r *request) (any, error)
 
 	// page replaces serve if the response is not JSON, or must be available even under overload. It
 	// receives every request that its rule allows, and bypasses admission control unless it calls receive.
@@ -33,7 +33,7 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 // The entries are grouped by the file that holds their handlers.
 var methods = []method{
 	// transactions.go
-	{name: "SubmitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions", workClass: submission, serve: submitTransaction},
+	{name: "SubmitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions", work: submission, serve: submitTransaction},
 	{name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/transactions/{id}", serve: getTransaction},
 	{
 		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions", serve: listTransactions,
@@ -47,9 +47,9 @@ var methods = []method{
 	{name: "RetryBranch", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:retry", serve: retryBranch},
 
 	// steps.go
-	{name: "BeginTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions:begin", workClass: submission, serve: beginTransaction},
-	{name: "EnlistOperations", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/operations", workClass: step, serve: enlistOperations},
-	{name: "AcquireLocks", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/locks", workClass: step, serve: acquireLocks},
+	{name: "BeginTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions:begin", work: submission, serve: beginTransaction},
+	{name: "EnlistOperations", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/operations", work: step, serve: enlistOperations},
+	{name: "AcquireLocks", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/locks", work: step, serve: acquireLocks},
 	{name: "CommitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/commit", serve: commitTransaction},
 	{name: "HeartbeatTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/heartbeat", serve: heartbeatTransaction},
 

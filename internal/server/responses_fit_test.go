@@ -201,13 +201,13 @@ func TestErrorsFitIntoTheHeader(t *testing.T) {
 		e.Details = map[string]string{"field": strings.Repeat("f", 1000)}
 		f.rollback = func(context.Context, string) (wire.Transaction, error) { return c.txn, e }
 		_, err := client.RollbackTransaction(testContext(t), &assentv1.RollbackTransactionRequest{Id: someID})
-		errorBody := status.Convert(err)
-		if errorBody.Code() != codes.FailedPrecondition || !strings.HasPrefix(c.message, strings.TrimSuffix(errorBody.Message(), "…")) || errorBody.Message() == "" {
+		st := status.Convert(err)
+		if st.Code() != codes.FailedPrecondition || !strings.HasPrefix(c.message, strings.TrimSuffix(st.Message(), "…")) || st.Message() == "" {
 			t.Errorf("%s: %.200v", name, err)
 		}
 		var info *errdetails.ErrorInfo
 		var txn *assentv1.Transaction
-		for _, d := range errorBody.Details() {
+		for _, d := range st.Details() {
 			switch d := d.(type) {
 			case *errdetails.ErrorInfo:
 				info = d
