@@ -9,9 +9,18 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/backup"
 	"github.com/assent-tx/assent/internal/wire"
 )
+
+type backupCoordinator interface {
+	Backup(ctx context.Context) (*wire.Backup, error)
+}
+
+var backupMethods = []method{
+	{name: "Backup", rule: needs(access.Admin), verb: http.MethodGet, pattern: "/v1/backup", page: backupPage},
+}
 
 // truncatedError is an error that occurred after the response had begun, too late to set a status. The client
 // receives fewer bytes than Content-Length announced, and so a truncated file.
@@ -94,3 +103,7 @@ func writeBackup(ctx context.Context, to io.Writer, header backup.Header, b *wir
 }
 
 var binaryContentType = []string{"application/octet-stream"}
+
+func (g *guard) Backup(ctx context.Context) (*wire.Backup, error) {
+	return operate(ctx, g, "Backup", "", g.next.Backup)
+}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
@@ -12,6 +13,22 @@ import (
 func checkID(id string) error {
 	if _, err := txnid.Parse(id); err != nil {
 		return reason.New(reason.InvalidID, "use UUIDv7 ids (RFC 9562), in lower case", "%.60q: %v", id, err).About("id")
+	}
+	return nil
+}
+
+func parseShard(text string) (uint32, error) {
+	shard, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		return 0, reason.InField(reason.New(reason.InvalidField, "specify a shard number; GET /v1/cluster lists them", "%.40q is not a valid shard number", text), "shard")
+	}
+	return uint32(shard), nil
+}
+
+// checkPageSize validates the page size of a list request. 0 means the default.
+func (l *Limits) checkPageSize(size int) error {
+	if size < 0 || size > l.MaxPageSize {
+		return reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(l.MaxPageSize), "%d is out of range", size), "page_size")
 	}
 	return nil
 }

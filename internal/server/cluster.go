@@ -2,137 +2,125 @@ package server
 
 import (
 	"context"
+	"net/http"
 	"strconv"
 
-	"google.golang.org/protobuf/proto"
-
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-type clusterService struct {
-	assentv1.UnimplementedClusterServiceServer
-	s *Server
+type clusterCoordinator interface {
+	Cluster(ctx context.Context) (wire.Cluster, error)
+	DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error)
+	RemoveMember(ctx context.Context, name string) (wire.Cluster, error)
+	SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error)
+	TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error)
+	ReleaseCluster(ctx context.Context) (wire.Cluster, error)
 }
 
-func getCluster(s *Server, ctx context.Context, _ *request) (any, error) {
-	return clusterAnswer(s.coordinator.Cluster(ctx))
+var clusterMethods = []method{
+	{
+		name: "GetCluster", rule: rule{allowAnonymous: true}, verb: http.MethodGet, pattern: "/v1/cluster",
+		serve: bind(noBody, noFields[*assentv1.GetClusterRequest], (*Server).getCluster, clusterJSON, clusterProto),
+	},
+	{
+		name: "DrainNode", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/nodes/{name}:drain",
+		serve: bind(emptyBody, noFields[*assentv1.DrainNodeRequest], (*Server).drainNode, clusterJSON, clusterProto),
+	},
+	{
+		name: "UndrainNode", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/nodes/{name}:undrain",
+		serve: bind(emptyBody, noFields[*assentv1.UndrainNodeRequest], (*Server).undrainNode, clusterJSON, clusterProto),
+	},
+	{
+		name: "RemoveNode", rule: needs(access.Admin), verb: http.MethodDelete, pattern: "/v1/cluster/nodes/{name}",
+		serve: bind(noBody, noFields[*assentv1.RemoveNodeRequest], (*Server).removeNode, clusterJSON, clusterProto),
+	},
+	{
+		name: "SetReplicas", rule: needs(access.Admin), verb: http.MethodPut, pattern: "/v1/cluster/replicas",
+		serve: bind(requiredBody, replicasBody, (*Server).setReplicas, clusterJSON, clusterProto),
+	},
+	{
+		name: "TransferShard", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster/shards/{shard}:transfer",
+		serve: bind(optionalBody, transferBody, (*Server).transferShard, clusterJSON, clusterProto),
+	},
+	{
+		name: "ReleaseCluster", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/cluster:release",
+		serve: bind(emptyBody, noFields[*assentv1.ReleaseClusterRequest], (*Server).releaseCluster, clusterJSON, clusterProto),
+	},
 }
 
-func (v *clusterService) GetCluster(ctx context.Context, r *assentv1.GetClusterRequest) (*assentv1.Cluster, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
+func (s *Server) getCluster(ctx context.Context, _ params, _ none) (wire.Cluster, error) {
+	return s.coordinator.Cluster(ctx)
+}
+
+// Cluster returns only the cluster's id and incarnation to a caller without roles. Clients request these
+// before they send a credential.
+func (g *guard) Cluster(ctx context.Context) (wire.Cluster, error) {
+	cluster, err := g.next.Cluster(ctx)
+	if len(callerOf(ctx).Roles) == 0 {
+		return wire.Cluster{ID: cluster.ID, Incarnation: cluster.Incarnation}, err
 	}
-	return clusterMessage(v.s.coordinator.Cluster(ctx))
+	return cluster, err
 }
 
-func drainNode(s *Server, ctx context.Context, r *request) (any, error) {
-	return setDraining(s, ctx, r, true)
+func (s *Server) drainNode(ctx context.Context, p params, _ none) (wire.Cluster, error) {
+	return s.coordinator.DrainMember(ctx, p.node, true)
 }
 
-func (v *clusterService) DrainNode(ctx context.Context, r *assentv1.DrainNodeRequest) (*assentv1.Cluster, error) {
-	if err := checkNodeNamed(r, r.GetName()); err != nil {
-		return nil, err
-	}
-	return clusterMessage(v.s.coordinator.DrainMember(ctx, r.GetName(), true))
+func (s *Server) undrainNode(ctx context.Context, p params, _ none) (wire.Cluster, error) {
+	return s.coordinator.DrainMember(ctx, p.node, false)
 }
 
-func undrainNode(s *Server, ctx context.Context, r *request) (any, error) {
-	return setDraining(s, ctx, r, false)
+func (g *guard) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {
+	return operate(ctx, g, "DrainNode", name, func(ctx context.Context) (wire.Cluster, error) { return g.next.DrainMember(ctx, name, draining) })
 }
 
-func (v *clusterService) UndrainNode(ctx context.Context, r *assentv1.UndrainNodeRequest) (*assentv1.Cluster, error) {
-	if err := checkNodeNamed(r, r.GetName()); err != nil {
-		return nil, err
-	}
-	return clusterMessage(v.s.coordinator.DrainMember(ctx, r.GetName(), false))
+func (s *Server) removeNode(ctx context.Context, p params, _ none) (wire.Cluster, error) {
+	return s.coordinator.RemoveMember(ctx, p.node)
 }
 
-func setDraining(s *Server, ctx context.Context, r *request, draining bool) (any, error) {
-	name := r.PathValue("name")
-	if err := checkMemberName(name, "name"); err != nil {
-		return nil, err
-	}
-	if err := r.decodeIfAny(&struct{}{}); err != nil {
-		return nil, err
-	}
-	return clusterAnswer(s.coordinator.DrainMember(ctx, name, draining))
+func (g *guard) RemoveMember(ctx context.Context, name string) (wire.Cluster, error) {
+	return operate(ctx, g, "RemoveNode", name, func(ctx context.Context) (wire.Cluster, error) { return g.next.RemoveMember(ctx, name) })
 }
 
-func removeNode(s *Server, ctx context.Context, r *request) (any, error) {
-	name := r.PathValue("name")
-	if err := checkMemberName(name, "name"); err != nil {
-		return nil, err
-	}
-	return clusterAnswer(s.coordinator.RemoveMember(ctx, name))
+func replicasBody(m *assentv1.SetReplicasRequest) (*rest.ReplicasBody, error) {
+	return &rest.ReplicasBody{Replicas: m.GetReplicas()}, nil
 }
 
-func (v *clusterService) RemoveNode(ctx context.Context, r *assentv1.RemoveNodeRequest) (*assentv1.Cluster, error) {
-	if err := checkNodeNamed(r, r.GetName()); err != nil {
-		return nil, err
-	}
-	return clusterMessage(v.s.coordinator.RemoveMember(ctx, r.GetName()))
+func (s *Server) setReplicas(ctx context.Context, _ params, b *rest.ReplicasBody) (wire.Cluster, error) {
+	return s.coordinator.SetReplicas(ctx, int(b.Replicas))
 }
 
-func setReplicas(s *Server, ctx context.Context, r *request) (any, error) {
-	var b rest.ReplicasBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	return clusterAnswer(s.coordinator.SetReplicas(ctx, int(b.Replicas)))
+func (g *guard) SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error) {
+	return operate(ctx, g, "SetReplicas", strconv.Itoa(replicas), func(ctx context.Context) (wire.Cluster, error) { return g.next.SetReplicas(ctx, replicas) })
 }
 
-func (v *clusterService) SetReplicas(ctx context.Context, r *assentv1.SetReplicasRequest) (*assentv1.Cluster, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	return clusterMessage(v.s.coordinator.SetReplicas(ctx, int(r.GetReplicas())))
+func transferBody(m *assentv1.TransferShardRequest) (*rest.TransferBody, error) {
+	return &rest.TransferBody{To: m.GetTo()}, nil
 }
 
-func transferShard(s *Server, ctx context.Context, r *request) (any, error) {
-	text := r.PathValue("shard")
-	shard, err := strconv.ParseUint(text, 10, 32)
-	if err != nil {
-		return nil, reason.InField(reason.New(reason.InvalidField, "specify a shard number; GET /v1/cluster lists them", "%.40q is not a valid shard number", text), "shard")
-	}
-	var b rest.TransferBody
-	if err := r.decodeIfAny(&b); err != nil {
-		return nil, err
-	}
+func (s *Server) transferShard(ctx context.Context, p params, b *rest.TransferBody) (wire.Cluster, error) {
 	if b.To != "" {
 		if err := checkMemberName(b.To, "to"); err != nil {
-			return nil, err
+			return wire.Cluster{}, err
 		}
 	}
-	return clusterAnswer(s.coordinator.TransferShard(ctx, uint32(shard), b.To))
+	return s.coordinator.TransferShard(ctx, p.shard, b.To)
 }
 
-func (v *clusterService) TransferShard(ctx context.Context, r *assentv1.TransferShardRequest) (*assentv1.Cluster, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	if r.GetTo() != "" {
-		if err := checkMemberName(r.GetTo(), "to"); err != nil {
-			return nil, err
-		}
-	}
-	return clusterMessage(v.s.coordinator.TransferShard(ctx, r.GetShard(), r.GetTo()))
+func (g *guard) TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error) {
+	return operate(ctx, g, "TransferShard", strconv.Itoa(int(shard)), func(ctx context.Context) (wire.Cluster, error) { return g.next.TransferShard(ctx, shard, to) })
 }
 
-func releaseCluster(s *Server, ctx context.Context, r *request) (any, error) {
-	if err := r.decodeIfAny(&struct{}{}); err != nil {
-		return nil, err
-	}
-	return clusterAnswer(s.coordinator.ReleaseCluster(ctx))
+func (s *Server) releaseCluster(ctx context.Context, _ params, _ none) (wire.Cluster, error) {
+	return s.coordinator.ReleaseCluster(ctx)
 }
 
-func (v *clusterService) ReleaseCluster(ctx context.Context, r *assentv1.ReleaseClusterRequest) (*assentv1.Cluster, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	return clusterMessage(v.s.coordinator.ReleaseCluster(ctx))
+func (g *guard) ReleaseCluster(ctx context.Context) (wire.Cluster, error) {
+	return operate(ctx, g, "ReleaseCluster", "", g.next.ReleaseCluster)
 }
 
 // maxMemberBytes bounds the name or id of a node.
@@ -145,27 +133,6 @@ func checkMemberName(name, field string) error {
 			"%.40q is not a valid node name or id", name), field)
 	}
 	return nil
-}
-
-func checkNodeNamed(m proto.Message, name string) error {
-	if err := noUnknown(m, "the request"); err != nil {
-		return err
-	}
-	return checkMemberName(name, "name")
-}
-
-func clusterAnswer(c wire.Cluster, err error) (any, error) {
-	if err != nil {
-		return nil, err
-	}
-	return clusterJSON(&c), nil
-}
-
-func clusterMessage(c wire.Cluster, err error) (*assentv1.Cluster, error) {
-	if err != nil {
-		return nil, err
-	}
-	return clusterProto(&c), nil
 }
 
 func clusterJSON(c *wire.Cluster) *rest.Cluster {

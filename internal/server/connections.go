@@ -47,8 +47,16 @@ func connectionOf(ctx context.Context) *listen.Conn {
 	return nil
 }
 
-// stream is an interceptor that marks a connection as busy for the duration of a streaming call.
-func stream(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+// busyUnary and busyStream are interceptors that mark a connection as busy for the duration of a call.
+func busyUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if c := connectionOf(ctx); c != nil {
+		c.Begin()
+		defer c.End()
+	}
+	return next(ctx, req)
+}
+
+func busyStream(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if c := connectionOf(ss.Context()); c != nil {
 		c.Begin()
 		defer c.End()

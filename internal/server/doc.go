@@ -1,20 +1,19 @@
 // Package server implements the public API: REST/JSON and gRPC in front of one Coordinator. It translates
 // and validates requests and maps errors. It makes no decisions about transactions.
 //
-//	REST  JSON    -> rest.*Body --+                               +-> JSON
-//	                              +-> validation -> Coordinator --+
-//	gRPC  message -> rest.*Body --+   (shared)                    +-> message
+//	REST  JSON    --+                                            +-> JSON
+//	                +-> params, input -> handler -> Coordinator -+
+//	gRPC  message --+                    (validates)  (guard)    +-> message
 //
-// Both protocols are converted to the types of internal/server/rest, so a request has the same meaning and is
-// rejected for the same reasons over either. Validation is stateless: a request that passes it can only be
-// rejected because of the coordinator's state.
+// Each request has one typed handler, which bind connects to both protocols. A request therefore has the
+// same meaning and is rejected for the same reasons over either. Validation is stateless: a request that
+// passes it can only be rejected because of the coordinator's state.
 //
-// methods.go has the table of all requests. Each subject has one file with the REST handlers, RPCs,
-// validation and responses of its requests:
+// Each subject has one file with everything about its requests: their part of the Coordinator interface,
+// their routes and roles, handlers, guard methods and converters.
 //
 //   - transactions.go: submit, get, list, roll back
 //   - steps.go: interactive transactions
-//   - actions.go: the action fields of operations and registrations
 //   - settle.go: manual repair by an operator
 //   - locks.go: locks, waiters, deadlocks
 //   - services.go, cluster.go, findings.go, audit.go, backup.go
@@ -22,7 +21,9 @@
 //
 // The other files are shared by all requests:
 //
-//   - server.go, coordinator.go: the server's lifecycle, and the interface that it requires of a node
+//   - server.go: the server's lifecycle
+//   - methods.go, handler.go: the list of all requests, and the binding of handlers to the protocols
+//   - operations.go, actions.go: the operations in submissions and steps, and the actions in registrations
 //   - rest.go, mux.go: common handling and routing of REST requests
 //   - grpc.go, proto.go: common handling of gRPC calls, and conversion of message values
 //   - gate.go, gate_grpc.go, rates.go: authentication, role checks and rate limits, before the body is read

@@ -2,12 +2,29 @@ package server
 
 import (
 	"context"
+	"net/http"
 	"net/url"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/findings"
 	"github.com/assent-tx/assent/internal/server/rest"
 )
+
+var findingMethods = []method{
+	{
+		name: "ListFindings", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/findings",
+		serve: bind(noBody, noFields[*assentv1.ListFindingsRequest], (*Server).listFindings, findingsJSON, findingsProto),
+	},
+}
+
+func (s *Server) listFindings(ctx context.Context, _ params, _ none) (findings.Snapshot, error) {
+	snapshot, err := s.coordinator.Snapshot(ctx)
+	if err != nil {
+		return findings.Snapshot{}, err
+	}
+	return *snapshot, nil
+}
 
 // Snapshot returns the snapshot that all callers share, redacted for this caller.
 func (g *guard) Snapshot(ctx context.Context) (*findings.Snapshot, error) {
@@ -18,11 +35,7 @@ func (g *guard) Snapshot(ctx context.Context) (*findings.Snapshot, error) {
 	return g.snapshots.Get().Redacted(c.redactedText), nil
 }
 
-func listFindings(s *Server, ctx context.Context, _ *request) (any, error) {
-	snapshot, err := s.coordinator.Snapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
+func findingsJSON(snapshot *findings.Snapshot) *rest.FindingList {
 	out := &rest.FindingList{Status: snapshot.Status(), At: rest.TimeOf(snapshot.At), Node: snapshot.Cluster.Node, Findings: []rest.Finding{}, Missing: snapshot.Missing}
 	for _, f := range snapshot.Findings {
 		one := rest.Finding{
@@ -37,17 +50,10 @@ func listFindings(s *Server, ctx context.Context, _ *request) (any, error) {
 		}
 		out.Findings = append(out.Findings, one)
 	}
-	return out, nil
+	return out
 }
 
-func (v *clusterService) ListFindings(ctx context.Context, r *assentv1.ListFindingsRequest) (*assentv1.ListFindingsResponse, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	snapshot, err := v.s.coordinator.Snapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
+func findingsProto(snapshot *findings.Snapshot) *assentv1.ListFindingsResponse {
 	out := &assentv1.ListFindingsResponse{Status: snapshot.Status(), At: timestamp(snapshot.At), Node: snapshot.Cluster.Node, Missing: snapshot.Missing}
 	for _, f := range snapshot.Findings {
 		one := &assentv1.Finding{
@@ -62,7 +68,7 @@ func (v *clusterService) ListFindings(ctx context.Context, r *assentv1.ListFindi
 		}
 		out.Findings = append(out.Findings, one)
 	}
-	return out, nil
+	return out
 }
 
 // listPath returns the API path that lists what f selects.

@@ -63,7 +63,7 @@ func wantAtGate(t *testing.T, request, who string) int {
 			return http.StatusForbidden
 		}
 	}
-	t.Fatalf("%s has no rule: give it one in methods.go, and in letIn", request)
+	t.Fatalf("%s has no rule: give it one in its method, and in letIn", request)
 	return 0
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,9 +28,9 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// The files in testdata/golden pin, for each method, what requests mean to the coordinator and the exact
-// responses. A line that starts with "rest" or "grpc" is a request, and the indented lines after it are
-// written by go test -run TestGolden -update:
+// TestGolden replays the files in testdata/golden. They pin, for each method, what requests mean to the
+// coordinator and the exact responses. A line that starts with "rest" or "grpc" is a request, and the
+// indented lines after it are written by go test -run TestGolden -update:
 //
 //	rest VERB PATH [BODY]
 //	grpc [MESSAGE IN TEXT FORMAT]
@@ -123,6 +124,9 @@ func replayREST(s *Server, request string) string {
 	return fmt.Sprintf("%d %v %s", w.Code, slices.Sorted(maps.Keys(w.Header())), strings.TrimSuffix(w.Body.String(), "\n"))
 }
 
+// printedDuration matches text from the protobuf library, whose white space varies from build to build.
+var printedDuration = regexp.MustCompile(`proto:.duration \([^)]*\)`)
+
 func replayGRPC(t *testing.T, conn *grpc.ClientConn, name, text string, newer bool) string {
 	rpc := descriptorOf(t, name)
 	request, response := newMessage(t, rpc.Input()), newMessage(t, rpc.Output())
@@ -145,6 +149,7 @@ func replayGRPC(t *testing.T, conn *grpc.ClientConn, name, text string, newer bo
 	if marshalErr != nil || len(response.ProtoReflect().GetUnknown()) > 0 {
 		t.Fatalf("%s: unexpected response %v: %v", text, response, marshalErr)
 	}
+	encoded = printedDuration.ReplaceAll(encoded, []byte("duration"))
 	return fmt.Sprintf("%v %v %s", status.Code(err), slices.Sorted(maps.Keys(header)), encoded)
 }
 

@@ -2,8 +2,7 @@ package server
 
 import (
 	"context"
-	"fmt"
-	"path"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,8 +11,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
-	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/reason"
 )
 
@@ -21,8 +20,8 @@ import (
 func (s *Server) newGRPC() *grpc.Server {
 	g := gatedGRPC{s: s}
 	g.Server = grpc.NewServer(
-		grpc.ChainUnaryInterceptor(s.hosts.guardUnary, s.unary()),
-		grpc.ChainStreamInterceptor(s.hosts.guardStream, stream),
+		grpc.ChainUnaryInterceptor(s.hosts.guardUnary, busyUnary),
+		grpc.ChainStreamInterceptor(s.hosts.guardStream, busyStream),
 		grpc.ForceServerCodecV2(newCodec()),
 		// The margin lets a slightly oversized message reach call,
 		// which rejects it with a proper reason.
@@ -33,45 +32,45 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: s.limits.IdleTimeout, Time: time.Minute, Timeout: 20 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 	)
-	assentv1.RegisterTransactionServiceServer(g, &transactionService{s: s})
-	assentv1.RegisterRegistryServiceServer(g, &registryService{s: s})
-	assentv1.RegisterClusterServiceServer(g, &clusterService{s: s})
+	for _, service := range grpcServices {
+		service.Methods = slices.Clone(service.Methods)
+		for i, rpc := range service.Methods { // the generated handlers need a Go method for each RPC
+			service.Methods[i].Handler = s.rpc(service.ServiceName, methodOfCall(service.ServiceName, rpc.MethodName))
+		}
+		g.RegisterService(&service, nil)
+	}
 	healthpb.RegisterHealthServer(g, &grpcHealth{s: s})
 	reflection.Register(g)
 	return g.Server
 }
 
-// unary returns the interceptor that does for a gRPC call what handler does for a REST request.
-func (s *Server) unary() grpc.UnaryServerInterceptor {
-	methods, metersOf := calls(), map[*method]*meter{}
-	for _, m := range methods {
-		metersOf[m] = s.meters.of("grpc", m.name)
-	}
-	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		conn := connectionOf(ctx)
-		if conn != nil {
-			conn.Begin()
-			defer conn.End()
-		}
-		m := methods[info.FullMethod]
-		if m == nil {
-			return next(ctx, req) // a health check
-		}
+// rpc serves a method over gRPC, as route does over REST.
+func (s *Server) rpc(service string, m *method) grpc.MethodHandler {
+	meter := s.meters.of("grpc", m.name)
+	serve := func(ctx context.Context, req any) (any, error) {
 		begin := time.Now()
-		response, err := s.call(ctx, m, req, next)
+		response, err := s.call(ctx, m, req.(proto.Message))
 		if err == nil {
-			metersOf[m].done(begin, nil)
+			meter.done(begin, nil)
 			if large, ok := response.(*reservedResponse); ok {
-				return &largeMessage{large.response.(proto.Message), large.free, conn, grpcTimeoutFactor * s.limits.WriteTimeout}, nil
+				return &largeMessage{large.response.(proto.Message), large.free, connectionOf(ctx), grpcTimeoutFactor * s.limits.WriteTimeout}, nil
 			}
 			return response, nil
 		}
 		p := problemOf(err)
 		if p.err.Code == reason.Internal {
-			s.log.Error("internal error", "method", path.Base(info.FullMethod), "error", p.err.Message)
+			s.log.Error("internal error", "method", m.name, "error", p.err.Message)
 		}
-		metersOf[m].done(begin, &p)
+		meter.done(begin, &p)
 		return nil, p.statusGRPC()
+	}
+	info := &grpc.UnaryServerInfo{FullMethod: "/" + service + "/" + m.name}
+	return func(_ any, ctx context.Context, receive func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+		req := m.serve.newMessage()
+		if err := receive(req); err != nil {
+			return nil, err
+		}
+		return intercept(ctx, req, info, serve)
 	}
 }
 
@@ -79,12 +78,8 @@ func (s *Server) unary() grpc.UnaryServerInterceptor {
 // because closing the connection also fails their other calls.
 const grpcTimeoutFactor = 3
 
-func (s *Server) call(ctx context.Context, m *method, req any, next grpc.UnaryHandler) (any, error) {
+func (s *Server) call(ctx context.Context, m *method, message proto.Message) (any, error) {
 	s.setClusterHeader(ctx)
-	message, ok := req.(proto.Message)
-	if !ok {
-		return nil, fmt.Errorf("request of type %T", req)
-	}
 	size := proto.Size(message)
 	header := func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) }
 	leave, err := s.admit(m, arrival{header: header, bytes: int64(size)})
@@ -101,11 +96,24 @@ func (s *Server) call(ctx context.Context, m *method, req any, next grpc.UnaryHa
 			return nil, context.DeadlineExceeded
 		}
 	}
+	if err := noUnknown(message, "the request"); err != nil {
+		return nil, err
+	}
+	p, err := m.params(func(name string) string {
+		fields := message.ProtoReflect()
+		return fields.Get(fields.Descriptor().Fields().ByName(protoreflect.Name(name))).String()
+	})
+	if err != nil {
+		return nil, err
+	}
+	if m.work == submission {
+		p.traceParent = traceOfCall(ctx)
+	}
 	ctx, cancel := s.limits.deadline(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(s.ended, cancel)()
 	return s.responses.build(ctx, m.reads(), func() (any, error) {
-		response, err := next(ctx, req)
+		response, err := m.serve.grpc(ctx, s, p, message)
 		if err == nil {
 			fit(response)
 		}

@@ -10,10 +10,33 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
+
+type healthCoordinator interface {
+	Health() wire.Health
+	Vitals(ctx context.Context) ([]wire.Vitals, error)
+}
+
+var healthMethods = []method{
+	{name: "Live", rule: rule{open: true}, verb: http.MethodGet, pattern: "/healthz", page: livePage},
+	{name: "Ready", rule: rule{open: true}, verb: http.MethodGet, pattern: "/readyz", page: readyPage},
+	{name: "Metrics", rule: needs(access.Read), verb: http.MethodGet, pattern: "/metrics", page: metricsPage},
+}
+
+func (g *guard) Health() wire.Health { return g.next.Health() }
+
+// Vitals names services, so it requires the role that may see lock waits at all services.
+func (g *guard) Vitals(ctx context.Context) ([]wire.Vitals, error) {
+	c, err := g.allow(ctx, "ListDeadlocks")
+	if err != nil {
+		return nil, err
+	}
+	return g.next.Vitals(c.all(ctx))
+}
 
 // livePage serves the liveness probe, which succeeds whenever the process responds.
 func livePage(s *Server, _ *method) http.Handler {

@@ -3,62 +3,55 @@ package server
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"strconv"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-func listLocks(s *Server, ctx context.Context, r *request) (any, error) {
-	waited, err := r.flag("waited")
-	if err != nil {
-		return nil, err
-	}
-	size, err := r.pageSize(&s.limits)
-	if err != nil {
-		return nil, err
-	}
-	q := wire.LockQuery{Service: r.query.Get("service"), Key: r.query.Get("key"), Waited: waited, PageSize: size, PageToken: r.query.Get("page_token")}
-	if err := s.limits.lockQuery(&q); err != nil {
-		return nil, err
-	}
-	page, err := s.coordinator.Locks(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	return locksJSON(&page), nil
+type lockCoordinator interface {
+	Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error)
+	Deadlocks(ctx context.Context) ([]wire.Deadlock, error)
 }
 
-func (v *transactionService) ListLocks(ctx context.Context, r *assentv1.ListLocksRequest) (*assentv1.ListLocksResponse, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	q := wire.LockQuery{Service: r.GetService(), Key: r.GetKey(), Waited: r.GetWaited(), PageSize: int(r.GetPageSize()), PageToken: r.GetPageToken()}
-	if err := v.s.limits.lockQuery(&q); err != nil {
-		return nil, err
-	}
-	page, err := v.s.coordinator.Locks(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	out := &assentv1.ListLocksResponse{NextPageToken: page.NextPageToken}
-	owners := func(list []wire.LockHolder) (out []*assentv1.LockOwner) {
-		for _, h := range list {
-			out = append(out, &assentv1.LockOwner{Transaction: h.Transaction, Mode: h.Mode, Age: timestamp(h.Age), Since: timestamp(h.Since)})
-		}
-		return out
-	}
-	for i := range page.Locks {
-		l := &page.Locks[i]
-		out.Locks = append(out.Locks, &assentv1.LockInfo{Service: l.Service, Key: l.Key, Shard: l.Shard, Holders: owners(l.Holders), Waiters: owners(l.Waiters)})
-	}
-	return out, nil
+var lockMethods = []method{
+	{
+		name: "ListLocks", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/locks",
+		query: []string{"service", "key", "waited", "page_size", "page_token"},
+		serve: bind(lockQueryOfURL, lockQueryOfMessage, (*Server).listLocks, locksJSON, locksProto),
+	},
+	{
+		name: "ListDeadlocks", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/deadlocks",
+		serve: bind(noBody, noFields[*assentv1.ListDeadlocksRequest], (*Server).listDeadlocks, deadlocksJSON, deadlocksProto),
+	},
 }
 
-func (l *Limits) lockQuery(q *wire.LockQuery) error {
+func lockQueryOfURL(r *request) (q wire.LockQuery, err error) {
+	q = wire.LockQuery{Service: r.query.Get("service"), Key: r.query.Get("key"), PageToken: r.query.Get("page_token")}
+	if q.Waited, err = r.flag("waited"); err != nil {
+		return q, err
+	}
+	q.PageSize, err = r.pageSize()
+	return q, err
+}
+
+func lockQueryOfMessage(m *assentv1.ListLocksRequest) (wire.LockQuery, error) {
+	return wire.LockQuery{Service: m.GetService(), Key: m.GetKey(), Waited: m.GetWaited(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken()}, nil
+}
+
+func (s *Server) listLocks(ctx context.Context, _ params, q wire.LockQuery) (wire.LockPage, error) {
+	if err := s.limits.checkLockQuery(&q); err != nil {
+		return wire.LockPage{}, err
+	}
+	return s.coordinator.Locks(ctx, q)
+}
+
+func (l *Limits) checkLockQuery(q *wire.LockQuery) error {
 	if q.Service != "" {
 		if err := wire.CheckServiceName(q.Service); err != nil {
 			return reason.InField(err, "service")
@@ -72,8 +65,8 @@ func (l *Limits) lockQuery(q *wire.LockQuery) error {
 			return reason.InField(reason.New(reason.InvalidKey, "specify the key as it was declared; '/' is the whole service", "%v", err), "key")
 		}
 	}
-	if q.PageSize < 0 || q.PageSize > l.MaxPageSize {
-		return reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(l.MaxPageSize), "%d is out of range", q.PageSize), "page_size")
+	if err := l.checkPageSize(q.PageSize); err != nil {
+		return err
 	}
 	if q.PageToken != "" {
 		if _, err := wire.ParseLockPlace(q.PageToken); err != nil {
@@ -81,6 +74,14 @@ func (l *Limits) lockQuery(q *wire.LockQuery) error {
 		}
 	}
 	return nil
+}
+
+func (g *guard) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error) {
+	c, err := g.allow(ctx, "ListLocks")
+	if err != nil {
+		return wire.LockPage{}, err
+	}
+	return g.next.Locks(c.all(ctx), q)
 }
 
 func locksJSON(p *wire.LockPage) *rest.LockList {
@@ -99,42 +100,52 @@ func locksJSON(p *wire.LockPage) *rest.LockList {
 	return out
 }
 
-func listDeadlocks(s *Server, ctx context.Context, _ *request) (any, error) {
-	list, err := s.coordinator.Deadlocks(ctx)
-	if err != nil {
-		return nil, err
+func locksProto(page *wire.LockPage) *assentv1.ListLocksResponse {
+	out := &assentv1.ListLocksResponse{NextPageToken: page.NextPageToken}
+	owners := func(list []wire.LockHolder) (out []*assentv1.LockOwner) {
+		for _, h := range list {
+			out = append(out, &assentv1.LockOwner{Transaction: h.Transaction, Mode: h.Mode, Age: timestamp(h.Age), Since: timestamp(h.Since)})
+		}
+		return out
 	}
-	return deadlocksJSON(list), nil
+	for i := range page.Locks {
+		l := &page.Locks[i]
+		out.Locks = append(out.Locks, &assentv1.LockInfo{Service: l.Service, Key: l.Key, Shard: l.Shard, Holders: owners(l.Holders), Waiters: owners(l.Waiters)})
+	}
+	return out
 }
 
-func (v *transactionService) ListDeadlocks(ctx context.Context, r *assentv1.ListDeadlocksRequest) (*assentv1.ListDeadlocksResponse, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	list, err := v.s.coordinator.Deadlocks(ctx)
+func (s *Server) listDeadlocks(ctx context.Context, _ params, _ none) ([]wire.Deadlock, error) {
+	return s.coordinator.Deadlocks(ctx)
+}
+
+func (g *guard) Deadlocks(ctx context.Context) ([]wire.Deadlock, error) {
+	c, err := g.allow(ctx, "ListDeadlocks")
 	if err != nil {
 		return nil, err
 	}
+	return g.next.Deadlocks(c.all(ctx))
+}
+
+func deadlocksJSON(list *[]wire.Deadlock) *rest.DeadlockList {
+	out := &rest.DeadlockList{Deadlocks: make([]rest.Deadlock, len(*list))}
+	for i, d := range *list {
+		out.Deadlocks[i] = rest.Deadlock{At: rest.TimeOf(d.At), Shard: d.Shard, Victim: d.Victim, Restarted: d.Restarted, Cycle: make([]rest.DeadlockWait, len(d.Cycle))}
+		for j, w := range d.Cycle {
+			out.Deadlocks[i].Cycle[j] = rest.DeadlockWait(w)
+		}
+	}
+	return out
+}
+
+func deadlocksProto(list *[]wire.Deadlock) *assentv1.ListDeadlocksResponse {
 	out := &assentv1.ListDeadlocksResponse{}
-	for i := range list {
-		d := &list[i]
+	for _, d := range *list {
 		m := &assentv1.Deadlock{At: timestamp(d.At), Shard: d.Shard, Victim: d.Victim, Restarted: d.Restarted}
 		for _, w := range d.Cycle {
 			m.Cycle = append(m.Cycle, &assentv1.DeadlockWait{Transaction: w.Transaction, Service: w.Service, Key: w.Key, Mode: w.Mode, WaitsFor: w.WaitsFor})
 		}
 		out.Deadlocks = append(out.Deadlocks, m)
-	}
-	return out, nil
-}
-
-func deadlocksJSON(list []wire.Deadlock) *rest.DeadlockList {
-	out := &rest.DeadlockList{Deadlocks: make([]rest.Deadlock, len(list))}
-	for i := range list {
-		d := &list[i]
-		out.Deadlocks[i] = rest.Deadlock{At: rest.TimeOf(d.At), Shard: d.Shard, Victim: d.Victim, Restarted: d.Restarted, Cycle: make([]rest.DeadlockWait, len(d.Cycle))}
-		for j, w := range d.Cycle {
-			out.Deadlocks[i].Cycle[j] = rest.DeadlockWait(w)
-		}
 	}
 	return out
 }

@@ -27,6 +27,9 @@ func TestEveryAnnotationIsARoute(t *testing.T) {
 			verb, path := verbOf(rule)
 			annotated[verb+" "+path] = string(m.Name())
 			checkParameters(t, m, verb, path, rule.GetBody())
+			if bound := methodNamed(string(m.Name())).serve.newMessage; bound == nil || bound().ProtoReflect().Descriptor() != m.Input() {
+				t.Errorf("%s is not bound to its request, %s", m.Name(), m.Input().Name())
+			}
 		}
 	}
 	served := map[string]string{}
@@ -37,6 +40,18 @@ func TestEveryAnnotationIsARoute(t *testing.T) {
 	}
 	if !maps.Equal(annotated, served) {
 		t.Errorf("the proto file has %v\nREST serves       %v", annotated, served)
+	}
+}
+
+// A handler would get an empty parameter for a wildcard that params does not know.
+func TestEveryWildcardIsAParam(t *testing.T) {
+	valid := map[string]string{"id": someID, "branch": "1", "name": "a", "shard": "0"}
+	for _, m := range methods {
+		read := 0
+		_, err := m.params(func(wildcard string) string { read++; return valid[wildcard] })
+		if want := strings.Count(m.pattern, "{"); err != nil || read != want {
+			t.Errorf("%s: %d of %d wildcards are read: %v", m.pattern, read, want, err)
+		}
 	}
 }
 

@@ -33,7 +33,7 @@ func (s *Server) newMux() http.Handler {
 		if m.page != nil {
 			add(m.verb, m.pattern, s.gated(m, m.page(s, m)))
 		} else {
-			add(m.verb, m.pattern, s.gated(m, s.handler(m)))
+			add(m.verb, m.pattern, s.gated(m, s.route(m)))
 		}
 	}
 	mux.HandleFunc("/", s.noSuchPath)

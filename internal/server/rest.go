@@ -18,14 +18,15 @@ import (
 // request is a REST request with the parts that have been read so far.
 type request struct {
 	*http.Request
-	wait  time.Duration // timeout requested by the client; 0 means none
-	query url.Values
-	body  []byte
+	limits *Limits
+	wait   time.Duration // timeout requested by the client; 0 means none
+	query  url.Values
+	body   []byte
 }
 
-// handler wraps a JSON method with the common steps: admission, reading the body, the deadline, writing the
-// response, and metrics.
-func (s *Server) handler(m *method) http.Handler {
+// route serves a method over REST. It adds the common steps: admission, reading the body, the deadline,
+// writing the response, and metrics.
+func (s *Server) route(m *method) http.Handler {
 	meter := s.meters.of("rest", m.name)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		begin := time.Now()
@@ -56,6 +57,13 @@ func (s *Server) process(m *method, w http.ResponseWriter, r *http.Request) (any
 			return nil, err
 		}
 	}
+	p, err := m.params(r.PathValue)
+	if err != nil {
+		return nil, err
+	}
+	if m.work == submission {
+		p.traceParent = traceOf(r.Header)
+	}
 	// The body has been read, so the connection may now be silent for as long as the request waits. The
 	// write deadline is set when the response is written.
 	control := http.NewResponseController(w)
@@ -63,7 +71,7 @@ func (s *Server) process(m *method, w http.ResponseWriter, r *http.Request) (any
 	ctx, cancel := s.limits.deadline(r.Context(), req.wait)
 	defer cancel()
 	ctx, forwarding := wire.WithForwarding(ctx)
-	response, err := s.responses.build(ctx, m.reads(), func() (any, error) { return m.serve(s, ctx, req) })
+	response, err := s.responses.build(ctx, m.reads(), func() (any, error) { return m.serve.rest(ctx, s, p, req) })
 	if to := forwarding.To(); to != "" {
 		w.Header()[rest.ForwardedHeader] = []string{to}
 	}
@@ -84,7 +92,7 @@ func (s *Server) receive(m *method, r *http.Request) (req *request, leave func()
 	if err != nil {
 		return nil, nil, err
 	}
-	req = &request{Request: r}
+	req = &request{Request: r, limits: &s.limits}
 	if req.wait, err = s.requestedTimeout(r); err == nil {
 		req.query, err = readQuery(r.URL.RawQuery, m.query)
 	}
@@ -95,30 +103,15 @@ func (s *Server) receive(m *method, r *http.Request) (req *request, leave func()
 	return req, leave, nil
 }
 
-func (r *request) decode(into any) error {
-	if len(r.body) == 0 {
-		return reason.New(reason.InvalidJSON, "send one JSON object", "the body is empty")
-	}
-	return rest.Decode(r.body, into)
-}
-
-// decodeIfAny decodes an optional body.
-func (r *request) decodeIfAny(into any) error {
-	if len(r.body) == 0 {
-		return nil
-	}
-	return r.decode(into)
-}
-
 // pageSize returns the page_size parameter, or 0 if it is absent.
-func (r *request) pageSize(l *Limits) (int, error) {
+func (r *request) pageSize() (int, error) {
 	text := r.query.Get("page_size")
 	if text == "" {
 		return 0, nil
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 {
-		return 0, reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(l.MaxPageSize), "%.40q is not a valid page size", text), "page_size")
+		return 0, reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(r.limits.MaxPageSize), "%.40q is not a valid page size", text), "page_size")
 	}
 	return n, nil
 }

@@ -4,55 +4,53 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-type registryService struct {
-	assentv1.UnimplementedRegistryServiceServer
-	s *Server
+type serviceCoordinator interface {
+	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
+	Service(ctx context.Context, name string) (wire.Service, error)
+	Services(ctx context.Context) ([]wire.Service, error)
+	DeleteService(ctx context.Context, name string) (wire.Service, error)
+	Wake(ctx context.Context, service string) (wire.Waking, error)
 }
 
-func putService(s *Server, ctx context.Context, r *request) (any, error) {
-	var b rest.PutServiceBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	spec, err := serviceSpec(r.PathValue("name"), &b)
-	if err != nil {
-		return nil, err
-	}
-	return serviceAnswer(s.coordinator.PutService(ctx, spec))
-}
-
-func (v *registryService) PutService(ctx context.Context, r *assentv1.PutServiceRequest) (*assentv1.Service, error) {
-	b, err := putServiceBody(r)
-	if err != nil {
-		return nil, err
-	}
-	spec, err := serviceSpec(r.GetName(), b)
-	if err != nil {
-		return nil, err
-	}
-	return serviceMessage(v.s.coordinator.PutService(ctx, spec))
+var serviceMethods = []method{
+	{
+		name: "PutService", rule: needs(access.Register), verb: http.MethodPut, pattern: "/v1/services/{name}",
+		serve: bind(requiredBody, putServiceBody, (*Server).putService, serviceJSON, serviceProto),
+	},
+	{
+		name: "GetService", rule: needs(access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/services/{name}",
+		serve: bind(noBody, noFields[*assentv1.GetServiceRequest], (*Server).getService, serviceJSON, serviceProto),
+	},
+	{
+		name: "ListServices", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/services",
+		query: []string{"page_token"},
+		serve: bind(pageTokenOfURL, pageTokenOfMessage, (*Server).listServices, servicesJSON, servicesProto),
+	},
+	{
+		name: "DeleteService", rule: needs(access.Register), verb: http.MethodDelete, pattern: "/v1/services/{name}",
+		serve: bind(noBody, noFields[*assentv1.DeleteServiceRequest], (*Server).deleteService, serviceJSON, serviceProto),
+	},
+	{
+		name: "WakeService", rule: needs(access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/services/{name}:wake",
+		serve: bind(noBody, noFields[*assentv1.WakeServiceRequest], (*Server).wakeService, wakingJSON, wakingProto),
+	},
 }
 
 func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error) {
 	h, l := m.GetHttp(), m.GetLimits()
-	for _, part := range []struct {
-		message proto.Message
-		name    string
-	}{{m, "the request"}, {h, "http"}, {l, "limits"}} {
-		if err := noUnknown(part.message, part.name); err != nil {
-			return nil, err
-		}
+	if err := cmp.Or(noUnknown(h, "http"), noUnknown(l, "limits")); err != nil {
+		return nil, err
 	}
 	b := &rest.PutServiceBody{
 		HTTP:      rest.HTTPEndpoints{Prepare: h.GetPrepare(), Commit: h.GetCommit(), Rollback: h.GetRollback(), Status: h.GetStatus(), Execute: h.GetExecute(), InDoubt: h.GetInDoubt()},
@@ -80,6 +78,14 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 	}
 	b.Limits.FinishTimeout, err = duration(l.GetFinishTimeout(), "limits.finish_timeout")
 	return b, err
+}
+
+func (s *Server) putService(ctx context.Context, p params, b *rest.PutServiceBody) (wire.Service, error) {
+	spec, err := serviceSpec(p.service, b)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	return s.coordinator.PutService(ctx, spec)
 }
 
 // serviceSpec validates a registration and converts it to the coordinator's type.
@@ -116,129 +122,119 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 	return s, err
 }
 
-func getService(s *Server, ctx context.Context, r *request) (any, error) {
-	name := r.PathValue("name")
-	if err := wire.CheckServiceName(name); err != nil {
-		return nil, reason.InField(err, "name")
-	}
-	return serviceAnswer(s.coordinator.Service(ctx, name))
-}
-
-func (v *registryService) GetService(ctx context.Context, r *assentv1.GetServiceRequest) (*assentv1.Service, error) {
-	if err := checkServiceNamed(r, r.GetName()); err != nil {
-		return nil, err
-	}
-	return serviceMessage(v.s.coordinator.Service(ctx, r.GetName()))
-}
-
-func listServices(s *Server, ctx context.Context, r *request) (any, error) {
-	list, err := s.coordinator.Services(ctx)
+// PutService authorizes credentials as well as the service, because naming a credential in a registration
+// makes the coordinator call the provider with it.
+func (g *guard) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Service, error) {
+	c, err := g.allow(ctx, "PutService", spec.Name)
 	if err != nil {
-		return nil, err
+		return wire.Service{}, err
 	}
-	return servicesJSON(servicesAfter(list, r.query.Get("page_token"))), nil
+	for _, a := range spec.Actions {
+		// The error omits the value,
+		// which may be the secret itself.
+		if a.Credential != "" && !c.Covers(access.Credential, a.Credential) {
+			return wire.Service{}, g.outOfScope(c, access.Credential, "field", "actions."+a.Name+".credential")
+		}
+	}
+	s, err := g.next.PutService(c.own(ctx), spec)
+	g.audit.action(c, spec.Name, "", err)
+	return c.redactedService(s), err
 }
 
-func (v *registryService) ListServices(ctx context.Context, r *assentv1.ListServicesRequest) (*assentv1.ListServicesResponse, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	list, err := v.s.coordinator.Services(ctx)
+func (s *Server) getService(ctx context.Context, p params, _ none) (wire.Service, error) {
+	return s.coordinator.Service(ctx, p.service)
+}
+
+func (g *guard) Service(ctx context.Context, name string) (wire.Service, error) {
+	c, err := g.allow(ctx, "GetService", name)
 	if err != nil {
-		return nil, err
+		return wire.Service{}, err
 	}
-	list = servicesAfter(list, r.GetPageToken())
-	out := &assentv1.ListServicesResponse{}
-	for i := range list {
-		out.Services = append(out.Services, serviceProto(&list[i]))
-	}
-	return out, nil
+	s, err := g.next.Service(c.own(ctx), name)
+	return c.redactedService(s), err
 }
 
-// servicesAfter returns the services that come after name. The list must be sorted by name.
-func servicesAfter(list []wire.Service, name string) []wire.Service {
-	at, found := slices.BinarySearchFunc(list, name, func(s wire.Service, name string) int { return cmp.Compare(s.Name, name) })
+func pageTokenOfURL(r *request) (string, error) { return r.query.Get("page_token"), nil }
+
+func pageTokenOfMessage(m *assentv1.ListServicesRequest) (string, error) {
+	return m.GetPageToken(), nil
+}
+
+// listServices returns the services whose names sort after the page token.
+func (s *Server) listServices(ctx context.Context, _ params, pageToken string) ([]wire.Service, error) {
+	list, err := s.coordinator.Services(ctx) // sorted by name
+	at, found := slices.BinarySearchFunc(list, pageToken, func(v wire.Service, name string) int { return cmp.Compare(v.Name, name) })
 	if found {
 		at++
 	}
-	return list[at:]
+	return list[at:], err
 }
 
-func servicesJSON(list []wire.Service) *rest.ServiceList {
-	out := &rest.ServiceList{Services: make([]rest.Service, len(list))}
-	for i := range list {
-		out.Services[i] = serviceJSON(&list[i])
+func (g *guard) Services(ctx context.Context) ([]wire.Service, error) {
+	c, err := g.allow(ctx, "ListServices")
+	if err != nil {
+		return nil, err
+	}
+	list, err := g.next.Services(c.own(ctx))
+	return each(list, c.redactedService), err
+}
+
+func (s *Server) deleteService(ctx context.Context, p params, _ none) (wire.Service, error) {
+	return s.coordinator.DeleteService(ctx, p.service)
+}
+
+func (g *guard) DeleteService(ctx context.Context, name string) (wire.Service, error) {
+	c, err := g.allow(ctx, "DeleteService", name)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	s, err := g.next.DeleteService(c.own(ctx), name)
+	g.audit.action(c, name, "", err)
+	return c.redactedService(s), err
+}
+
+func (s *Server) wakeService(ctx context.Context, p params, _ none) (wire.Waking, error) {
+	return s.coordinator.Wake(ctx, p.service)
+}
+
+func (g *guard) Wake(ctx context.Context, service string) (wire.Waking, error) {
+	c, err := g.allow(ctx, "WakeService", service)
+	if err != nil {
+		return wire.Waking{}, err
+	}
+	w, err := g.next.Wake(c.all(ctx), service)
+	g.audit.action(c, service, "", err)
+	w.Service, w.Error = c.redactedService(w.Service), c.redactedText(service, w.Error)
+	return w, err
+}
+
+func wakingJSON(w *wire.Waking) *rest.Waking {
+	return &rest.Waking{Service: *serviceJSON(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: w.Error}
+}
+
+func wakingProto(w *wire.Waking) *assentv1.WakeServiceResponse {
+	return &assentv1.WakeServiceResponse{Service: serviceProto(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: utf8Only(w.Error)}
+}
+
+func servicesJSON(list *[]wire.Service) *rest.ServiceList {
+	out := &rest.ServiceList{Services: make([]rest.Service, len(*list))}
+	for i, s := range *list {
+		out.Services[i] = *serviceJSON(&s)
 	}
 	return out
 }
 
-func deleteService(s *Server, ctx context.Context, r *request) (any, error) {
-	name := r.PathValue("name")
-	if err := wire.CheckServiceName(name); err != nil {
-		return nil, reason.InField(err, "name")
+func servicesProto(list *[]wire.Service) *assentv1.ListServicesResponse {
+	out := &assentv1.ListServicesResponse{}
+	for _, s := range *list {
+		out.Services = append(out.Services, serviceProto(&s))
 	}
-	return serviceAnswer(s.coordinator.DeleteService(ctx, name))
+	return out
 }
 
-func (v *registryService) DeleteService(ctx context.Context, r *assentv1.DeleteServiceRequest) (*assentv1.Service, error) {
-	if err := checkServiceNamed(r, r.GetName()); err != nil {
-		return nil, err
-	}
-	return serviceMessage(v.s.coordinator.DeleteService(ctx, r.GetName()))
-}
-
-func wakeService(s *Server, ctx context.Context, r *request) (any, error) {
-	name := r.PathValue("name")
-	if err := wire.CheckServiceName(name); err != nil {
-		return nil, reason.InField(err, "name")
-	}
-	waking, err := s.coordinator.Wake(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	return wakingJSON(&waking), nil
-}
-
-func (v *registryService) WakeService(ctx context.Context, r *assentv1.WakeServiceRequest) (*assentv1.WakeServiceResponse, error) {
-	if err := checkServiceNamed(r, r.GetName()); err != nil {
-		return nil, err
-	}
-	w, err := v.s.coordinator.Wake(ctx, r.GetName())
-	if err != nil {
-		return nil, err
-	}
-	return &assentv1.WakeServiceResponse{Service: serviceProto(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: utf8Only(w.Error)}, nil
-}
-
-func wakingJSON(w *wire.Waking) *rest.Waking {
-	return &rest.Waking{Service: serviceJSON(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: w.Error}
-}
-
-func checkServiceNamed(m proto.Message, name string) error {
-	if err := noUnknown(m, "the request"); err != nil {
-		return err
-	}
-	return reason.InField(wire.CheckServiceName(name), "name")
-}
-
-func serviceAnswer(v wire.Service, err error) (any, error) {
-	if err != nil {
-		return nil, err
-	}
-	answer := serviceJSON(&v)
-	return &answer, nil
-}
-
-func serviceMessage(s wire.Service, err error) (*assentv1.Service, error) {
-	if err != nil {
-		return nil, err
-	}
-	return serviceProto(&s), nil
-}
-
-func serviceJSON(s *wire.Service) rest.Service {
+func serviceJSON(s *wire.Service) *rest.Service {
 	inFlight := uint32(s.MaxInFlight)
-	return rest.Service{
+	return &rest.Service{
 		Name:      s.Name,
 		HTTP:      rest.HTTPEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL},
 		Resources: s.Resources, Capabilities: s.Capabilities, Isolation: s.Isolation, RequireKeys: s.RequireKeys,

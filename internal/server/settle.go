@@ -1,48 +1,52 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-func resolveTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	var b rest.ResolveBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	resolution := wire.Resolution(b)
-	if err := s.limits.checkResolution(resolution); err != nil {
-		return nil, err
-	}
-	return transactionAnswer(s.coordinator.Resolve(ctx, id, resolution))
+type settleCoordinator interface {
+	Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error)
+	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
+	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)
 }
 
-func (v *transactionService) ResolveTransaction(ctx context.Context, r *assentv1.ResolveTransactionRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
+var settleMethods = []method{
+	{
+		name: "ResolveTransaction", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/resolve",
+		serve: bind(requiredBody, resolveBody, (*Server).resolveTransaction, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "SettleBranch", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:settle",
+		serve: bind(requiredBody, settleBody, (*Server).settleBranch, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "RetryBranch", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:retry",
+		serve: bind(emptyBody, noFields[*assentv1.RetryBranchRequest], (*Server).retryBranch, retriedJSON, retriedProto),
+	},
+}
+
+func resolveBody(m *assentv1.ResolveTransactionRequest) (*rest.ResolveBody, error) {
+	afterCommit, err := afterCommits.read(m.GetAfterCommit(), "after_commit")
+	return &rest.ResolveBody{Note: m.GetNote(), AfterCommit: afterCommit}, err
+}
+
+func (s *Server) resolveTransaction(ctx context.Context, p params, b *rest.ResolveBody) (wire.Transaction, error) {
+	resolution := wire.Resolution(*b)
+	if err := s.limits.checkResolution(resolution); err != nil {
+		return wire.Transaction{}, err
 	}
-	afterCommit, err := afterCommits.read(r.GetAfterCommit(), "after_commit")
-	if err != nil {
-		return nil, err
-	}
-	resolution := wire.Resolution{Note: r.GetNote(), AfterCommit: afterCommit}
-	if err := v.s.limits.checkResolution(resolution); err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Resolve(ctx, r.GetId(), resolution))
+	return s.coordinator.Resolve(ctx, p.id, resolution)
 }
 
 func (l *Limits) checkResolution(r wire.Resolution) error {
@@ -55,35 +59,27 @@ func (l *Limits) checkResolution(r wire.Resolution) error {
 	return nil
 }
 
-func settleBranch(s *Server, ctx context.Context, r *request) (any, error) {
-	id, branch := r.PathValue("id"), r.PathValue("branch")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	var b rest.SettleBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	settlement, err := s.limits.settlement(branch, &b)
+func (g *guard) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "ResolveTransaction")
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	return transactionAnswer(s.coordinator.Settle(ctx, id, branch, settlement))
+	t, err := g.next.Resolve(c.all(ctx), id, r)
+	g.audit.action(c, id, r.Note, err)
+	return g.redact(c, t, err)
 }
 
-func (v *transactionService) SettleBranch(ctx context.Context, r *assentv1.SettleBranchRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	outcome, err := outcomes.read(r.GetOutcome(), "outcome")
+func settleBody(m *assentv1.SettleBranchRequest) (*rest.SettleBody, error) {
+	outcome, err := outcomes.read(m.GetOutcome(), "outcome")
+	return &rest.SettleBody{Outcome: outcome, Reason: m.GetReason(), DryRun: m.GetDryRun(), Force: m.GetForce()}, err
+}
+
+func (s *Server) settleBranch(ctx context.Context, p params, b *rest.SettleBody) (wire.Transaction, error) {
+	settlement, err := s.limits.settlement(p.branch, b)
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	settlement, err := v.s.limits.settlement(r.GetBranch(), &rest.SettleBody{Outcome: outcome, Reason: r.GetReason(), DryRun: r.GetDryRun(), Force: r.GetForce()})
-	if err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Settle(ctx, r.GetId(), r.GetBranch(), settlement))
+	return s.coordinator.Settle(ctx, p.id, p.branch, settlement)
 }
 
 // settlement validates an operator's request to settle a branch.
@@ -107,25 +103,40 @@ func checkBranch(branch string) error {
 	return nil
 }
 
-func retryBranch(s *Server, ctx context.Context, r *request) (any, error) {
-	id, branch := r.PathValue("id"), r.PathValue("branch")
-	if err := cmp.Or(checkID(id), checkBranch(branch), r.decodeIfAny(&struct{}{})); err != nil {
-		return nil, err
-	}
-	v, err := s.coordinator.RetryBranch(ctx, id, branch)
+func (g *guard) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "SettleBranch")
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	return &rest.Retried{Transaction: new(transactionJSON(&v.Transaction, maxDepth)), Asked: uint32(v.Asked), Answered: uint32(v.Answered), Error: v.Error}, nil
+	t, err := g.next.Settle(c.all(ctx), id, branch, s)
+	if !s.DryRun {
+		g.audit.action(c, id+"/"+branch, s.Reason, err)
+	}
+	return g.redact(c, t, err)
 }
 
-func (v *transactionService) RetryBranch(ctx context.Context, r *assentv1.RetryBranchRequest) (*assentv1.RetryBranchResponse, error) {
-	if err := cmp.Or(checkNamed(r, r.GetId()), checkBranch(r.GetBranch())); err != nil {
-		return nil, err
-	}
-	got, err := v.s.coordinator.RetryBranch(ctx, r.GetId(), r.GetBranch())
+func (s *Server) retryBranch(ctx context.Context, p params, _ none) (wire.Retried, error) {
+	return s.coordinator.RetryBranch(ctx, p.id, p.branch)
+}
+
+func (g *guard) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
+	c, err := g.allow(ctx, "RetryBranch")
 	if err != nil {
-		return nil, err
+		return wire.Retried{}, err
 	}
-	return &assentv1.RetryBranchResponse{Transaction: transactionProto(&got.Transaction), Asked: uint32(got.Asked), Answered: uint32(got.Answered), Error: utf8Only(got.Error)}, nil
+	r, err := g.next.RetryBranch(c.all(ctx), id, branch)
+	g.audit.action(c, id+"/"+branch, "", err)
+	if !c.seesData(&r.Transaction) {
+		r.Error = wire.Cause(r.Error)
+	}
+	r.Transaction, err = g.redact(c, r.Transaction, err)
+	return r, err
+}
+
+func retriedJSON(r *wire.Retried) *rest.Retried {
+	return &rest.Retried{Transaction: oneTransactionJSON(&r.Transaction), Asked: uint32(r.Asked), Answered: uint32(r.Answered), Error: r.Error}
+}
+
+func retriedProto(r *wire.Retried) *assentv1.RetryBranchResponse {
+	return &assentv1.RetryBranchResponse{Transaction: transactionProto(&r.Transaction), Asked: uint32(r.Asked), Answered: uint32(r.Answered), Error: utf8Only(r.Error)}
 }

@@ -2,49 +2,76 @@ package server
 
 import (
 	"context"
+	"net/http"
+	"slices"
 	"strconv"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-func beginTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	var b rest.BeginBody
-	if err := r.decodeIfAny(&b); err != nil {
-		return nil, err
-	}
-	begin, err := s.limits.beginning(&b, traceOf(r.Header))
-	if err != nil {
-		return nil, err
-	}
-	return transactionAnswer(s.coordinator.Begin(ctx, begin))
+type stepCoordinator interface {
+	Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error)
+	Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error)
+	Commit(ctx context.Context, id string, wait wire.WaitMode) (wire.Transaction, error)
+	Heartbeat(ctx context.Context, id string) (wire.Transaction, error)
 }
 
-func (v *transactionService) BeginTransaction(ctx context.Context, r *assentv1.BeginTransactionRequest) (*assentv1.Transaction, error) {
-	if err := noUnknown(r, "the request"); err != nil {
+var stepMethods = []method{
+	{
+		name: "BeginTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions:begin", work: submission,
+		serve: bind(optionalBody, beginBody, (*Server).beginTransaction, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "EnlistOperations", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/operations", work: step,
+		serve: bind(requiredBody, enlistBody, (*Server).enlistOperations, stepJSON, stepProto),
+	},
+	{
+		name: "AcquireLocks", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/locks", work: step,
+		serve: bind(requiredBody, locksBody, (*Server).acquireLocks, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "CommitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/commit",
+		serve: bind(optionalBody, commitBody, (*Server).commitTransaction, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "HeartbeatTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/heartbeat",
+		serve: bind(emptyBody, noFields[*assentv1.HeartbeatTransactionRequest], (*Server).heartbeatTransaction, oneTransactionJSON, transactionProto),
+	},
+}
+
+func beginBody(m *assentv1.BeginTransactionRequest) (b *rest.BeginBody, err error) {
+	b = &rest.BeginBody{ID: optional(m.GetId()), RetryOf: optional(m.GetRetryOf())}
+	if b.Timeout, err = duration(m.GetTimeout(), "timeout"); err != nil {
 		return nil, err
 	}
-	b := &rest.BeginBody{ID: optional(r.GetId()), RetryOf: optional(r.GetRetryOf())}
-	var err error
-	if b.Timeout, err = duration(r.GetTimeout(), "timeout"); err != nil {
+	if b.IdleTimeout, err = duration(m.GetIdleTimeout(), "idle_timeout"); err != nil {
 		return nil, err
 	}
-	if b.IdleTimeout, err = duration(r.GetIdleTimeout(), "idle_timeout"); err != nil {
-		return nil, err
-	}
-	if c := r.GetCheck(); c != nil {
-		if err := noUnknown(c, "check"); err != nil {
-			return nil, err
-		}
+	if c := m.GetCheck(); c != nil {
 		b.Check = &rest.CheckBody{Service: c.GetService(), Action: c.GetAction(), Payload: c.GetPayload()}
+		err = noUnknown(c, "check")
 	}
-	begin, err := v.s.limits.beginning(b, traceOfCall(ctx))
+	return b, err
+}
+
+// optional converts an optional string to a pointer, which is nil if the string is empty.
+func optional(text string) *string {
+	if text == "" {
+		return nil
+	}
+	return &text
+}
+
+func (s *Server) beginTransaction(ctx context.Context, p params, b *rest.BeginBody) (wire.Transaction, error) {
+	begin, err := s.limits.beginning(b, p.traceParent)
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	return transactionMessage(v.s.coordinator.Begin(ctx, begin))
+	return s.coordinator.Begin(ctx, begin)
 }
 
 func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginning, error) {
@@ -76,101 +103,36 @@ func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginnin
 	return begin, err
 }
 
-// optional converts an optional string to a pointer, which is nil if the string is empty.
-func optional(text string) *string {
-	if text == "" {
-		return nil
+func (g *guard) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
+	var services []string
+	if b.Check != nil {
+		services = append(services, b.Check.Service)
 	}
-	return &text
+	c, err := g.allow(ctx, "BeginTransaction", services...)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Begin(c.own(ctx), b)
+	return g.redact(c, t, err)
 }
 
-func enlistOperations(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	var b rest.EnlistBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	step, err := s.limits.step(&b)
-	if err != nil {
-		return nil, err
-	}
-	t, err := s.coordinator.Enlist(ctx, id, step)
-	if err != nil {
-		return nil, withTransaction(&t, err)
-	}
-	results, ok := allEmbeddable(t.StepResults, maxDepth)
-	return &rest.EnlistAnswer{Transaction: new(transactionJSON(&t, maxDepth)), Results: results, ResultsOmitted: !ok}, nil
-}
-
-func (v *transactionService) EnlistOperations(ctx context.Context, r *assentv1.EnlistOperationsRequest) (*assentv1.EnlistOperationsResponse, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	b := &rest.EnlistBody{Step: r.GetStep(), StepKey: optional(r.GetStepKey()), Operations: make([]rest.OperationBody, len(r.GetOperations()))}
-	var err error
-	for i, op := range r.GetOperations() {
+func enlistBody(m *assentv1.EnlistOperationsRequest) (b *rest.EnlistBody, err error) {
+	b = &rest.EnlistBody{Step: m.GetStep(), StepKey: optional(m.GetStepKey()), Operations: make([]rest.OperationBody, len(m.GetOperations()))}
+	for i, op := range m.GetOperations() {
 		if b.Operations[i], err = operationBody(op, i); err != nil {
 			return nil, err
 		}
 	}
-	if b.Locks, err = serviceLocks(r.GetLocks()); err != nil {
-		return nil, err
-	}
-	step, err := v.s.limits.step(b)
-	if err != nil {
-		return nil, err
-	}
-	t, err := v.s.coordinator.Enlist(ctx, r.GetId(), step)
-	if err != nil {
-		return nil, withTransaction(&t, err)
-	}
-	out := &assentv1.EnlistOperationsResponse{Transaction: transactionProto(&t)}
-	for _, result := range t.StepResults {
-		out.Results = append(out.Results, orNull(result))
-	}
-	return out, nil
+	b.Locks, err = serviceLocks(m.GetLocks())
+	return b, err
 }
 
-// orNull returns JSON null for an empty result. An operation that did not run immediately has no result.
-func orNull(v []byte) []byte {
-	if len(v) == 0 {
-		return []byte("null")
-	}
-	return v
-}
-
-func acquireLocks(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	var b rest.LocksBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	step, err := s.limits.lockStep(&b)
+func (s *Server) enlistOperations(ctx context.Context, p params, b *rest.EnlistBody) (wire.Transaction, error) {
+	step, err := s.limits.step(b)
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	return transactionAnswer(s.coordinator.Enlist(ctx, id, step))
-}
-
-func (v *transactionService) AcquireLocks(ctx context.Context, r *assentv1.AcquireLocksRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	locks, err := serviceLocks(r.GetLocks())
-	if err != nil {
-		return nil, err
-	}
-	step, err := v.s.limits.lockStep(&rest.LocksBody{Step: r.GetStep(), StepKey: optional(r.GetStepKey()), Locks: locks})
-	if err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Enlist(ctx, r.GetId(), step))
+	return s.coordinator.Enlist(ctx, p.id, step)
 }
 
 // step validates a step and converts it to the coordinator's type. Payloads are compacted in place.
@@ -204,17 +166,6 @@ func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 	return s, l.stepLocks(b.Locks, keys, &s)
 }
 
-func (l *Limits) lockStep(b *rest.LocksBody) (wire.Step, error) {
-	var s wire.Step
-	if err := setStepID(&s, b.Step, b.StepKey); err != nil {
-		return s, err
-	}
-	if len(b.Locks) == 0 {
-		return s, reason.New(reason.EmptyOperations, `specify at least one: {"step":1,"locks":[{"service":"...","key":"..."}]}`, "the step has no locks").About("locks")
-	}
-	return s, l.stepLocks(b.Locks, len(b.Locks), &s)
-}
-
 const (
 	// maxStep keeps step numbers within a signed 32-bit integer, which every language supports. The node
 	// assigns higher numbers to steps that are identified by a key.
@@ -244,51 +195,97 @@ func setStepID(s *wire.Step, number uint32, key *string) error {
 	return nil
 }
 
-func commitTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
+// Enlist lets a service that joins another identity's transaction see the outcome of its own step, even
+// though the rest of the transaction is redacted.
+func (g *guard) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "EnlistOperations", s.Services()...)
+	if err != nil {
+		return wire.Transaction{}, err
 	}
-	var b rest.CommitBody
-	if err := r.decodeIfAny(&b); err != nil {
-		return nil, err
+	t, err := g.next.Enlist(c.own(ctx), id, s)
+	seen, err := g.redact(c, t, err)
+	if err != nil {
+		return seen, err
 	}
+	seen.StepResults = t.StepResults
+	if a := t.Abort; a != nil && (a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict || a.Reason == reason.ActionRefused) &&
+		slices.ContainsFunc(s.Operations, func(op wire.StepOperation) bool { return op.Now && op.Service == a.Service }) {
+		seen.Abort = a
+	}
+	return seen, nil
+}
+
+func stepJSON(t *wire.Transaction) *rest.EnlistAnswer {
+	results, ok := allEmbeddable(t.StepResults, maxDepth)
+	return &rest.EnlistAnswer{Transaction: oneTransactionJSON(t), Results: results, ResultsOmitted: !ok}
+}
+
+func stepProto(t *wire.Transaction) *assentv1.EnlistOperationsResponse {
+	out := &assentv1.EnlistOperationsResponse{Transaction: transactionProto(t)}
+	for _, result := range t.StepResults {
+		if len(result) == 0 { // the operation did not run immediately
+			result = []byte("null")
+		}
+		out.Results = append(out.Results, result)
+	}
+	return out
+}
+
+func locksBody(m *assentv1.AcquireLocksRequest) (*rest.LocksBody, error) {
+	locks, err := serviceLocks(m.GetLocks())
+	return &rest.LocksBody{Step: m.GetStep(), StepKey: optional(m.GetStepKey()), Locks: locks}, err
+}
+
+func (s *Server) acquireLocks(ctx context.Context, p params, b *rest.LocksBody) (wire.Transaction, error) {
+	step, err := s.limits.lockStep(b)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	return s.coordinator.Enlist(ctx, p.id, step)
+}
+
+func (l *Limits) lockStep(b *rest.LocksBody) (wire.Step, error) {
+	var s wire.Step
+	if err := setStepID(&s, b.Step, b.StepKey); err != nil {
+		return s, err
+	}
+	if len(b.Locks) == 0 {
+		return s, reason.New(reason.EmptyOperations, `specify at least one: {"step":1,"locks":[{"service":"...","key":"..."}]}`, "the step has no locks").About("locks")
+	}
+	return s, l.stepLocks(b.Locks, len(b.Locks), &s)
+}
+
+func commitBody(m *assentv1.CommitTransactionRequest) (*rest.CommitBody, error) {
+	wait, err := waitModes.read(m.GetWait(), "wait")
+	return &rest.CommitBody{Wait: wait}, err
+}
+
+func (s *Server) commitTransaction(ctx context.Context, p params, b *rest.CommitBody) (wire.Transaction, error) {
 	wait, err := parseWait(b.Wait)
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	return transactionAnswer(s.coordinator.Commit(ctx, id, wait))
+	return s.coordinator.Commit(ctx, p.id, wait)
 }
 
-func (v *transactionService) CommitTransaction(ctx context.Context, r *assentv1.CommitTransactionRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	name, err := waitModes.read(r.GetWait(), "wait")
+func (g *guard) Commit(ctx context.Context, id string, wait wire.WaitMode) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "CommitTransaction")
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	wait, err := parseWait(name)
+	t, err := g.next.Commit(c.own(ctx), id, wait)
+	return g.redact(c, t, err)
+}
+
+func (s *Server) heartbeatTransaction(ctx context.Context, p params, _ none) (wire.Transaction, error) {
+	return s.coordinator.Heartbeat(ctx, p.id)
+}
+
+func (g *guard) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "HeartbeatTransaction")
 	if err != nil {
-		return nil, err
+		return wire.Transaction{}, err
 	}
-	return transactionMessage(v.s.coordinator.Commit(ctx, r.GetId(), wait))
-}
-
-func heartbeatTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	if err := r.decodeIfAny(&struct{}{}); err != nil {
-		return nil, err
-	}
-	return transactionAnswer(s.coordinator.Heartbeat(ctx, id))
-}
-
-func (v *transactionService) HeartbeatTransaction(ctx context.Context, r *assentv1.HeartbeatTransactionRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Heartbeat(ctx, r.GetId()))
+	t, err := g.next.Heartbeat(c.own(ctx), id)
+	return g.redact(c, t, err)
 }

@@ -3,143 +3,48 @@ package server
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/go-json-experiment/json/jsontext"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-type transactionService struct {
-	assentv1.UnimplementedTransactionServiceServer
-	s *Server
+type transactionCoordinator interface {
+	Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error)
+	Transaction(ctx context.Context, id string) (wire.Transaction, error)
+	Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
+	Rollback(ctx context.Context, id string) (wire.Transaction, error)
 }
 
-func submitTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	var b rest.SubmitBody
-	if err := r.decode(&b); err != nil {
-		return nil, err
-	}
-	sub, err := s.limits.submission(&b, traceOf(r.Header))
-	if err != nil {
-		return nil, err
-	}
-	return transactionAnswer(s.coordinator.Submit(ctx, sub))
-}
-
-func (v *transactionService) SubmitTransaction(ctx context.Context, r *assentv1.SubmitTransactionRequest) (*assentv1.Transaction, error) {
-	b, err := submitBody(r)
-	if err != nil {
-		return nil, err
-	}
-	sub, err := v.s.limits.submission(b, traceOfCall(ctx))
-	if err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Submit(ctx, sub))
-}
-
-func getTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	return transactionAnswer(s.coordinator.Transaction(ctx, id))
-}
-
-func (v *transactionService) GetTransaction(ctx context.Context, r *assentv1.GetTransactionRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Transaction(ctx, r.GetId()))
-}
-
-func listTransactions(s *Server, ctx context.Context, r *request) (any, error) {
-	size, err := r.pageSize(&s.limits)
-	if err != nil {
-		return nil, err
-	}
-	newest, err := r.flag("newest_first")
-	if err != nil {
-		return nil, err
-	}
-	var age rest.Duration
-	if text := r.query.Get("older_than"); text != "" {
-		if age, err = rest.ParseDuration(text); err != nil {
-			return nil, reason.InField(err, "older_than")
-		}
-	}
-	q, err := s.limits.listQuery(wire.ListQuery{
-		State: r.query.Get("state"), Service: r.query.Get("service"), PageSize: size, PageToken: r.query.Get("page_token"), Newest: newest,
-		OlderThan: age.Duration, Reason: r.query.Get("reason"),
-	})
-	if err != nil {
-		return nil, err
-	}
-	page, err := s.coordinator.Transactions(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	return pageJSON(&page), nil
-}
-
-func (v *transactionService) ListTransactions(ctx context.Context, r *assentv1.ListTransactionsRequest) (*assentv1.ListTransactionsResponse, error) {
-	if err := noUnknown(r, "the request"); err != nil {
-		return nil, err
-	}
-	age, err := duration(r.GetOlderThan(), "older_than")
-	if err != nil {
-		return nil, err
-	}
-	q, err := v.s.limits.listQuery(wire.ListQuery{
-		State: r.GetState(), Service: r.GetService(), PageSize: int(r.GetPageSize()), PageToken: r.GetPageToken(), Newest: r.GetNewestFirst(),
-		OlderThan: age.Duration, Reason: r.GetReason(),
-	})
-	if err != nil {
-		return nil, err
-	}
-	page, err := v.s.coordinator.Transactions(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	out := &assentv1.ListTransactionsResponse{NextPageToken: page.NextPageToken}
-	for i := range page.Transactions {
-		out.Transactions = append(out.Transactions, transactionProto(&page.Transactions[i]))
-	}
-	return out, nil
-}
-
-func rollbackTransaction(s *Server, ctx context.Context, r *request) (any, error) {
-	id := r.PathValue("id")
-	if err := checkID(id); err != nil {
-		return nil, err
-	}
-	if err := r.decodeIfAny(&rest.RollbackBody{}); err != nil {
-		return nil, err
-	}
-	return transactionAnswer(s.coordinator.Rollback(ctx, id))
-}
-
-func (v *transactionService) RollbackTransaction(ctx context.Context, r *assentv1.RollbackTransactionRequest) (*assentv1.Transaction, error) {
-	if err := checkNamed(r, r.GetId()); err != nil {
-		return nil, err
-	}
-	return transactionMessage(v.s.coordinator.Rollback(ctx, r.GetId()))
+var transactionMethods = []method{
+	{
+		name: "SubmitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions", work: submission,
+		serve: bind(requiredBody, submitBody, (*Server).submitTransaction, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/transactions/{id}",
+		serve: bind(noBody, noFields[*assentv1.GetTransactionRequest], (*Server).getTransaction, oneTransactionJSON, transactionProto),
+	},
+	{
+		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions",
+		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason"},
+		serve: bind(listQueryOfURL, listQueryOfMessage, (*Server).listTransactions, transactionsJSON, transactionsProto),
+	},
+	{
+		name: "RollbackTransaction", rule: needs(access.Submit | access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback",
+		serve: bind(emptyBody, noFields[*assentv1.RollbackTransactionRequest], (*Server).rollbackTransaction, oneTransactionJSON, transactionProto),
+	},
 }
 
 // submitBody converts a gRPC message to a REST body, which shares the message's slices.
 func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) {
-	if err := noUnknown(m, "the request"); err != nil {
-		return nil, err
-	}
 	b := &rest.SubmitBody{Operations: make([]rest.OperationBody, len(m.GetOperations()))}
 	if m.GetId() != "" {
 		b.ID = &m.Id
@@ -159,44 +64,12 @@ func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) 
 	return b, nil
 }
 
-// operationMessage is an operation of a submission or of a step.
-type operationMessage interface { //nolint:interfacebloat // one getter for each field
-	proto.Message
-	GetService() string
-	GetPayload() []byte
-	GetLocks() []*assentv1.Lock
-	GetWhen() assentv1.When
-	GetAction() string
-	GetName() string
-	GetAfter() *structpb.ListValue
-	GetDelay() *durationpb.Duration
-	GetAttempts() uint32
-	GetOrder() string
-}
-
-func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) {
-	if err := noUnknown(m, fmt.Sprintf("operations[%d]", i)); err != nil {
-		return b, err
+func (s *Server) submitTransaction(ctx context.Context, p params, b *rest.SubmitBody) (wire.Transaction, error) {
+	sub, err := s.limits.submission(b, p.traceParent)
+	if err != nil {
+		return wire.Transaction{}, err
 	}
-	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName(), Order: m.GetOrder()}
-	if m.GetAttempts() != 0 {
-		b.Attempts = proto.Uint32(m.GetAttempts())
-	}
-	if m.GetWhen() != 0 {
-		if b.When, err = whens.read(m.GetWhen(), operationField(i, "when")); err != nil {
-			return b, err
-		}
-	}
-	if m.GetDelay() != nil {
-		if b.Delay, err = duration(m.GetDelay(), operationField(i, "delay")); err != nil {
-			return b, err
-		}
-	}
-	if b.After, err = afterBody(m.GetAfter(), i); err != nil {
-		return b, err
-	}
-	b.Locks, err = locksOfOperation(m.GetLocks(), i)
-	return b, err
+	return s.coordinator.Submit(ctx, sub)
 }
 
 // submission validates a request and converts it to the coordinator's type. Payloads are compacted in place.
@@ -248,48 +121,6 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 	return s, nil
 }
 
-func operation(b *rest.OperationBody, i int, names *operationNames, op *wire.Operation) error {
-	at := func(rest string) string { return "operations[" + strconv.Itoa(i) + "]" + rest }
-	if err := wire.CheckServiceName(b.Service); err != nil {
-		return reason.InField(err, at(".service"))
-	}
-	op.Service = b.Service
-	if err := action(b, i, op); err != nil {
-		return err
-	}
-	if err := names.resolve(b, i, op); err != nil {
-		return err
-	}
-	var err error
-	if op.Payload, err = compactPayload(b.Payload, at(".payload")); err != nil {
-		return err
-	}
-	if len(b.Locks) == 0 {
-		return nil
-	}
-	op.Locks = make([]wire.DeclaredLock, len(b.Locks))
-	for j, l := range b.Locks {
-		field := ".locks[" + strconv.Itoa(j) + "]"
-		if op.Locks[j], err = declaredLock(l, at(field)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// compactPayload removes whitespace between JSON tokens in place, so that equal requests have equal bytes.
-// Strings and numbers are left exactly as written.
-func compactPayload(payload []byte, field string) ([]byte, error) {
-	if len(payload) == 0 {
-		return nil, reason.New(reason.InvalidField, "send any JSON value, including null", "field %q is missing", field).About(field)
-	}
-	v := jsontext.Value(payload)
-	if err := v.Compact(jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false)); err != nil {
-		return nil, rest.PayloadError(payload, err, field)
-	}
-	return v, nil
-}
-
 func parseWait(s string) (wire.WaitMode, error) {
 	switch s {
 	case "":
@@ -304,56 +135,134 @@ func parseWait(s string) (wire.WaitMode, error) {
 	return 0, reason.InField(reason.NotOneOf(s, "decided", "completed", "none"), "wait")
 }
 
-// listQuery validates the filters and page size of a list request. A PageSize of 0 means unset.
-func (l *Limits) listQuery(q wire.ListQuery) (wire.ListQuery, error) {
-	if q.State != "" && !slices.Contains(wire.ListStates, q.State) {
-		return q, reason.InField(reason.NotOneOf(q.State, wire.ListStates...), "state")
+func (g *guard) Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "SubmitTransaction", s.Services()...)
+	if err != nil {
+		return wire.Transaction{}, err
 	}
-	if q.Service != "" {
-		if err := wire.CheckServiceName(q.Service); err != nil {
-			return q, reason.InField(err, "service")
-		}
+	t, err := g.next.Submit(c.own(ctx), s)
+	return g.redact(c, t, err)
+}
+
+func (s *Server) getTransaction(ctx context.Context, p params, _ none) (wire.Transaction, error) {
+	return s.coordinator.Transaction(ctx, p.id)
+}
+
+// Transaction is also available to participants, which query a transaction before they resolve an orphan.
+func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "GetTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
 	}
-	if q.Reason != "" && !slices.Contains(reason.OfAborts, reason.Code(q.Reason)) {
-		return q, reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("use one of %v", reason.OfAborts), "%.40q is not a valid abort reason", q.Reason), "reason")
+	t, err := g.next.Transaction(c.as(ctx, wire.Caller{Others: c.Has(access.Read | access.Register)}), id)
+	switch {
+	case err != nil, c.Has(access.Read), c.owns(&t):
+	case slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return c.Covers(access.Register, b.Service) }):
+		// Show only the service's own branches, because a step lets it join any transaction.
+		t.Branches = slices.DeleteFunc(slices.Clone(t.Branches), func(b wire.Branch) bool { return !c.Covers(access.Register, b.Service) })
+		t.WaitsFor = nil
+	case c.Has(access.Register) && t.State == "aborted": // an orphan's branch may be missing from the record
+		t = wire.Transaction{ID: t.ID, State: t.State}
+	default:
+		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
 	}
-	if q.OlderThan < 0 {
-		return q, reason.InField(reason.New(reason.InvalidDuration, `specify an age, such as "5m"`, "%v is negative", q.OlderThan), "older_than")
+	return g.redact(c, t, err)
+}
+
+func listQueryOfURL(r *request) (q wire.ListQuery, err error) {
+	q = wire.ListQuery{State: r.query.Get("state"), Service: r.query.Get("service"), PageToken: r.query.Get("page_token"), Reason: r.query.Get("reason")}
+	if q.PageSize, err = r.pageSize(); err != nil {
+		return q, err
 	}
-	if q.PageSize < 0 || q.PageSize > l.MaxPageSize {
-		return q, reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("1 to %d", l.MaxPageSize), "%d is out of range", q.PageSize), "page_size")
+	if q.Newest, err = r.flag("newest_first"); err != nil {
+		return q, err
+	}
+	if text := r.query.Get("older_than"); text != "" {
+		age, err := rest.ParseDuration(text)
+		q.OlderThan = age.Duration
+		return q, reason.InField(err, "older_than")
 	}
 	return q, nil
 }
 
-func checkNamed(m proto.Message, id string) error {
-	if err := noUnknown(m, "the request"); err != nil {
-		return err
-	}
-	return checkID(id)
+func listQueryOfMessage(m *assentv1.ListTransactionsRequest) (wire.ListQuery, error) {
+	age, err := duration(m.GetOlderThan(), "older_than")
+	return wire.ListQuery{
+		State: m.GetState(), Service: m.GetService(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken(), Newest: m.GetNewestFirst(),
+		OlderThan: age.Duration, Reason: m.GetReason(),
+	}, err
 }
 
-func transactionAnswer(t wire.Transaction, err error) (any, error) {
+func (s *Server) listTransactions(ctx context.Context, _ params, q wire.ListQuery) (wire.TransactionPage, error) {
+	if err := s.limits.checkListQuery(&q); err != nil {
+		return wire.TransactionPage{}, err
+	}
+	return s.coordinator.Transactions(ctx, q)
+}
+
+// checkListQuery validates the filters and page size of a list request.
+func (l *Limits) checkListQuery(q *wire.ListQuery) error {
+	if q.State != "" && !slices.Contains(wire.ListStates, q.State) {
+		return reason.InField(reason.NotOneOf(q.State, wire.ListStates...), "state")
+	}
+	if q.Service != "" {
+		if err := wire.CheckServiceName(q.Service); err != nil {
+			return reason.InField(err, "service")
+		}
+	}
+	if q.Reason != "" && !slices.Contains(reason.OfAborts, reason.Code(q.Reason)) {
+		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("use one of %v", reason.OfAborts), "%.40q is not a valid abort reason", q.Reason), "reason")
+	}
+	if q.OlderThan < 0 {
+		return reason.InField(reason.New(reason.InvalidDuration, `specify an age, such as "5m"`, "%v is negative", q.OlderThan), "older_than")
+	}
+	return l.checkPageSize(q.PageSize)
+}
+
+func (g *guard) Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+	c, err := g.allow(ctx, "ListTransactions")
 	if err != nil {
-		return nil, withTransaction(&t, err)
+		return wire.TransactionPage{}, err
 	}
-	answer := transactionJSON(&t, maxDepth)
-	return &answer, nil
+	page, err := g.next.Transactions(c.all(ctx), q)
+	page.Transactions = each(page.Transactions, c.redacted)
+	return page, err
 }
 
-func transactionMessage(t wire.Transaction, err error) (*assentv1.Transaction, error) {
+func (s *Server) rollbackTransaction(ctx context.Context, p params, _ none) (wire.Transaction, error) {
+	return s.coordinator.Rollback(ctx, p.id)
+}
+
+func (g *guard) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "RollbackTransaction")
 	if err != nil {
-		return nil, withTransaction(&t, err)
+		return wire.Transaction{}, err
 	}
-	return transactionProto(&t), nil
+	t, err := g.next.Rollback(c.as(ctx, wire.Caller{Others: c.operates(), Orphans: !c.Has(access.Submit | access.Operate)}), id)
+	if c.operates() && (c.reason != "" || t.Owner != c.Name) { // otherwise it is a routine rollback by a client
+		g.audit.action(c, id, "", err)
+	}
+	return g.redact(c, t, err)
 }
 
-func pageJSON(p *wire.TransactionPage) *rest.TransactionList {
+func transactionsJSON(p *wire.TransactionPage) *rest.TransactionList {
 	out := &rest.TransactionList{Transactions: make([]rest.Transaction, len(p.Transactions)), NextPageToken: p.NextPageToken}
 	for i := range p.Transactions {
 		out.Transactions[i] = transactionJSON(&p.Transactions[i], maxListDepth)
 	}
 	return out
+}
+
+func transactionsProto(p *wire.TransactionPage) *assentv1.ListTransactionsResponse {
+	out := &assentv1.ListTransactionsResponse{NextPageToken: p.NextPageToken}
+	for i := range p.Transactions {
+		out.Transactions = append(out.Transactions, transactionProto(&p.Transactions[i]))
+	}
+	return out
+}
+
+func oneTransactionJSON(t *wire.Transaction) *rest.Transaction {
+	return new(transactionJSON(t, maxDepth))
 }
 
 // transactionJSON omits results and payloads that are nested deeper than depth.

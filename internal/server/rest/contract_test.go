@@ -16,7 +16,7 @@ var bodies = map[string]struct {
 	inPath []string
 }{
 	"SubmitTransactionRequest":   {SubmitBody{}, nil},
-	"RollbackTransactionRequest": {RollbackBody{}, []string{"id"}},
+	"RollbackTransactionRequest": {struct{}{}, []string{"id"}},
 	"ResolveTransactionRequest":  {ResolveBody{}, []string{"id"}},
 	"SettleBranchRequest":        {SettleBody{}, []string{"id", "branch"}},
 	"RetryBranchRequest":         {struct{}{}, []string{"id", "branch"}},

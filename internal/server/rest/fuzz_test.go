@@ -53,4 +53,4 @@ func FuzzPutServiceBody(f *testing.F) {
 
 func FuzzResolveBody(f *testing.F) { decodeFuzz[ResolveBody](f, `{"note":"x"}`, `{"note":null}`) }
 
-func FuzzRollbackBody(f *testing.F) { decodeFuzz[RollbackBody](f, `{}`, `{"x":1}`, `[]`) }
+func FuzzEmptyBody(f *testing.F) { decodeFuzz[struct{}](f, `{}`, `{"x":1}`, `[]`) }

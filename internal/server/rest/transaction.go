@@ -25,9 +25,6 @@ type OperationBody struct {
 	Order    string   `json:"order,omitzero"`
 }
 
-// RollbackBody is the empty body of POST /v1/transactions/{id}/rollback.
-type RollbackBody struct{}
-
 // ResolveBody is the body of POST /v1/transactions/{id}/resolve.
 type ResolveBody struct {
 	Note        string `json:"note"`
