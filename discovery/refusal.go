@@ -10,40 +10,6 @@ import (
 	"time"
 )
 
-// Reasons that determine what a client does next. docs/reference/errors.md lists all reasons.
-const (
-	ReasonNotReady       = "NOT_READY"       // starting, without a leader, or shutting down
-	ReasonNotLeader      = "NOT_LEADER"      // another node is the leader
-	ReasonUpgradePending = "UPGRADE_PENDING" // a node of the cluster does not support this yet
-	ReasonClusterHeld    = "CLUSTER_HELD"    // restored on hold: nothing begins or is decided until an operator releases it
-	ReasonOverloaded     = "OVERLOADED"      // a limit is reached
-	ReasonInternal       = "INTERNAL"        // a bug in the coordinator
-	ReasonOutcomeUnknown = "OUTCOME_UNKNOWN" // the request may have taken effect; look up the id
-
-	ReasonUnauthenticated  = "UNAUTHENTICATED"   // missing or invalid credentials; a 401 may have a more specific reason
-	ReasonPermissionDenied = "PERMISSION_DENIED" // the identity lacks a role
-	ReasonNotOwner         = "NOT_OWNER"         // another identity began the transaction
-	ReasonRateLimited      = "RATE_LIMITED"      // the identity begins too many transactions
-
-	ReasonNotFound     = "NOT_FOUND"      // no such transaction, service or path
-	ReasonInvalidID    = "INVALID_ID"     // not a canonical UUIDv7
-	ReasonIDFromFuture = "ID_FROM_FUTURE" // the id's timestamp is ahead of the coordinator's clock
-	ReasonIDExpired    = "ID_EXPIRED"     // too old to have a record; it ran once or never
-	ReasonIDConflict   = "ID_CONFLICT"    // the id was used for other work
-
-	ReasonAlreadyCommitted = "ALREADY_COMMITTED" // too late to roll back
-	ReasonOnePhasePending  = "ONE_PHASE_PENDING" // only the participant knows the outcome, and is being queried
-	ReasonNotInteractive   = "NOT_INTERACTIVE"   // a one-shot transaction accepts no steps
-	ReasonCommitAsked      = "COMMIT_ASKED"      // the commit was requested, so no more steps are accepted
-	ReasonStepConflict     = "STEP_CONFLICT"     // the step was used for other work
-	ReasonStepPending      = "STEP_PENDING"      // a step is in flight, so the transaction cannot commit yet
-
-	ReasonUnknownField     = "UNKNOWN_FIELD"     // unknown to this version of the coordinator
-	ReasonInvalidService   = "INVALID_SERVICE"   // the registration is invalid, or not possible now
-	ReasonServiceDraining  = "SERVICE_DRAINING"  // the service is being removed
-	ReasonIdentityMismatch = "IDENTITY_MISMATCH" // other data is registered under the name
-)
-
 // RefusedError is an unsuccessful response.
 type RefusedError struct {
 	Status int // HTTP status code
@@ -158,11 +124,10 @@ func (r *RefusedError) Temporary() bool {
 // Untaken reports whether the coordinator states that it did not accept this request. That proves nothing
 // about an earlier attempt that got no response.
 func (r *RefusedError) Untaken() bool {
-	switch r.Reason {
-	case "":
-		return false
-	case ReasonNotReady, ReasonNotLeader, ReasonUpgradePending, ReasonClusterHeld, ReasonOverloaded:
-		return true
-	}
-	return r.Status < http.StatusInternalServerError
+	return r.Reason != "" && (r.Status < http.StatusInternalServerError || neverAccepted(r.Reason))
 }
+
+// Final reports whether the rejection also applies to every earlier attempt of the same request, because it
+// follows from the transaction's id or record. Any other rejection of a retry proves nothing about an
+// attempt that got no response.
+func (r *RefusedError) Final() bool { return final(r.Reason) }

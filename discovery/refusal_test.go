@@ -113,3 +113,15 @@ func FuzzRefusal(f *testing.F) {
 		}
 	})
 }
+
+func TestFinal(t *testing.T) {
+	for reason, want := range map[string]bool{
+		discovery.ReasonIDConflict: true, discovery.ReasonAlreadyCommitted: true, discovery.ReasonStepConflict: true,
+		discovery.ReasonNotFound: false, discovery.ReasonOverloaded: false, "": false,
+		discovery.ReasonNotOwner: false, // the credentials may have changed between attempts
+	} {
+		if got := (&discovery.RefusedError{Status: http.StatusConflict, Reason: reason}).Final(); got != want {
+			t.Errorf("%q: final is %t", reason, got)
+		}
+	}
+}

@@ -4,13 +4,14 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 )
 
-// texts are the constants of a file that are written as text, by name.
-func texts(t *testing.T, file string) map[string]string {
+// stringConstants returns the constants of a file that are string literals, by name.
+func stringConstants(t *testing.T, file string) map[string]string {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
 	if err != nil {
@@ -35,22 +36,23 @@ func texts(t *testing.T, file string) map[string]string {
 	return found
 }
 
-// TestPublicNames: what users compile imports nothing of this package, so it writes down the codes
-// that clients act on. Each is one of these, under the same name.
-func TestPublicNames(t *testing.T) {
-	codes := texts(t, "reason.go")
-	for _, file := range []string{"../../discovery/refusal.go", "../../errors.go"} {
-		checked := 0
-		for name, text := range texts(t, file) {
-			if name, ok := strings.CutPrefix(name, "Reason"); ok {
-				checked++
-				if codes[name] != text {
-					t.Errorf("%s: Reason%s is %q, reason.%s is %q", file, name, text, name, codes[name])
-				}
+// The Go client picks the reasons that it exports. Each must be in the table, under the same name.
+func TestClientNames(t *testing.T) {
+	codes := map[string]string{}
+	all := readTable(t)
+	for _, e := range slices.Concat(all.Rejections, all.Aborts) {
+		codes["Reason"+e.Name] = e.Code
+	}
+	checked := 0
+	for name, text := range stringConstants(t, "../../errors.go") {
+		if strings.HasPrefix(name, "Reason") {
+			checked++
+			if codes[name] != text {
+				t.Errorf("%s is %q, but %q in reasons.yaml", name, text, codes[name])
 			}
 		}
-		if checked < 10 {
-			t.Errorf("%s: found only %d reasons", file, checked)
-		}
+	}
+	if checked < 10 {
+		t.Errorf("found only %d reasons", checked)
 	}
 }

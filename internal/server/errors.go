@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"strconv"
 
 	"google.golang.org/grpc/codes"
@@ -16,103 +15,10 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// wireCode is the gRPC code and HTTP status of a reason. codes.Aborted is never used, because a client must
-// infer an abort only from the transaction's own state.
+// wireCode is the gRPC code and HTTP status of a reason.
 type wireCode struct {
 	grpc codes.Code
 	http int
-}
-
-// abortReason is the status of reasons that appear only on an aborted transaction in a successful
-// response. Returning one as an error would be a bug in the coordinator.
-var abortReason = wireCode{codes.Internal, http.StatusInternalServerError}
-
-// wireCodes is the only mapping from reasons to statuses.
-var wireCodes = map[reason.Code]wireCode{
-	reason.InvalidID:            {codes.InvalidArgument, http.StatusBadRequest},
-	reason.IDFromFuture:         {codes.InvalidArgument, http.StatusBadRequest},
-	reason.IDExpired:            {codes.FailedPrecondition, http.StatusGone},
-	reason.IDConflict:           {codes.AlreadyExists, http.StatusConflict},
-	reason.InvalidJSON:          {codes.InvalidArgument, http.StatusBadRequest},
-	reason.UnknownField:         {codes.InvalidArgument, http.StatusBadRequest},
-	reason.InvalidField:         {codes.InvalidArgument, http.StatusBadRequest},
-	reason.InvalidKey:           {codes.InvalidArgument, http.StatusBadRequest},
-	reason.InvalidDuration:      {codes.InvalidArgument, http.StatusBadRequest},
-	reason.InvalidURL:           {codes.InvalidArgument, http.StatusBadRequest},
-	reason.InvalidService:       {codes.InvalidArgument, http.StatusBadRequest},
-	reason.EmptyOperations:      {codes.InvalidArgument, http.StatusBadRequest},
-	reason.TooManyOperations:    {codes.InvalidArgument, http.StatusBadRequest},
-	reason.TooManyKeys:          {codes.InvalidArgument, http.StatusBadRequest},
-	reason.RequestTooLarge:      {codes.InvalidArgument, http.StatusRequestEntityTooLarge},
-	reason.KeysRequired:         {codes.FailedPrecondition, http.StatusBadRequest},
-	reason.UnknownService:       {codes.FailedPrecondition, http.StatusBadRequest},
-	reason.IdentityMismatch:     {codes.FailedPrecondition, http.StatusConflict},
-	reason.ServiceDraining:      {codes.FailedPrecondition, http.StatusConflict},
-	reason.NotFound:             {codes.NotFound, http.StatusNotFound},
-	reason.AlreadyCommitted:     {codes.FailedPrecondition, http.StatusConflict},
-	reason.OnePhasePending:      {codes.FailedPrecondition, http.StatusConflict},
-	reason.Overloaded:           {codes.ResourceExhausted, http.StatusTooManyRequests},
-	reason.NotReady:             {codes.Unavailable, http.StatusServiceUnavailable},
-	reason.NotLeader:            {codes.Unavailable, http.StatusServiceUnavailable},
-	reason.UpgradePending:       {codes.Unavailable, http.StatusServiceUnavailable},
-	reason.ClusterHeld:          {codes.Unavailable, http.StatusServiceUnavailable},
-	reason.UnknownMember:        {codes.NotFound, http.StatusNotFound},
-	reason.InvalidMember:        {codes.InvalidArgument, http.StatusBadRequest},
-	reason.MemberInUse:          {codes.FailedPrecondition, http.StatusConflict},
-	reason.MemberTooOld:         {codes.FailedPrecondition, http.StatusConflict},
-	reason.TooManyMembers:       {codes.FailedPrecondition, http.StatusConflict},
-	reason.InvalidPlacement:     {codes.InvalidArgument, http.StatusBadRequest},
-	reason.OutcomeUnknown:       {codes.DeadlineExceeded, http.StatusGatewayTimeout},
-	reason.Internal:             {codes.Internal, http.StatusInternalServerError},
-	reason.MethodNotAllowed:     {codes.Unimplemented, http.StatusMethodNotAllowed},
-	reason.UnsupportedContent:   {codes.InvalidArgument, http.StatusUnsupportedMediaType},
-	reason.TooManyServices:      {codes.FailedPrecondition, http.StatusConflict},
-	reason.CrossOrigin:          {codes.PermissionDenied, http.StatusForbidden},
-	reason.UnknownHost:          {codes.PermissionDenied, http.StatusForbidden},
-	reason.WrongCluster:         {codes.FailedPrecondition, http.StatusMisdirectedRequest},
-	reason.Unauthenticated:      {codes.Unauthenticated, http.StatusUnauthorized},
-	reason.PermissionDenied:     {codes.PermissionDenied, http.StatusForbidden},
-	reason.NotOwner:             {codes.PermissionDenied, http.StatusForbidden},
-	reason.RateLimited:          {codes.ResourceExhausted, http.StatusTooManyRequests},
-	reason.NotAHazard:           {codes.FailedPrecondition, http.StatusConflict},
-	reason.NotDecided:           {codes.FailedPrecondition, http.StatusConflict},
-	reason.BranchEnded:          {codes.FailedPrecondition, http.StatusConflict},
-	reason.AlreadySettled:       {codes.FailedPrecondition, http.StatusConflict},
-	reason.StillAnswers:         {codes.FailedPrecondition, http.StatusConflict},
-	reason.NotInteractive:       {codes.FailedPrecondition, http.StatusConflict},
-	reason.AlreadyDecided:       {codes.FailedPrecondition, http.StatusConflict},
-	reason.CommitAsked:          {codes.FailedPrecondition, http.StatusConflict},
-	reason.StepConflict:         {codes.AlreadyExists, http.StatusConflict},
-	reason.StepPending:          {codes.FailedPrecondition, http.StatusConflict},
-	reason.TooManySteps:         {codes.FailedPrecondition, http.StatusConflict},
-	reason.TooManyWaiters:       {codes.ResourceExhausted, http.StatusTooManyRequests},
-	reason.OutboxFull:           {codes.ResourceExhausted, http.StatusTooManyRequests},
-	reason.AfterCommitUndecided: {codes.FailedPrecondition, http.StatusConflict},
-	reason.OnlyAfterCommit:      {codes.FailedPrecondition, http.StatusConflict},
-	reason.UnknownAction:        {codes.FailedPrecondition, http.StatusBadRequest},
-	reason.CannotPrepare:        {codes.FailedPrecondition, http.StatusBadRequest},
-	reason.InvalidAction:        {codes.InvalidArgument, http.StatusBadRequest},
-	reason.InvalidOrder:         {codes.InvalidArgument, http.StatusBadRequest},
-	reason.StillNeeded:          {codes.FailedPrecondition, http.StatusConflict},
-	reason.CannotExecute:        {codes.FailedPrecondition, http.StatusBadRequest},
-
-	reason.VotedNo:        abortReason,
-	reason.Timeout:        abortReason,
-	reason.LockTimeout:    abortReason,
-	reason.ClientRollback: abortReason,
-
-	reason.Deadlock:        abortReason,
-	reason.Wounded:         abortReason,
-	reason.IdleTimeout:     abortReason,
-	reason.ExecuteRefused:  abortReason,
-	reason.ExecuteConflict: abortReason,
-	reason.ActionRefused:   abortReason,
-	reason.ActionFailed:    abortReason,
-	reason.CheckRefused:    abortReason,
-	reason.PreparedTooLong: abortReason,
-	reason.ExecutionLost:   abortReason,
-
-	reason.ActionResultUnusable: abortReason,
 }
 
 // failure is an error together with the transaction that it concerns.
