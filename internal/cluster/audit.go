@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -15,15 +14,7 @@ const auditTimeout = 5 * time.Second
 
 // AuditAt implements driver.Parts.
 func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
-	return at(ctx, c, shard, "audit", auditListing{shard, q}, doAudit)
-}
-
-func doAudit(ctx context.Context, n *driver.Node, q auditListing) ([]wire.AuditEntry, error) {
-	return n.AuditAt(ctx, q.Shard, q.Query)
-}
-
-func doTransferred(ctx context.Context, n *driver.Node, q transferred) (bool, error) {
-	return true, n.Transferred(ctx, q.Shard, q.Detail)
+	return auditCall.at(ctx, c, shard, auditListing{shard, q})
 }
 
 // auditTransfer adds a leadership transfer to the audit trail, even if the caller has disconnected. A
@@ -35,7 +26,7 @@ func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, 
 	if to != "" {
 		q.Detail = "to " + nameOf(to) + ", " + q.Detail
 	}
-	if _, err := at(ctx, c, 0, "transferred", q, doTransferred); err != nil {
+	if _, err := transferredCall.at(ctx, c, 0, q); err != nil {
 		by := wire.CallerOf(ctx)
 		c.log.Warn("a leadership transfer was not recorded in the audit trail", "shard", shard, "by", by.Name, "reason", by.Reason, "error", err)
 	}

@@ -188,7 +188,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	for i := range b.Sizes {
 		all.Go(func() {
 			var response backupResponse
-			response, errs[i] = at(ctx, c, uint32(i), "backup", backupRequest{ID: id, Shard: uint32(i)}, c.doBackup)
+			response, errs[i] = backupCall.at(ctx, c, uint32(i), backupRequest{ID: id, Shard: uint32(i)})
 			b.Sizes[i] = response.Size
 		})
 	}
@@ -201,7 +201,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	var read atomic.Uint32 // number of parts read completely
 	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
 		for offset := int64(0); ; {
-			response, err := at(ctx, c, shard, "backup", backupRequest{ID: id, Shard: shard, Read: true, Offset: offset}, c.doBackup)
+			response, err := backupCall.at(ctx, c, shard, backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})
 			switch {
 			case err != nil:
 				return err
@@ -234,7 +234,7 @@ func (c *Cluster) dropBackup(r *running, id string) {
 	var all sync.WaitGroup
 	for _, m := range c.others(r) {
 		all.Go(func() {
-			if _, err := call[backupRequest, backupResponse](ctx, c, m, "backup", 0, backupRequest{ID: id, Drop: true}); err != nil {
+			if _, err := backupCall.send(ctx, c, m, 0, backupRequest{ID: id, Drop: true}); err != nil {
 				c.log.Debug("a member did not release its part of a backup, and keeps it until it expires", "member", m, "error", err)
 			}
 		})

@@ -130,7 +130,7 @@ func (c *Cluster) step(s placement.Step) error {
 	var err error
 	switch s := s.(type) {
 	case placement.Place:
-		_, err = at(ctx, c, 0, "place", placementRequest{s.Shard, s.Voters}, c.doPlace)
+		_, err = placeCall.at(ctx, c, 0, placementRequest{s.Shard, s.Voters})
 	case placement.AddLearner:
 		err = c.change(ctx, change{s.Shard, "learn", s.Member})
 	case placement.Promote:
@@ -149,7 +149,7 @@ func (c *Cluster) step(s placement.Step) error {
 }
 
 func (c *Cluster) change(ctx context.Context, q change) error {
-	_, err := at(ctx, c, q.Shard, "change", q, c.doChange)
+	_, err := changeCall.at(ctx, c, q.Shard, q)
 	return err
 }
 
@@ -163,7 +163,7 @@ func (c *Cluster) dropDepartedMembers(r *running, v placement.View) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(c.ctx, 2*time.Second)
-		if _, err := at(ctx, c, 0, "drop-member", m.ID, c.doDropMember); err != nil {
+		if _, err := dropMemberCall.at(ctx, c, 0, m.ID); err != nil {
 			c.log.Debug("failed to remove a member", "member", m.ID, "error", err)
 		} else {
 			c.log.Info("removed from the cluster", "member", m.ID)
@@ -194,7 +194,7 @@ func (c *Cluster) setMemberFlags(ctx context.Context, name string, q memberFlags
 		return wire.Cluster{}, err
 	}
 	q.Member = m.ID
-	if _, err := at(ctx, c, 0, "treat-member", q, c.doSetMemberFlags); err != nil {
+	if _, err := memberFlagsCall.at(ctx, c, 0, q); err != nil {
 		return wire.Cluster{}, err
 	}
 	out, err := c.Cluster(ctx)

@@ -211,7 +211,7 @@ func (c *Cluster) handleJoin(ctx context.Context, from peer.Caller, body []byte)
 	if m.ID != from.Member || nameOf(m.ID) != m.Name || m.Peer == "" {
 		return reject(reason.New(reason.InvalidField, "", "the join request does not describe the node that sent it"))
 	}
-	_, err := at(ctx, c, 0, "admit", m, c.doAdmit)
+	_, err := admitCall.at(ctx, c, 0, m)
 	if err != nil {
 		var rejection *reason.Error
 		if !errors.As(err, &rejection) {

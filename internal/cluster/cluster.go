@@ -16,7 +16,8 @@
 //	witness.go   detecting data directories that were reverted to an earlier state
 //	relay.go     reaching a node through a third node
 //	route.go     routing requests to leaders, with retries
-//	forward.go   the forwarded requests
+//	calls.go     how a call to a leader is defined, named and served
+//	forward.go   the table of those calls, and the requests that use them
 //	messages.go  messages between shard leaders
 //	member.go    the member table, stored in shard 0
 //	addresses.go the address book, persisted across restarts
@@ -25,7 +26,6 @@
 //	replicas.go  the number of voters per shard
 //	backup.go    collecting a snapshot of every shard
 //	hold.go      releasing a restored cluster from its hold
-//	sweep.go     requests of the sweep for orphaned branches
 //	audit.go     the audit trail of operator actions
 //	balance.go   moving replicas and leaders, one step at a time
 package cluster
@@ -306,5 +306,7 @@ func encode(v any) []byte {
 	}
 	return b
 }
+
+func decode(b []byte, v any) error { return json.Unmarshal(b, v) }
 
 var errBadResponse = errors.New("the response cannot be read")

@@ -2,101 +2,168 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-func decode(b []byte, v any) error { return json.Unmarshal(b, v) }
+// The suffixes of the variants of calls, and what older versions would do with such a request.
+const (
+	withActions = "-actions" // prepare an action like an ordinary branch
+	withLevel8  = "-level8"  // drop the newer fields of a registration, or not know a list state
+	withLevel9  = "-level9"  // drop order keys and validate URLs
+)
 
-func doSubmit(ctx context.Context, n *driver.Node, s wire.Submission) (wire.Transaction, error) {
-	return n.Submit(ctx, s)
-}
+// The calls that a transaction's home shard executes.
+var (
+	submitCall = nodeCall("submit", (*driver.Node).Submit).clientWrite().
+			variant(withLevel9, (*wire.Submission).Ordered).
+			ownerVariant().
+			variant(withActions, (*wire.Submission).Acts)
+	beginCall = nodeCall("begin", (*driver.Node).Begin).clientWrite().
+			ownerVariant().
+			variant(withActions, func(b *wire.Beginning) bool { return b.Check != nil })
+	enlistCall = nodeCall("enlist", func(n *driver.Node, ctx context.Context, q enlist) (wire.Transaction, error) {
+		return n.Enlist(ctx, q.ID, q.Step)
+	}).clientWrite().
+		variant(withLevel9, func(q *enlist) bool { return q.Step.Ordered() }).
+		variant(withActions, func(q *enlist) bool { return q.Step.Acts() })
+	commitCall = nodeCall("commit", func(n *driver.Node, ctx context.Context, q commit) (wire.Transaction, error) {
+		return n.Commit(ctx, q.ID, q.Wait)
+	}).clientWrite()
+	rollbackCall    = nodeCall("rollback", (*driver.Node).Rollback).clientWrite().ownerVariant()
+	heartbeatCall   = nodeCall("heartbeat", (*driver.Node).Heartbeat)
+	transactionCall = nodeCall("transaction", (*driver.Node).Transaction)
+	resolveCall     = nodeCall("resolve", func(n *driver.Node, ctx context.Context, q resolve) (wire.Transaction, error) {
+		return n.Resolve(ctx, q.ID, q.Resolution)
+	}).clientWrite().variant(withActions, func(q *resolve) bool { return q.AfterCommit != "" })
+	settleCall = nodeCall("settle", func(n *driver.Node, ctx context.Context, q settle) (wire.Transaction, error) {
+		return n.Settle(ctx, q.ID, q.Branch, q.Settlement)
+	}).clientWrite().variant(withActions, func(q *settle) bool { return q.Settlement.OfAction() })
+	retryBranchCall = nodeCall("retry-branch", func(n *driver.Node, ctx context.Context, q retryBranch) (wire.Retried, error) {
+		return n.RetryBranch(ctx, q.ID, q.Branch)
+	})
+	endOrphanCall = nodeCall("end-orphan", (*driver.Node).EndOrphan)
+)
 
-func doTransaction(ctx context.Context, n *driver.Node, id string) (wire.Transaction, error) {
-	return n.Transaction(ctx, id)
-}
+// The calls that every shard executes for its own part.
+var (
+	transactionsCall = nodeCall("transactions", func(n *driver.Node, ctx context.Context, q listing) ([]wire.Transaction, error) {
+		return n.TransactionsAt(ctx, q.Shard, q.Query)
+	}).
+		variant(withLevel8, func(q *listing) bool { return q.Query.State == "failing" || q.Query.State == "restored" }).
+		variant(withActions, func(q *listing) bool { return q.Query.State == "stuck" || q.Query.State == "outbox" })
+	locksCall = nodeCall("locks", func(n *driver.Node, ctx context.Context, q lockListing) ([]wire.Lock, error) {
+		return n.LocksAt(ctx, q.Shard, q.Query)
+	})
+	deadlocksCall = nodeCall("deadlocks", (*driver.Node).DeadlocksAt)
+	auditCall     = nodeCall("audit", func(n *driver.Node, ctx context.Context, q auditListing) ([]wire.AuditEntry, error) {
+		return n.AuditAt(ctx, q.Shard, q.Query)
+	})
+	openCall = nodeCall("open", func(n *driver.Node, ctx context.Context, q openAt) ([]wire.Use, error) {
+		uses, err := n.OpenAt(ctx, q.Shard, q.Services)
+		return q.forCaller(uses), err
+	})
+	heldCall = nodeCall("held", func(n *driver.Node, ctx context.Context, q heldAt) ([]string, error) {
+		return n.HeldAt(ctx, q.Shard, q.ID)
+	})
+	wakeCall = nodeCall("wake", func(n *driver.Node, ctx context.Context, q wake) (wire.Waking, error) {
+		return n.WakeAt(ctx, q.Shard, q.Service, q.Idle)
+	})
+	releaseCall = nodeCall("release", func(n *driver.Node, ctx context.Context, shard uint32) (bool, error) {
+		return true, n.ReleaseAt(ctx, shard)
+	}).clientWrite()
+	changeCall = clusterCall("change", (*Cluster).doChange)
+	backupCall = clusterCall("backup", (*Cluster).doBackup)
+	vitalsCall = clusterCall("vitals", (*Cluster).doVitals) // sent to each member, leader or not
+)
 
-func doRollback(ctx context.Context, n *driver.Node, id string) (wire.Transaction, error) {
-	return n.Rollback(ctx, id)
-}
+// The calls that shard 0 executes, which holds the registry and the member table.
+var (
+	putServiceCall = nodeCall("put-service", (*driver.Node).PutService).clientWrite().
+			variant(withLevel9, (*wire.ServiceSpec).Validates).
+			variant(withLevel8, (*wire.ServiceSpec).Extended).
+			variant(withActions, func(s *wire.ServiceSpec) bool { return len(s.Actions) > 0 })
+	deleteServiceCall = nodeCall("delete-service", (*driver.Node).DeleteService).clientWrite()
+	servicesCall      = nodeCall("services", (*driver.Node).ServicesAt)
+	registrationsCall = nodeCall("registrations", (*driver.Node).Registrations)
+	sweepCall         = nodeCall("sweep", func(n *driver.Node, _ context.Context, service string) (bool, error) {
+		n.RequestSweep(service)
+		return true, nil
+	})
+	transferredCall = nodeCall("transferred", func(n *driver.Node, ctx context.Context, q transferred) (bool, error) {
+		return true, n.Transferred(ctx, q.Shard, q.Detail)
+	})
+	placeCall = nodeCall("place", func(n *driver.Node, ctx context.Context, q placementRequest) (bool, error) {
+		return true, n.Place(ctx, q.Shard, q.Voters)
+	})
+	setReplicasCall = nodeCall("set-replicas", func(n *driver.Node, ctx context.Context, replicas uint32) (bool, error) {
+		return true, n.SetReplicas(ctx, replicas, txn.DeedReplicas)
+	}).clientWrite()
+	admitCall       = clusterCall("admit", (*Cluster).doAdmit)
+	putMemberCall   = clusterCall("put-member", (*Cluster).doPutMember)
+	memberFlagsCall = clusterCall("treat-member", (*Cluster).doSetMemberFlags).clientWrite()
+	dropMemberCall  = clusterCall("drop-member", (*Cluster).doDropMember)
+)
 
-func doResolve(ctx context.Context, n *driver.Node, q resolve) (wire.Transaction, error) {
-	return n.Resolve(ctx, q.ID, q.Resolution)
-}
-
-func doSettle(ctx context.Context, n *driver.Node, q settle) (wire.Transaction, error) {
-	return n.Settle(ctx, q.ID, q.Branch, q.Settlement)
-}
-
-func doRetryBranch(ctx context.Context, n *driver.Node, q retryBranch) (wire.Retried, error) {
-	return n.RetryBranch(ctx, q.ID, q.Branch)
-}
-
-func doHeld(ctx context.Context, n *driver.Node, q heldAt) ([]string, error) {
-	return n.HeldAt(ctx, q.Shard, q.ID)
-}
-
-func doWake(ctx context.Context, n *driver.Node, q wake) (wire.Waking, error) {
-	return n.WakeAt(ctx, q.Shard, q.Service, q.Idle)
-}
-
-func doBegin(ctx context.Context, n *driver.Node, b wire.Beginning) (wire.Transaction, error) {
-	return n.Begin(ctx, b)
-}
-
-func doEnlist(ctx context.Context, n *driver.Node, q enlist) (wire.Transaction, error) {
-	return n.Enlist(ctx, q.ID, q.Step)
-}
-
-func doCommit(ctx context.Context, n *driver.Node, q commit) (wire.Transaction, error) {
-	return n.Commit(ctx, q.ID, q.Wait)
-}
-
-func doHeartbeat(ctx context.Context, n *driver.Node, id string) (wire.Transaction, error) {
-	return n.Heartbeat(ctx, id)
-}
-
-func doPutService(ctx context.Context, n *driver.Node, s wire.ServiceSpec) (wire.Service, error) {
-	return n.PutService(ctx, s)
-}
-
-func doDeleteService(ctx context.Context, n *driver.Node, name string) (wire.Service, error) {
-	return n.DeleteService(ctx, name)
-}
-
-func doRegistrations(ctx context.Context, n *driver.Node, services []string) ([]string, error) {
-	return n.Registrations(ctx, services)
-}
-
-func doServices(ctx context.Context, n *driver.Node, name string) ([]wire.Service, error) {
-	return n.ServicesAt(ctx, name)
-}
-
-func doTransactions(ctx context.Context, n *driver.Node, q listing) ([]wire.Transaction, error) {
-	return n.TransactionsAt(ctx, q.Shard, q.Query)
-}
-
-func doLocks(ctx context.Context, n *driver.Node, q lockListing) ([]wire.Lock, error) {
-	return n.LocksAt(ctx, q.Shard, q.Query)
-}
-
-func doDeadlocks(ctx context.Context, n *driver.Node, shard uint32) ([]wire.Deadlock, error) {
-	return n.DeadlocksAt(ctx, shard)
-}
-
-func doOpen(ctx context.Context, n *driver.Node, q openAt) ([]wire.Use, error) {
-	uses, err := n.OpenAt(ctx, q.Shard, q.Services)
-	return q.forCaller(uses), err
-}
+// The requests of calls that have several arguments. The rules of wire.go apply to them.
+type (
+	enlist struct {
+		ID   string    `json:"id"`
+		Step wire.Step `json:"step"`
+	}
+	commit struct {
+		ID   string        `json:"id"`
+		Wait wire.WaitMode `json:"wait"`
+	}
+	resolve struct {
+		ID string `json:"ID"`
+		wire.Resolution
+	}
+	settle struct {
+		ID         string          `json:"id"`
+		Branch     string          `json:"branch"`
+		Settlement wire.Settlement `json:"settlement"`
+	}
+	retryBranch struct {
+		ID     string `json:"id"`
+		Branch string `json:"branch"`
+	}
+	heldAt struct {
+		Shard uint32 `json:"shard"`
+		ID    string `json:"id"`
+	}
+	wake struct {
+		Shard   uint32 `json:"shard"`
+		Service string `json:"service"`
+		Idle    bool   `json:"idle"`
+	}
+	listing struct {
+		Shard uint32         `json:"shard"`
+		Query wire.ListQuery `json:"query"`
+	}
+	lockListing struct {
+		Shard uint32         `json:"shard"`
+		Query wire.LockQuery `json:"query"`
+	}
+	auditListing struct {
+		Shard uint32          `json:"shard"`
+		Query wire.AuditQuery `json:"query"`
+	}
+	transferred struct {
+		Shard  uint32 `json:"shard"`
+		Detail string `json:"detail"`
+	}
+	openAt struct {
+		Shard    uint32   `json:"shard"`
+		Services []string `json:"services"`
+		Health   bool     `json:"health"`
+	}
+)
 
 // forCaller omits the health fields for older callers.
 func (q openAt) forCaller(uses []wire.Use) []wire.Use {
@@ -106,132 +173,6 @@ func (q openAt) forCaller(uses []wire.Use) []wire.Use {
 		}
 	}
 	return uses
-}
-
-// Handlers returns the calls that this node serves, for peer.Port.Handle.
-func (c *Cluster) Handlers() map[string]peer.Handler {
-	handlers := map[string]peer.Handler{
-		"submit": serve(c, doSubmit), "transaction": serve(c, doTransaction), "rollback": serve(c, doRollback), "resolve": serve(c, doResolve),
-		"settle": serve(c, doSettle), "held": serve(c, doHeld), "wake": serve(c, doWake), "vitals": serve(c, c.doVitals),
-		"begin": serve(c, doBegin), "enlist": serve(c, doEnlist), "commit": serve(c, doCommit), "heartbeat": serve(c, doHeartbeat),
-		"put-service": serve(c, doPutService), "delete-service": serve(c, doDeleteService), "registrations": serve(c, doRegistrations),
-		"services": serve(c, doServices), "transactions": serve(c, doTransactions), "locks": serve(c, doLocks),
-		"deadlocks": serve(c, doDeadlocks), "open": serve(c, doOpen), "audit": serve(c, doAudit), "transferred": serve(c, doTransferred), "backup": serve(c, c.doBackup),
-		"put-member": serve(c, c.doPutMember), "treat-member": serve(c, c.doSetMemberFlags), "drop-member": serve(c, c.doDropMember), "change": serve(c, c.doChange), "place": serve(c, c.doPlace), "set-replicas": serve(c, c.doSetReplicas), "admit": serve(c, c.doAdmit),
-		"end-orphan": serve(c, doEndOrphan), "sweep": serve(c, doSweep),
-		"retry-branch": serve(c, doRetryBranch), "release": serve(c, doRelease),
-		"messages": c.handleMessages, "status": c.handleStatus, "relay": c.handleRelay, "hello": c.handleHello, "join": c.handleJoin, "testify": c.handleTestimony,
-	}
-	for _, name := range actingCalls {
-		handlers[name+withActions] = handlers[name]
-	}
-	for _, name := range level8Calls {
-		handlers[name+withLevel8] = handlers[name]
-	}
-	for _, name := range level9Calls {
-		handlers[name+withLevel9] = handlers[name]
-	}
-	for _, name := range ownedCalls {
-		handlers[withLogin(name)] = handlers[name]
-	}
-	return handlers
-}
-
-// withActions is appended to the call name of a request that involves actions. A version without actions
-// would ignore their fields and prepare an action like an ordinary branch, but it rejects an unknown name.
-const withActions = "-actions"
-
-var actingCalls = []string{"submit", "begin", "enlist", "resolve", "settle", "put-service", "transactions"}
-
-func callName(name string, acts bool) string {
-	if acts {
-		return name + withActions
-	}
-	return name
-}
-
-// ownedCalls likewise use a separate name if the caller is authenticated. A version that ignores the
-// caller would begin a transaction without its owner, and roll back more than an orphan. Other requests are
-// safe to send to such a version, because no transaction has an owner while it leads.
-var ownedCalls = []string{"submit", "begin", "rollback"}
-
-func withLogin(name string) string {
-	if plain := strings.TrimSuffix(name, withActions); slices.Contains(ownedCalls, plain) {
-		return plain + "-as"
-	}
-	return name
-}
-
-// Versions below log level 8 would drop the newer fields of a registration, and do not know the
-// newer list states. Requests that use them have their own names, too.
-const withLevel8 = "-level8"
-
-var level8Calls = []string{"put-service", "transactions"}
-
-// Versions below log level 9 would drop order keys and validate URLs.
-const withLevel9 = "-level9"
-
-var level9Calls = []string{"submit", "enlist", "put-service"}
-
-func operationsCall(name string, acts, ordered bool) string {
-	if ordered {
-		return name + withLevel9
-	}
-	return callName(name, acts)
-}
-
-func registrationCall(s *wire.ServiceSpec) string {
-	if s.Validates() {
-		return "put-service" + withLevel9
-	}
-	if s.Extended() {
-		return "put-service" + withLevel8
-	}
-	return callName("put-service", len(s.Actions) > 0)
-}
-
-func listCall(state string) string {
-	if state == "failing" || state == "restored" {
-		return "transactions" + withLevel8
-	}
-	return callName("transactions", state == "stuck" || state == "outbox")
-}
-
-var errUnverified = errors.New("this request is not allowed from a node that presented no certificate")
-
-// trustsPeer reports whether the calling node is trusted to state a request's caller, or that the request
-// needs no authentication.
-func (c *Cluster) trustsPeer(ctx context.Context) bool {
-	return !c.cfg.VerifiedPeers || peer.Authenticated(ctx)
-}
-
-// serve returns a handler that decodes a request and executes it locally with do.
-func serve[Q, A any](c *Cluster, do func(context.Context, *driver.Node, Q) (A, error)) peer.Handler {
-	return func(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
-		var q callRequest[Q]
-		if from.Stranger {
-			return nil, errors.New("this request is not allowed from a node of another cluster")
-		}
-		if !c.trustsPeer(ctx) {
-			return nil, errUnverified
-		}
-		if err := decode(body, &q); err != nil {
-			return nil, err
-		}
-		r := c.running.Load()
-		if r == nil {
-			return encode(callResponse[A]{Error: notStarted()}), nil
-		}
-		if q.Caller != (wire.Caller{}) {
-			ctx = wire.WithCaller(ctx, q.Caller)
-		}
-		response, err := do(ctx, r.node, q.Request)
-		out := callResponse[A]{Answer: response}
-		if err != nil && !errors.As(err, &out.Error) {
-			out.Error = reason.New(reason.Internal, "", "%v", err)
-		}
-		return encode(out), nil
-	}
 }
 
 func (c *Cluster) home(id string) (uint32, error) {
@@ -255,38 +196,22 @@ func (c *Cluster) Submit(ctx context.Context, s wire.Submission) (wire.Transacti
 			return c.Submit(ctx, s)
 		})
 	}
-	shard, err := c.home(s.ID)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, operationsCall("submit", s.Acts(), s.Ordered()), s, doSubmit)
+	return submitCall.atHome(ctx, c, s.ID, s)
 }
 
 // Transaction returns the current state of a transaction.
 func (c *Cluster) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, "transaction", id, doTransaction)
+	return transactionCall.atHome(ctx, c, id, id)
 }
 
 // Rollback aborts a transaction that is not decided.
 func (c *Cluster) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, "rollback", id, doRollback)
+	return rollbackCall.atHome(ctx, c, id, id)
 }
 
 // Resolve closes a hazard with an operator's note.
 func (c *Cluster) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, callName("resolve", r.AfterCommit != ""), resolve{id, r}, doResolve)
+	return resolveCall.atHome(ctx, c, id, resolve{id, r})
 }
 
 // heldTimeout is the timeout for looking up the keys that a settlement will release.
@@ -304,7 +229,7 @@ func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settleme
 		held, _ = c.Held(soon, id)
 		cancel()
 	}
-	t, err := at(ctx, c, shard, callName("settle", s.OfAction()), settle{id, branch, s}, doSettle)
+	t, err := settleCall.at(ctx, c, shard, settle{id, branch, s})
 	if err == nil && s.DryRun {
 		held, err = c.Held(ctx, id)
 	}
@@ -317,11 +242,7 @@ func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settleme
 
 // RetryBranch retries one branch now instead of after its backoff.
 func (c *Cluster) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Retried{}, err
-	}
-	return at(ctx, c, shard, "retry-branch", retryBranch{id, branch}, doRetryBranch)
+	return retryBranchCall.atHome(ctx, c, id, retryBranch{id, branch})
 }
 
 // Begin starts an interactive transaction, or returns the existing one with the same id.
@@ -333,38 +254,22 @@ func (c *Cluster) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction
 			return c.Begin(ctx, b)
 		})
 	}
-	shard, err := c.home(b.ID)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, callName("begin", b.Check != nil), b, doBegin)
+	return beginCall.atHome(ctx, c, b.ID, b)
 }
 
 // Enlist adds a step to an interactive transaction, or finds the existing step with the same number.
 func (c *Cluster) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, operationsCall("enlist", s.Acts(), s.Ordered()), enlist{id, s}, doEnlist)
+	return enlistCall.atHome(ctx, c, id, enlist{id, s})
 }
 
 // Commit requests the commit of an interactive transaction.
 func (c *Cluster) Commit(ctx context.Context, id string, w wire.WaitMode) (wire.Transaction, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, "commit", commit{id, w}, doCommit)
+	return commitCall.atHome(ctx, c, id, commit{id, w})
 }
 
 // Heartbeat signals that the client of an interactive transaction is alive.
 func (c *Cluster) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
-	shard, err := c.home(id)
-	if err != nil {
-		return wire.Transaction{}, err
-	}
-	return at(ctx, c, shard, "heartbeat", id, doHeartbeat)
+	return heartbeatCall.atHome(ctx, c, id, id)
 }
 
 // PutService registers a service, or replaces its endpoints and limits.
@@ -372,13 +277,13 @@ func (c *Cluster) PutService(ctx context.Context, s wire.ServiceSpec) (wire.Serv
 	if err := c.StillNeeded(ctx, &s); err != nil {
 		return wire.Service{}, err
 	}
-	v, err := at(ctx, c, 0, registrationCall(&s), s, doPutService)
+	v, err := putServiceCall.at(ctx, c, 0, s)
 	return c.Whole(ctx, v, err)
 }
 
 // DeleteService drains a service and removes it.
 func (c *Cluster) DeleteService(ctx context.Context, name string) (wire.Service, error) {
-	v, err := at(ctx, c, 0, "delete-service", name, doDeleteService)
+	v, err := deleteServiceCall.at(ctx, c, 0, name)
 	return c.Whole(ctx, v, err)
 }
 
@@ -389,18 +294,18 @@ const registrationsTimeout = 2 * time.Second
 func (c *Cluster) Registrations(ctx context.Context, services []string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, registrationsTimeout)
 	defer cancel()
-	return at(ctx, c, 0, "registrations", services, doRegistrations)
+	return registrationsCall.at(ctx, c, 0, services)
 }
 
 // ServicesAt implements driver.Parts.
 func (c *Cluster) ServicesAt(ctx context.Context, name string) ([]wire.Service, error) {
-	return at(ctx, c, 0, "services", name, doServices)
+	return servicesCall.at(ctx, c, 0, name)
 }
 
 // TransactionsAt implements driver.Parts.
 func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQuery) ([]wire.Transaction, error) {
 	return filteredPage(q, func(q wire.ListQuery) ([]wire.Transaction, error) {
-		return at(ctx, c, shard, listCall(q.State), listing{shard, q}, doTransactions)
+		return transactionsCall.at(ctx, c, shard, listing{shard, q})
 	})
 }
 
@@ -428,25 +333,36 @@ func filteredPage(q wire.ListQuery, fetch func(wire.ListQuery) ([]wire.Transacti
 
 // LocksAt implements driver.Parts.
 func (c *Cluster) LocksAt(ctx context.Context, shard uint32, q wire.LockQuery) ([]wire.Lock, error) {
-	return at(ctx, c, shard, "locks", lockListing{shard, q}, doLocks)
+	return locksCall.at(ctx, c, shard, lockListing{shard, q})
 }
 
 // DeadlocksAt implements driver.Parts.
 func (c *Cluster) DeadlocksAt(ctx context.Context, shard uint32) ([]wire.Deadlock, error) {
-	return at(ctx, c, shard, "deadlocks", shard, doDeadlocks)
+	return deadlocksCall.at(ctx, c, shard, shard)
 }
 
 // OpenAt implements driver.Parts.
 func (c *Cluster) OpenAt(ctx context.Context, shard uint32, services []string) ([]wire.Use, error) {
-	return at(ctx, c, shard, "open", openAt{shard, services, true}, doOpen)
+	return openCall.at(ctx, c, shard, openAt{shard, services, true})
 }
 
 // HeldAt implements driver.Parts.
 func (c *Cluster) HeldAt(ctx context.Context, shard uint32, id string) ([]string, error) {
-	return at(ctx, c, shard, "held", heldAt{shard, id}, doHeld)
+	return heldCall.at(ctx, c, shard, heldAt{shard, id})
 }
 
 // WakeAt implements driver.Parts.
 func (c *Cluster) WakeAt(ctx context.Context, shard uint32, service string, idle bool) (wire.Waking, error) {
-	return at(ctx, c, shard, "wake", wake{shard, service, idle}, doWake)
+	return wakeCall.at(ctx, c, shard, wake{shard, service, idle})
+}
+
+// EndOrphan implements driver.Peers. Older versions never get this call or the next, because a
+// service can register a listing only once every member knows log level 8.
+func (c *Cluster) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
+	return endOrphanCall.atHome(ctx, c, b.Transaction, b)
+}
+
+// RequestSweep implements driver.Peers.
+func (c *Cluster) RequestSweep(ctx context.Context, service string) {
+	_, _ = sweepCall.at(ctx, c, 0, service) // if shard 0 has no leader, the next one sweeps every service
 }

@@ -5,14 +5,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
-
-func doRelease(ctx context.Context, n *driver.Node, shard uint32) (bool, error) {
-	return true, n.ReleaseAt(ctx, shard)
-}
 
 // ReleaseCluster ends the hold of a restored cluster. Each shard records its own release, so a
 // failure can leave some of them held; repeating the request releases the rest.
@@ -24,7 +19,7 @@ func (c *Cluster) ReleaseCluster(ctx context.Context) (wire.Cluster, error) {
 	errs := make([]error, r.node.Shards())
 	var all sync.WaitGroup
 	for shard := range r.node.Shards() {
-		all.Go(func() { _, errs[shard] = at(ctx, c, shard, "release", shard, doRelease) })
+		all.Go(func() { _, errs[shard] = releaseCall.at(ctx, c, shard, shard) })
 	}
 	all.Wait()
 	if failed := slices.IndexFunc(errs, func(err error) bool { return err != nil }); failed >= 0 {

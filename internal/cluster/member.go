@@ -52,7 +52,7 @@ func (c *Cluster) syncMembership() {
 		}
 		if !registered || current && !c.isRegistered(list) || out && !c.removed.Load() {
 			ctx, cancel := context.WithTimeout(c.ctx, 2*time.Second)
-			_, err := at(ctx, c, 0, "put-member", c.own(list), c.doPutMember)
+			_, err := putMemberCall.at(ctx, c, 0, c.own(list))
 			var rejection *reason.Error
 			switch {
 			case err == nil || c.ctx.Err() != nil:
@@ -280,10 +280,6 @@ func (c *Cluster) transferTargets(r *running, of uint32) []string {
 // maxTargetLag is how many entries a voter may lag, as of its last status, and still be a transfer target.
 // It receives the missing entries before the transfer.
 const maxTargetLag = 16 * caughtUpEntries
-
-func (c *Cluster) doPlace(ctx context.Context, n *driver.Node, q placementRequest) (bool, error) {
-	return true, n.Place(ctx, q.Shard, q.Voters)
-}
 
 // withReplicas returns table plus the voters and learners of shard 0 that have not registered their
 // addresses yet.

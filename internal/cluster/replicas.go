@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -68,10 +67,6 @@ func (c *Cluster) knowsAllReplicaFlags(r *running) bool {
 	return true
 }
 
-func (c *Cluster) doSetReplicas(ctx context.Context, n *driver.Node, replicas uint32) (bool, error) {
-	return true, n.SetReplicas(ctx, replicas, txn.DeedReplicas)
-}
-
 // SetReplicas sets the target number of voters per shard. Voters are added and removed one at a time, as
 // far as the available nodes allow.
 func (c *Cluster) SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error) {
@@ -88,7 +83,7 @@ func (c *Cluster) SetReplicas(ctx context.Context, replicas int) (wire.Cluster, 
 		e.RetryAfterMs = 1000
 		return wire.Cluster{}, e
 	}
-	if _, err := at(ctx, c, 0, "set-replicas", uint32(replicas), c.doSetReplicas); err != nil {
+	if _, err := setReplicasCall.at(ctx, c, 0, uint32(replicas)); err != nil {
 		return wire.Cluster{}, err
 	}
 	out, err := c.Cluster(ctx)

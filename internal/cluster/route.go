@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/cluster/peer"
-	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -49,10 +47,18 @@ const (
 	maxBackoff = 200 * time.Millisecond
 )
 
-// at executes a request on the leader of a shard: through the handler called name if the leader is remote,
-// or by calling local if it is this node. It retries as long as a retry may succeed. Requests are
-// idempotent, so each takes effect at most once.
-func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, request Q, local func(context.Context, *driver.Node, Q) (A, error)) (A, error) {
+// atHome executes a request on the leader of a transaction's home shard.
+func (k *leaderCall[Q, A]) atHome(ctx context.Context, c *Cluster, id string, request Q) (response A, err error) {
+	shard, err := c.home(id)
+	if err != nil {
+		return response, err
+	}
+	return k.at(ctx, c, shard, request)
+}
+
+// at executes a request on the leader of a shard, which may be this node. It retries as long as a retry may
+// succeed. Requests are idempotent, so each takes effect at most once.
+func (k *leaderCall[Q, A]) at(ctx context.Context, c *Cluster, shard uint32, request Q) (A, error) {
 	var response A
 	r := c.running.Load()
 	if r == nil {
@@ -76,13 +82,13 @@ func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, re
 		case "":
 			err = c.noLeader(shard, leader)
 		case c.self.Member:
-			response, err = local(ctx, r.node, request)
+			response, err = k.run(c, ctx, r.node, request)
 		default:
-			response, err = remote[Q, A](ctx, c, shard, leader, name, request)
+			response, err = k.forward(ctx, c, leader, shard, request)
 		}
 		retry, unsure := retryable(err)
 		if !retry && maybeExecuted {
-			err = afterLostAttempt(name, err)
+			err = k.afterLostAttempt(err)
 		}
 		if !retry {
 			if leader != c.self.Member {
@@ -113,18 +119,13 @@ func at[Q, A any](ctx context.Context, c *Cluster, shard uint32, name string, re
 // afterLostAttempt returns the error to report for a rejection when an earlier attempt got no response. Clients
 // take a rejection as proof that nothing changed. A rejection based on the transaction's record or id also
 // applies to the earlier attempt. Any other proves nothing about it, and becomes OutcomeUnknown.
-func afterLostAttempt(name string, err error) error {
+func (k *leaderCall[Q, A]) afterLostAttempt(err error) error {
 	var rejection *reason.Error
-	if !errors.As(err, &rejection) {
+	if !k.write || !errors.As(err, &rejection) {
 		return err
 	}
-	switch strings.TrimSuffix(strings.TrimSuffix(strings.TrimSuffix(name, withActions), withLevel8), withLevel9) {
-	case "submit", "begin", "enlist", "commit", "rollback", "resolve", "settle", "put-service", "delete-service", "treat-member", "set-replicas", "release":
-	default: // it is read-only, or part of a larger request that checks the current state
-		return err
-	}
-	switch rejection.Code {
-	case reason.InvalidID, reason.NotOwner, reason.IDConflict, reason.StepConflict, reason.NotInteractive, reason.CommitAsked, reason.AlreadyCommitted, reason.OnePhasePending:
+	// Every attempt names the same caller, so NotOwner applies to all of them too.
+	if reason.Final(rejection.Code) || rejection.Code == reason.NotOwner {
 		return err
 	}
 	unknown := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "%s; an earlier attempt of the request got no response", rejection.Message)
@@ -195,7 +196,8 @@ func (c *Cluster) noLeader(shard uint32, leader string) *reason.Error {
 	return e
 }
 
-func remote[Q, A any](ctx context.Context, c *Cluster, shard uint32, to, name string, request Q) (A, error) {
+// forward makes one attempt at a remote leader, which cancelStaleForwards can abandon.
+func (k *leaderCall[Q, A]) forward(ctx context.Context, c *Cluster, to string, shard uint32, request Q) (A, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f := &forward{shard, to, c.via(to), cancel}
@@ -207,7 +209,7 @@ func remote[Q, A any](ctx context.Context, c *Cluster, shard uint32, to, name st
 		delete(c.forwards, f)
 		c.mu.Unlock()
 	}()
-	response, err := call[Q, A](ctx, c, to, name, shard, request)
+	response, err := k.send(ctx, c, to, shard, request)
 	switch {
 	case err == nil:
 		c.cfg.Forwarded("answered")
@@ -219,13 +221,11 @@ func remote[Q, A any](ctx context.Context, c *Cluster, shard uint32, to, name st
 	return response, err
 }
 
-func call[Q, A any](ctx context.Context, c *Cluster, to, name string, shard uint32, request Q) (A, error) {
+// send executes a request on the member to, without retrying.
+func (k *leaderCall[Q, A]) send(ctx context.Context, c *Cluster, to string, shard uint32, request Q) (A, error) {
 	var response callResponse[A]
-	caller := wire.CallerOf(ctx)
-	if caller.Name != "" {
-		name = withLogin(name)
-	}
-	body, err := c.send(ctx, to, name, encode(callRequest[Q]{shard, request, caller}))
+	r := &callRequest[Q]{shard, request, wire.CallerOf(ctx)}
+	body, err := c.send(ctx, to, k.nameFor(r), encode(*r))
 	if errors.Is(err, peer.ErrUnknownCall) { // nothing was executed, and retrying on that node cannot help
 		e := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
 			"node %s leads shard %d and runs a version that does not support this request", nameOf(to), shard)

@@ -7,31 +7,32 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 )
 
-// A refusal of a later try is no word on an earlier one, unless it comes from the record.
-func TestAfterLostTry(t *testing.T) {
-	for _, c := range []struct {
-		name       string
-		told, want reason.Code
+// A rejected retry proves nothing about an earlier attempt, unless it is based on the record.
+func TestAfterLostAttempt(t *testing.T) {
+	for i, c := range []struct {
+		call            interface{ afterLostAttempt(error) error }
+		rejection, want reason.Code
 	}{
-		{"submit", reason.UnknownService, reason.OutcomeUnknown},
-		{"submit", reason.IDConflict, reason.IDConflict},
-		{"begin", reason.Overloaded, reason.OutcomeUnknown},
-		{"enlist", reason.AlreadyDecided, reason.OutcomeUnknown},
-		{"enlist", reason.NotFound, reason.OutcomeUnknown},
-		{"enlist", reason.StepConflict, reason.StepConflict},
-		{"commit", reason.IDExpired, reason.OutcomeUnknown},
-		{"rollback", reason.AlreadyCommitted, reason.AlreadyCommitted},
-		{"delete-service", reason.NotFound, reason.OutcomeUnknown},
-		{"resolve", reason.NotAHazard, reason.OutcomeUnknown},
-		{"transaction", reason.NotFound, reason.NotFound},
-		{"drop-member", reason.UnknownMember, reason.UnknownMember},
+		{submitCall, reason.UnknownService, reason.OutcomeUnknown},
+		{submitCall, reason.IDConflict, reason.IDConflict},
+		{rollbackCall, reason.NotOwner, reason.NotOwner},
+		{beginCall, reason.Overloaded, reason.OutcomeUnknown},
+		{enlistCall, reason.AlreadyDecided, reason.OutcomeUnknown},
+		{enlistCall, reason.NotFound, reason.OutcomeUnknown},
+		{enlistCall, reason.StepConflict, reason.StepConflict},
+		{commitCall, reason.IDExpired, reason.OutcomeUnknown},
+		{rollbackCall, reason.AlreadyCommitted, reason.AlreadyCommitted},
+		{deleteServiceCall, reason.NotFound, reason.OutcomeUnknown},
+		{resolveCall, reason.NotAHazard, reason.OutcomeUnknown},
+		{transactionCall, reason.NotFound, reason.NotFound},
+		{dropMemberCall, reason.UnknownMember, reason.UnknownMember},
 	} {
 		var got *reason.Error
-		if err := afterLostAttempt(c.name, reason.New(c.told, "", "said")); !errors.As(err, &got) || got.Code != c.want {
-			t.Errorf("%s refused with %s: told %v, want %s", c.name, c.told, err, c.want)
+		if err := c.call.afterLostAttempt(reason.New(c.rejection, "", "rejected")); !errors.As(err, &got) || got.Code != c.want {
+			t.Errorf("case %d, rejected with %s: got %v, want %s", i, c.rejection, err, c.want)
 		}
 	}
-	if err := afterLostAttempt("submit", nil); err != nil {
-		t.Errorf("what was done: %v", err)
+	if err := submitCall.afterLostAttempt(nil); err != nil {
+		t.Errorf("a success became: %v", err)
 	}
 }

@@ -33,7 +33,7 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 		}
 		if list[i] = c.vitalsFromStatus(r, m); c.reachable(m) {
 			all.Go(func() {
-				if v, err := call[bool, wire.Vitals](ctx, c, m, "vitals", 0, true); err == nil {
+				if v, err := vitalsCall.send(ctx, c, m, 0, true); err == nil {
 					list[i] = v
 				}
 			})

@@ -11,7 +11,7 @@ import (
 )
 
 // This file defines the messages between nodes. A request is wrapped in a callRequest and its response in a
-// callResponse. The payload is a type from this file or from internal/wire, whose package comment states the
+// callResponse. The payload is a type from this file, forward.go or internal/wire, whose package comment states the
 // rules for all of them.
 
 // callRequest is a request between nodes.
@@ -26,61 +26,6 @@ type callResponse[A any] struct {
 	Error  *reason.Error `json:"error,omitempty"`
 	Answer A             `json:"answer"`
 }
-
-// Requests to a leader. Their handlers execute them locally and never forward them.
-type (
-	enlist struct {
-		ID   string    `json:"id"`
-		Step wire.Step `json:"step"`
-	}
-	commit struct {
-		ID   string        `json:"id"`
-		Wait wire.WaitMode `json:"wait"`
-	}
-	resolve struct {
-		ID string `json:"ID"`
-		wire.Resolution
-	}
-	settle struct {
-		ID         string          `json:"id"`
-		Branch     string          `json:"branch"`
-		Settlement wire.Settlement `json:"settlement"`
-	}
-	retryBranch struct {
-		ID     string `json:"id"`
-		Branch string `json:"branch"`
-	}
-	heldAt struct {
-		Shard uint32 `json:"shard"`
-		ID    string `json:"id"`
-	}
-	wake struct {
-		Shard   uint32 `json:"shard"`
-		Service string `json:"service"`
-		Idle    bool   `json:"idle"`
-	}
-	listing struct {
-		Shard uint32         `json:"shard"`
-		Query wire.ListQuery `json:"query"`
-	}
-	lockListing struct {
-		Shard uint32         `json:"shard"`
-		Query wire.LockQuery `json:"query"`
-	}
-	auditListing struct {
-		Shard uint32          `json:"shard"`
-		Query wire.AuditQuery `json:"query"`
-	}
-	transferred struct {
-		Shard  uint32 `json:"shard"`
-		Detail string `json:"detail"`
-	}
-	openAt struct {
-		Shard    uint32   `json:"shard"`
-		Services []string `json:"services"`
-		Health   bool     `json:"health"`
-	}
-)
 
 // memberFlags changes a member's draining and leaving flags. A nil field leaves its flag unchanged.
 type memberFlags struct {

@@ -1,14 +1,12 @@
 package cluster
 
 import (
-	"context"
 	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
@@ -17,15 +15,14 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// executed adds what goes to and fro for a call that is served by do.
-func executed[Q, A any](messages map[string]any, call string, do func(context.Context, *driver.Node, Q) (A, error)) {
-	messages[call+".request"] = wiretest.Fill[callRequest[Q]]()
-	messages[call+".answer"] = wiretest.Fill[callResponse[A]]()
+// addMessages adds the request and the response of a call.
+func (k *leaderCall[Q, A]) addMessages(messages map[string]any) {
+	messages[k.name+".request"] = wiretest.Fill[callRequest[Q]]()
+	messages[k.name+".answer"] = wiretest.Fill[callResponse[A]]()
 }
 
 // wireMessages are all messages between nodes, by call.
 func wireMessages() map[string]any {
-	c := &Cluster{}
 	m := map[string]any{
 		"status.request": wiretest.Fill[status](), "status.answer": wiretest.Fill[status](),
 		"relay.request": wiretest.Fill[relayed](), // its answer is that of the call within
@@ -36,40 +33,9 @@ func wireMessages() map[string]any {
 		// What a node keeps of it for its next start.
 		"file.announced": wiretest.Fill[announcement](), "file.members": wiretest.Fill[[]*txn.Member](), "file.notes": wiretest.Fill[notes](),
 	}
-	executed(m, "submit", doSubmit)
-	executed(m, "transaction", doTransaction)
-	executed(m, "rollback", doRollback)
-	executed(m, "resolve", doResolve)
-	executed(m, "settle", doSettle)
-	executed(m, "retry-branch", doRetryBranch)
-	executed(m, "release", doRelease)
-	executed(m, "held", doHeld)
-	executed(m, "wake", doWake)
-	executed(m, "vitals", c.doVitals)
-	executed(m, "begin", doBegin)
-	executed(m, "enlist", doEnlist)
-	executed(m, "commit", doCommit)
-	executed(m, "heartbeat", doHeartbeat)
-	executed(m, "put-service", doPutService)
-	executed(m, "delete-service", doDeleteService)
-	executed(m, "registrations", doRegistrations)
-	executed(m, "services", doServices)
-	executed(m, "transactions", doTransactions)
-	executed(m, "locks", doLocks)
-	executed(m, "deadlocks", doDeadlocks)
-	executed(m, "open", doOpen)
-	executed(m, "audit", doAudit)
-	executed(m, "transferred", doTransferred)
-	executed(m, "backup", c.doBackup)
-	executed(m, "put-member", c.doPutMember)
-	executed(m, "treat-member", c.doSetMemberFlags)
-	executed(m, "drop-member", c.doDropMember)
-	executed(m, "change", c.doChange)
-	executed(m, "place", c.doPlace)
-	executed(m, "set-replicas", c.doSetReplicas)
-	executed(m, "admit", c.doAdmit)
-	executed(m, "end-orphan", doEndOrphan)
-	executed(m, "sweep", doSweep)
+	for _, k := range leaderCalls {
+		k.(interface{ addMessages(map[string]any) }).addMessages(m)
+	}
 
 	// Who asks without Health is answered with numbers.
 	m["open.health.answer"] = m["open.answer"]
@@ -126,5 +92,31 @@ func TestBatchIsAList(t *testing.T) {
 	want, err := json.Marshal([]*shard.Message{&one, &two})
 	if err != nil || n != 2 || string(body) != string(want) {
 		t.Errorf("%d messages: %s\nnot %s (%v)", n, body, want, err)
+	}
+}
+
+// A request is sent under the newest name that it needs, which every version that understands it serves.
+func TestCallNames(t *testing.T) {
+	shop := wire.Caller{Name: "shop"}
+	submit := func(op wire.Operation, caller wire.Caller) string {
+		return submitCall.nameFor(&callRequest[wire.Submission]{Request: wire.Submission{Operations: []wire.Operation{op}}, Caller: caller})
+	}
+	put := func(actions ...wire.Action) string {
+		return putServiceCall.nameFor(&callRequest[wire.ServiceSpec]{Request: wire.ServiceSpec{Actions: actions}, Caller: shop})
+	}
+	for want, got := range map[string]string{
+		"submit":              submit(wire.Operation{}, wire.Caller{}),
+		"submit-actions":      submit(wire.Operation{Action: "a"}, wire.Caller{}),
+		"submit-as":           submit(wire.Operation{Action: "a"}, shop),
+		"submit-level9":       submit(wire.Operation{Action: "a", Order: "k"}, shop),
+		"begin-as":            beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{Check: &wire.Check{}}, Caller: shop}),
+		"put-service":         put(),
+		"put-service-actions": put(wire.Action{}),
+		"put-service-level8":  put(wire.Action{AnyBody: true}),
+		"put-service-level9":  put(wire.Action{AnyBody: true, ValidateURL: "http://h/v"}),
+	} {
+		if got != want {
+			t.Errorf("sent as %s, not %s", got, want)
+		}
 	}
 }
