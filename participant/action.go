@@ -83,13 +83,16 @@ var errNothingPrepared = errors.New("the service has only actions, but a branch 
 // transaction are, and older versions without actions would delete all rows by the earlier watermark.
 func (p *Participant) newActionRunner() *Participant {
 	a := &Participant{
-		cfg: p.cfg, log: p.log, identity: p.identity, bind: p.bind,
+		cfg: p.cfg, log: p.log, identity: p.identity, bind: p.bind, mysql: p.mysql,
 		runsActions: true, table: actionTable, scopeBase: p.scopeBase + actionScopeOffset,
 		writer: p.writer, waiting: p.waiting,
 		working: p.working, bookkeeping: p.bookkeeping, background: p.background,
 	}
 	if a.cfg.Dialect.prepared { // actions never use prepared transactions
 		a.cfg.Dialect = PostgreSQL()
+		if p.mysql != nil {
+			a.cfg.Dialect = MySQL()
+		}
 	}
 	a.working.maxAttempts = maxAttempts
 	a.cfg.Handler, a.cfg.Preparer = nil, nil

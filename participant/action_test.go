@@ -21,6 +21,7 @@ type hotel struct {
 	config func(*participant.Config)
 	create string // the table of bookings
 	arg    string // in a statement
+	mysql  bool   // there is no RETURNING
 }
 
 // TestActions runs on SQLite what TestPostgreSQL runs there.
@@ -78,6 +79,14 @@ func (h *hotel) rooms() map[string]participant.Action {
 				var guest string
 				if err := json.Unmarshal(payload, &guest); err != nil {
 					return nil, participant.No("not a guest")
+				}
+				if h.mysql {
+					result, err := tx.ExecContext(ctx, `INSERT INTO booking (guest) VALUES (?)`, guest)
+					if err != nil {
+						return nil, err
+					}
+					room, err := result.LastInsertId()
+					return fmt.Appendf(nil, `{"room":%d}`, room), err
 				}
 				var room int
 				err := tx.QueryRowContext(ctx, `INSERT INTO booking (guest) VALUES (`+h.arg+`) RETURNING room`, guest).Scan(&room)

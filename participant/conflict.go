@@ -41,6 +41,9 @@ func (p *Participant) refusalOf(c *Call, err error) *row {
 	if reason == "" {
 		return nil
 	}
+	if mysqlRetryable(err) || mysqlLockTimeout(err) {
+		return refused(c, clip(reason, maxReasonBytes), true)
+	}
 	var preparing *prepareError
 	state := sqlState(err)
 	retryable := postgresRetryable(err) || state == lockNotAvailable || state == outOfSlots && errors.As(err, &preparing)

@@ -9,14 +9,16 @@ import (
 	"time"
 )
 
-// Dialect holds what differs between databases. Create one with SQLite, PostgreSQL or
-// PostgreSQLPrepared.
+// Dialect holds what differs between databases. Create one with SQLite, PostgreSQL,
+// PostgreSQLPrepared, MySQL or MySQLPrepared.
 type Dialect struct {
 	name          string
 	schema        []string
 	singleWriter  bool // one write transaction at a time: queue in the process instead of polling for the lock
 	mayEndTxEarly bool // the database may end a local transaction in the middle of the work; see guard.go
 	prepared      bool // branches are held by the database's own prepared transactions
+	mysql         bool // local transactions need a mysqlServer
+	inbox         inboxQueries
 
 	queries       func(timeouts) queries
 	options       func(level sql.IsolationLevel) *sql.TxOptions
@@ -27,7 +29,7 @@ type Dialect struct {
 	probe         string                                       // run last before a commit; fails if that would roll back; optional
 	standby       string                                       // queries whether the server is a standby; optional
 	replicated    string                                       // waits until committed work is durable on the standbys; optional
-	check         func(ctx context.Context, db *sql.DB) error  // rejects a configuration that could lose votes
+	check         func(ctx context.Context, db *sql.DB) error  // rejects a configuration that could lose votes; optional
 	advise        func(ctx context.Context, db *sql.DB) string // warns of a setting that works but is harmful; optional
 	checkTables   func(ctx context.Context, db *sql.DB) error  // rejects a database because of its contents; optional
 
@@ -72,6 +74,7 @@ func SQLite() Dialect {
 		lockTimeout:   func(error) bool { return false },
 		refusalReason: sqliteRefusalReason,
 		txOpen:        sqliteTxOpen,
+		inbox:         sqliteInbox,
 		check:         checkSQLite,
 		schema: []string{
 			`CREATE TABLE IF NOT EXISTS assent_outcome (

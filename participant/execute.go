@@ -88,8 +88,8 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 	switch {
 	case err == nil:
 		return x, nil
-	case p.native != nil && errors.Is(err, errBranchBusy): // perhaps because it is prepared
-		if gid, look := p.native.find(ctx, c); look == nil && gid != "" {
+	case p.prepared != nil && errors.Is(err, errBranchBusy): // perhaps because it is prepared
+		if prepared, err := p.prepared.isPrepared(ctx, c); err == nil && prepared {
 			return *refusedExecution(ReasonBranchEnded, "the branch is prepared"), nil
 		}
 	}
@@ -330,5 +330,8 @@ func (p *Participant) endedExecution(ctx context.Context, c *Call) (*Execution, 
 		}
 		return true, nil
 	})
+	if p.xa != nil && mysqlLockTimeout(err) { // unlike PostgreSQL, InnoDB waits for a row that is not committed
+		err = errBranchBusy
+	}
 	return x, err
 }

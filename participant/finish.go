@@ -41,8 +41,8 @@ func (p *Participant) finish(ctx context.Context, c *Call) (Outcome, error) {
 			p.open.end(b)
 		}
 	}
-	if p.native != nil {
-		return p.native.finish(ctx, c)
+	if p.prepared != nil {
+		return p.prepared.finish(ctx, c)
 	}
 	state, outcome, work := stateCommitted, OutcomeCommitted, p.cfg.Handler.Commit
 	if c.Phase == PhaseRollback {
@@ -76,6 +76,13 @@ func (p *Participant) finish(ctx context.Context, c *Call) (Outcome, error) {
 // leavePrepared moves a prepared row to state. The statement is a write, so it takes the lock whether
 // or not it finds a row.
 func (p *Participant) leavePrepared(ctx context.Context, tx *sql.Tx, c *Call, state string) (operations []json.RawMessage, found bool, err error) {
+	if p.queries.finish == "" {
+		r, err := p.readRow(ctx, tx, p.queries.lock, c)
+		if err != nil || r == nil || r.state != statePrepared {
+			return nil, false, err
+		}
+		return r.operations, true, p.admit(ctx, tx, c, r, state)
+	}
 	var encoded []byte
 	var alone bool
 	err = tx.QueryRowContext(ctx, p.queries.finish, state, int64(c.Term), c.Token, c.Token, time.Now().UnixMilli(),
@@ -138,11 +145,11 @@ func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
 	if err := p.checkIdentity(c); err != nil {
 		return "", err
 	}
-	if p.native != nil {
-		switch gid, err := p.native.find(ctx, c); {
+	if p.prepared != nil {
+		switch prepared, err := p.prepared.isPrepared(ctx, c); {
 		case err != nil:
 			return "", err
-		case gid != "":
+		case prepared:
 			return OutcomePrepared, nil
 		}
 	}
@@ -173,8 +180,8 @@ func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
 
 // InDoubt lists prepared branches. See Resource.
 func (p *Participant) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]InDoubt, error) {
-	if p.native != nil {
-		return p.native.inDoubt(ctx, transaction, branch, limit)
+	if p.prepared != nil {
+		return p.prepared.inDoubt(ctx, transaction, branch, limit)
 	}
 	var list []InDoubt
 	err := p.onPrimary(ctx, func(conn *sql.Conn) error {

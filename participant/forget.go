@@ -37,7 +37,12 @@ func (p *Participant) isForgotten(ctx context.Context, tx *sql.Tx, c *Call) (boo
 		query, args = p.queries.readForgottenAction, []any{p.scopeBase, int64(randA(c.Transaction))}
 	}
 	var forgotten sql.NullString
-	err := tx.QueryRowContext(ctx, query, args...).Scan(&forgotten)
+	var err error
+	if p.mysql != nil && (p.runsActions || p.cfg.Isolation != sql.LevelReadCommitted) { // Mark's transaction has any level
+		err = p.mysql.readLatest(ctx, &forgotten, query, args...)
+	} else {
+		err = tx.QueryRowContext(ctx, query, args...).Scan(&forgotten)
+	}
 	if err != nil {
 		return false, fmt.Errorf("read watermark: %w", err)
 	}
@@ -113,9 +118,14 @@ func (p *Participant) deleteForgotten(ctx context.Context, h home, from, below s
 		}
 		if first != "" {
 			err = step(func(ctx context.Context, tx *sql.Tx) (err error) {
-				if to, err = p.page(ctx, tx, first, below, forgetBatchRows); err == nil {
-					_, err = tx.ExecContext(ctx, p.queries.remove, p.forgettable(first, to, below, place, h.shards, old)...)
+				if to, err = p.page(ctx, tx, first, below, forgetBatchRows); err != nil {
+					return err
 				}
+				args := p.forgettable(first, to, below, place, h.shards, old)
+				if p.mysql != nil {
+					return mysqlRemove(ctx, tx, p.table, p.queries.remove, args)
+				}
+				_, err = tx.ExecContext(ctx, p.queries.remove, args...)
 				return err
 			})
 		}

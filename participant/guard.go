@@ -114,7 +114,7 @@ func (g *guard) explain(ctx context.Context, err error) error {
 
 // errTxEndedEarly means that the local transaction ended while the service was working in it.
 var errTxEndedEarly = errors.New("the local transaction ended during the service's work, along with its writes: " +
-	"caused by RAISE(ROLLBACK), ON CONFLICT ROLLBACK, an interrupted statement, a full disk, or a COMMIT or ROLLBACK issued by the service")
+	"caused by RAISE(ROLLBACK), ON CONFLICT ROLLBACK, an interrupted statement, a full disk, an ignored deadlock, or a COMMIT or ROLLBACK issued by the service")
 
 // checkTxOpen returns errTxEndedEarly unless tx is still the transaction in which the package wrote
 // state to the branch's row before calling the service.

@@ -3,8 +3,6 @@ package participant
 import (
 	"context"
 	"database/sql"
-	"errors"
-	"fmt"
 )
 
 // The key of the assent_watermark row that stores the identity. It cannot collide with a real shard.
@@ -37,13 +35,3 @@ func (p *Participant) Identity() string { return p.identity }
 
 // checkIdentity rejects a call that is intended for other data.
 func (p *Participant) checkIdentity(c *Call) error { return matchIdentity(c, p.identity) }
-
-// boundTo returns the cluster that the database is bound to, or "" if no cluster has called yet.
-func (n *native) boundTo(ctx context.Context) (string, error) {
-	var cluster string
-	err := n.p.cfg.DB.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
-	if err != nil && !errors.Is(err, sql.ErrNoRows) {
-		return "", fmt.Errorf("read which coordinator the database belongs to: %w", err)
-	}
-	return cluster, nil
-}

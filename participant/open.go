@@ -48,8 +48,9 @@ type openBranch struct {
 	home  home               // the transaction's home shard
 
 	// Owned by the holder of the turn.
-	transaction *sql.Tx // nil if the branch is not open or is suspended
-	suspended   bool    // the executed operations must be replayed
+	transaction *sql.Tx  // nil if the branch is not open or is suspended
+	suspended   bool     // the executed operations must be replayed
+	mysql       *mysqlTx // on MySQL, takes the place of conn, discardConn, release and guard
 	conn        *sql.Conn
 	ended       context.Context    //nolint:containedctx // canceled by stop
 	discardConn context.CancelFunc // discards the connection
@@ -187,14 +188,20 @@ func (o *openBranches) begin(ctx context.Context, b *openBranch, c *Call) error 
 		return err
 	}
 	b.id = rand.Text()
-	return o.beginTransaction(ctx, b)
+	return o.beginTransaction(ctx, b, c)
 }
 
 // beginTransaction begins the local transaction of a branch that is open.
-func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch) error {
+func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *Call) error {
 	ctx, cancel := b.workContext(ctx)
 	defer cancel()
 	var err error
+	if o.p.mysql != nil {
+		if b.mysql, err = o.p.beginMySQL(ctx, o.p.opened, c); err == nil {
+			b.transaction = b.mysql.tx
+		}
+		return err
+	}
 	if b.release, err = o.p.takeWriter(ctx); err != nil {
 		return err
 	}
@@ -218,6 +225,9 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch) erro
 
 // commit commits the local transaction. It may have committed even if an error is returned.
 func (b *openBranch) commit(ctx context.Context) error {
+	if b.mysql != nil {
+		return b.mysql.commit(ctx)
+	}
 	defer context.AfterFunc(ctx, b.discardConn)()
 	if err := ctx.Err(); err != nil {
 		return err
@@ -278,7 +288,10 @@ func (o *openBranches) end(b *openBranch) {
 
 // endTransaction rolls back the local transaction and releases its resources.
 func (o *openBranches) endTransaction(b *openBranch) {
-	if b.transaction != nil {
+	if b.mysql != nil {
+		b.mysql.end(b.ended, nil)
+		b.mysql = nil
+	} else if b.transaction != nil {
 		late := time.AfterFunc(o.p.cfg.Limits.CallTimeout, b.discardConn)
 		_ = b.transaction.Rollback() // fails only if the connection is lost or the transaction has ended
 		late.Stop()

@@ -2,6 +2,7 @@ package participant
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -64,15 +65,15 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v V
 	r := p.preparedRow(&whole)
 	r.applyVote(&v)
 	r.token, r.term = max(b.token, r.token), max(b.term, r.term)
-	if p.native != nil {
-		commit, err := p.native.conclude(work, b.transaction, &whole, b.localID, &r, true)
+	if p.prepared != nil {
+		commit, err := p.prepared.conclude(work, b.transaction, &whole, b.localID, &r, true)
 		if err != nil {
 			return Vote{}, nil, err
 		}
 		if !commit {
 			return v, nil, nil
 		}
-	} else if err := p.settle(work, b, &r); err != nil {
+	} else if err := p.settle(work, b, c, &r); err != nil {
 		return Vote{}, nil, err
 	}
 	if err := b.commit(work); err != nil {
@@ -82,7 +83,25 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v V
 }
 
 // settle updates the branch's initial row to its prepared state r.
-func (p *Participant) settle(ctx context.Context, b *openBranch, r *row) error {
+func (p *Participant) settle(ctx context.Context, b *openBranch, c *Call, r *row) error {
+	if p.mysql != nil { // after a deadlock, the row may be another call's
+		if err := p.checkTxOpen(ctx, b.transaction, c, stateRefused); err != nil {
+			return err
+		}
+	}
+	if err := p.settleRow(ctx, b.transaction, b.key, r); err != nil {
+		return err
+	}
+	if probe := p.cfg.Dialect.probe; probe != "" { // detects a commit that would turn into a rollback
+		if _, err := b.transaction.ExecContext(ctx, probe); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settleRow overwrites the row that tx has inserted with r.
+func (p *Participant) settleRow(ctx context.Context, tx *sql.Tx, key branchKey, r *row) error {
 	operations, err := encodeList(r.operations)
 	if err != nil {
 		return err
@@ -92,8 +111,8 @@ func (p *Participant) settle(ctx context.Context, b *openBranch, r *row) error {
 		return err
 	}
 	list := p.cfg.Dialect.list
-	done, err := b.transaction.ExecContext(ctx, p.queries.settle, r.state, r.digest, r.opCount, r.onePhase, r.token, int64(r.term),
-		list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli(), b.key.transaction, b.key.branch)
+	done, err := tx.ExecContext(ctx, p.queries.settle, r.state, r.digest, r.opCount, r.onePhase, r.token, int64(r.term),
+		list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli(), key.transaction, key.branch)
 	if err != nil {
 		return fmt.Errorf("record the vote: %w", err)
 	}
@@ -102,11 +121,6 @@ func (p *Participant) settle(ctx context.Context, b *openBranch, r *row) error {
 		return err
 	case n != 1:
 		return errors.New("the outcome row of the open transaction is gone: it was ended")
-	}
-	if probe := p.cfg.Dialect.probe; probe != "" { // detects a commit that would turn into a rollback
-		if _, err := b.transaction.ExecContext(ctx, probe); err != nil {
-			return err
-		}
 	}
 	return nil
 }

@@ -48,13 +48,13 @@ func (r *row) reasonColumn() string {
 
 // queries are a participant's statements, in its database's SQL dialect.
 type queries struct {
-	insert, read, lock, finish, touch, vote, settle, inDoubt,
+	insert, read, lock, finish, touch, vote, settle, inDoubt, insertCluster,
 	readForgotten, readForgottenAction, insertForgotten, raiseForgotten, services, page, find, remove string
 }
 
 func (q *queries) all() []*string {
 	return []*string{
-		&q.insert, &q.read, &q.lock, &q.finish, &q.touch, &q.vote, &q.settle, &q.inDoubt,
+		&q.insert, &q.read, &q.lock, &q.finish, &q.touch, &q.vote, &q.settle, &q.inDoubt, &q.insertCluster,
 		&q.readForgotten, &q.readForgottenAction, &q.insertForgotten, &q.raiseForgotten, &q.services, &q.page, &q.find, &q.remove,
 	}
 }
@@ -77,6 +77,7 @@ func plainQueries() queries {
 		inDoubt: `SELECT txn, branch, updated_ms, coalesce(reason, '') FROM assent_outcome
 			WHERE state = 'prepared' AND (txn > ? OR (txn = ? AND branch > ?)) AND (home < ` + legacyScopeEnd + ` OR home BETWEEN ? AND ?)
 			ORDER BY txn, branch LIMIT ?`,
+		insertCluster:       `INSERT INTO assent_cluster (cluster) VALUES (?) ON CONFLICT DO NOTHING`,
 		readForgotten:       `SELECT max(forgotten) FROM assent_watermark WHERE shards = ? AND shard IN (?, ?)`,
 		readForgottenAction: `SELECT max(w.forgotten) FROM assent_watermark w WHERE ` + ofAction,
 		insertForgotten:     `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON CONFLICT DO NOTHING`,
@@ -131,14 +132,21 @@ func (p *Participant) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r row)
 		return "", false, err
 	}
 	list := p.cfg.Dialect.list
-	var alone bool
-	err = tx.QueryRowContext(ctx, p.queries.insert, c.Transaction, c.Branch, r.state, r.digest, r.opCount, r.onePhase,
-		r.token, int64(r.term), p.scope(c), list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli()).Scan(&mark, &alone)
-	p.noStandby.Store(alone) // false for a repeated call
+	args := []any{
+		c.Transaction, c.Branch, r.state, r.digest, r.opCount, r.onePhase,
+		r.token, int64(r.term), p.scope(c), list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli(),
+	}
+	if p.mysql != nil {
+		_, err = tx.ExecContext(ctx, p.queries.insert, args...)
+	} else {
+		var noStandby bool
+		err = tx.QueryRowContext(ctx, p.queries.insert, args...).Scan(&mark, &noStandby)
+		p.noStandby.Store(noStandby) // false for a repeated call
+	}
 	switch {
 	case err == nil:
 		return mark, true, nil
-	case errors.Is(err, sql.ErrNoRows):
+	case errors.Is(err, sql.ErrNoRows), isMySQLError(err, mysqlDuplicateKey):
 		return "", false, nil
 	case p.cfg.Dialect.lockTimeout(err):
 		return "", false, fmt.Errorf("%w: %w", errBranchBusy, err)

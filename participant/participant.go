@@ -20,8 +20,8 @@ type Config struct {
 	Service  string  // the name it is registered under
 	DB       *sql.DB // holds the service's data and the outcome rows; the caller closes it after Close
 	Dialect  Dialect
-	Handler  Handler  // with SQLite and PostgreSQL
-	Preparer Preparer // with PostgreSQLPrepared
+	Handler  Handler  // with SQLite, PostgreSQL and MySQL
+	Preparer Preparer // with PostgreSQLPrepared and MySQLPrepared
 
 	// Actions are the service's actions, by name. A service that has actions needs neither a Handler
 	// nor a Preparer.
@@ -33,18 +33,18 @@ type Config struct {
 	CallerNames []string
 
 	// Isolation is the isolation level of the local transactions that run the service's work. The
-	// default is serializable, which is SQLite's only level. PostgreSQL also allows
+	// default is serializable, which is SQLite's only level. The others also allow
 	// sql.LevelReadCommitted and sql.LevelRepeatableRead. The package's guarantees hold at every level.
 	//
-	// On PostgreSQL, a branch that executes operations before prepare (see Executor) always runs at
+	// Except on SQLite, a branch that executes operations before prepare (see Executor) always runs at
 	// read committed. Its keys are locked step by step, so a snapshot taken before a lock was granted
 	// would show stale data.
 	Isolation sql.IsolationLevel
-	// LockTimeout bounds each lock wait in a local transaction on PostgreSQL. Keep it below the
+	// LockTimeout bounds each lock wait in a local transaction, in whole seconds on MySQL. Keep it below the
 	// service's prepare timeout. The default is 2s. SQLite uses the driver's busy timeout instead.
 	LockTimeout time.Duration
-	// StatementTimeout bounds each statement of the work on PostgreSQL. The default is the session's
-	// setting.
+	// StatementTimeout bounds each statement of the work on PostgreSQL and MariaDB, and each SELECT on
+	// MySQL. The default is the session's setting.
 	StatementTimeout time.Duration
 
 	// MaxOpenBranches bounds the branches that keep a local transaction open between calls (see
@@ -73,10 +73,13 @@ type Participant struct {
 	executor  Executor // nil if the service executes nothing before prepare
 	jobs      jobTracker
 	open      openBranches
-	native    *native       // nil unless the dialect is PostgreSQLPrepared
-	scripts   scripts       // set only with native
-	writer    chan struct{} // semaphore for this process's single write transaction; nil if not needed
-	waiting   *atomic.Int64 // number of calls waiting for writer
+	prepared  preparedBranches // native or xa; nil with a Handler
+	native    *native          // nil unless the dialect is PostgreSQLPrepared
+	xa        *xaBranches      // nil unless the dialect is MySQLPrepared
+	mysql     *mysqlServer     // nil unless the database is MySQL or MariaDB
+	scripts   scripts          // set only with native
+	writer    chan struct{}    // semaphore for this process's single write transaction; nil if not needed
+	waiting   *atomic.Int64    // number of calls waiting for writer
 	forget    forgetter
 	noStandby atomic.Bool // noStandbyCondition, as of the last local transaction
 
@@ -107,7 +110,13 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
-	if err := cfg.Dialect.check(ctx, cfg.DB); err != nil {
+	var mysql *mysqlServer
+	if !cfg.Dialect.mysql {
+		err = cfg.Dialect.check(ctx, cfg.DB)
+	} else if mysql, err = newMySQLServer(ctx, &cfg); err == nil {
+		err = mysql.check()
+	}
+	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	if cfg.Dialect.advise != nil {
@@ -122,7 +131,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		bookkeeping: txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts},
 		background:  txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts, background: true},
 	}
-	p.waiting, p.table = new(atomic.Int64), outcomeTable
+	p.waiting, p.table, p.mysql = new(atomic.Int64), outcomeTable, mysql
 	if cfg.Handler != nil {
 		p.preparer = cfg.Handler
 	}
@@ -133,20 +142,11 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if cfg.Dialect.singleWriter {
 		p.writer = make(chan struct{}, 1)
 	}
-	schemaPolicy, schema := p.bookkeeping, cfg.Dialect.schema
-	schemaPolicy.maxAttempts = maxSchemaAttempts
+	schema := cfg.Dialect.schema
 	if len(cfg.Actions) > 0 { // only if needed, because the role may lack the right to create tables
 		schema = append(slices.Clip(schema), cfg.Dialect.actionSchema()...)
 	}
-	err = p.transact(ctx, schemaPolicy, func(tx *sql.Tx) (bool, error) {
-		for _, statement := range schema {
-			if _, err := tx.ExecContext(ctx, statement); err != nil {
-				return false, err
-			}
-		}
-		return true, nil
-	})
-	if err != nil {
+	if err := p.createTables(ctx, schema); err != nil {
 		return nil, fmt.Errorf("participant: create tables: %w", err)
 	}
 	if err := p.loadIdentity(ctx); err != nil {
@@ -162,10 +162,16 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	}
 	if cfg.Dialect.prepared {
 		p.working.maxAttempts = maxPrepareAttempts
+	}
+	if cfg.Dialect.mysql {
+		if err := p.startMySQL(ctx); err != nil { // last, because only Close releases its connection
+			return nil, fmt.Errorf("participant: %w", err)
+		}
+	} else if cfg.Dialect.prepared {
 		if p.native, err = newNative(ctx, p); err != nil {
 			return nil, fmt.Errorf("participant: %w", err)
 		}
-		p.scripts, p.bind = p.makeScripts(), p.native.bind
+		p.prepared, p.scripts, p.bind = p.native, p.makeScripts(), p.native.bind
 	}
 	if len(cfg.Actions) > 0 {
 		p.actions = p.newActionRunner()
@@ -173,6 +179,23 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	}
 	p.forget.start(p)
 	return p, nil
+}
+
+// createTables runs the statements of a schema.
+func (p *Participant) createTables(ctx context.Context, schema []string) error {
+	if p.mysql != nil {
+		return createMySQLTables(ctx, p.cfg.DB, schema)
+	}
+	policy := p.bookkeeping
+	policy.maxAttempts = maxSchemaAttempts
+	return p.transact(ctx, policy, func(tx *sql.Tx) (bool, error) {
+		for _, statement := range schema {
+			if _, err := tx.ExecContext(ctx, statement); err != nil {
+				return false, err
+			}
+		}
+		return true, nil
+	})
 }
 
 // complete checks the configuration and fills in its defaults.
@@ -192,11 +215,11 @@ func (cfg *Config) complete() error {
 	case cfg.Dialect.name == "":
 		return errors.New("Config.Dialect is not set")
 	case cfg.Dialect.prepared && cfg.Handler != nil:
-		return errors.New("Config.Handler is set, but with PostgreSQLPrepared the database commits and rolls back: set Config.Preparer, which has no Commit and Rollback")
+		return errors.New("Config.Handler is set, but with PostgreSQLPrepared and MySQLPrepared the database commits and rolls back: set Config.Preparer, which has no Commit and Rollback")
 	case cfg.Dialect.prepared && cfg.Preparer == nil:
 		return errors.New("Config.Preparer is nil")
 	case !cfg.Dialect.prepared && cfg.Preparer != nil:
-		return errors.New("Config.Preparer is set, but requires PostgreSQLPrepared: with other dialects the service commits and rolls back through Config.Handler")
+		return errors.New("Config.Preparer is set, but requires PostgreSQLPrepared or MySQLPrepared: with other dialects the service commits and rolls back through Config.Handler")
 	case !cfg.Dialect.prepared && cfg.Handler == nil:
 		return errors.New("Config.Handler is nil")
 	}
@@ -218,6 +241,9 @@ func (cfg *Config) complete() error {
 		if conns := cfg.DB.Stats().MaxOpenConnections; conns > 0 {
 			cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, max(conns/2, 1))
 		}
+	}
+	if conns := cfg.DB.Stats().MaxOpenConnections; cfg.Dialect.mysql && conns >= minMySQLConns {
+		cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, conns-2) // so that none has to be suspended
 	}
 	if cfg.OpenIdle <= 0 {
 		cfg.OpenIdle = defaultOpenIdle
@@ -242,6 +268,12 @@ func (p *Participant) Close() {
 	p.open.close()
 	p.jobs.running.Wait()
 	p.forget.close()
+	if p.xa != nil {
+		p.xa.attached.close()
+	}
+	if !p.runsActions {
+		p.mysql.close()
+	}
 }
 
 // OpenBranches returns the number of branches whose local transaction is open between calls; see
@@ -268,7 +300,8 @@ const (
 type txPolicy struct {
 	options     *sql.TxOptions
 	maxAttempts int
-	background  bool // no call waits for it, so open branches need not be suspended
+	background  bool  // no call waits for it, so open branches need not be suspended
+	branch      *Call // the branch whose work it runs and may prepare, or nil
 }
 
 // transact runs f in a local transaction, and retries in a new one after a retryable error. f reports
@@ -284,7 +317,12 @@ func (p *Participant) transact(ctx context.Context, policy txPolicy, f func(tx *
 		return err
 	}
 	defer release()
-	return p.retry(ctx, policy.maxAttempts, func() error { return p.transactOnce(ctx, policy.options, f) })
+	return p.retry(ctx, policy.maxAttempts, func() error {
+		if p.mysql != nil {
+			return p.transactMySQL(ctx, policy, f)
+		}
+		return p.transactOnce(ctx, policy.options, f)
+	})
 }
 
 // takeWriter acquires p.writer, if the database has a single writer.

@@ -36,7 +36,7 @@ func PostgreSQL() Dialect {
 		schema:        []string{postgresSchema},
 		queries:       func(b timeouts) queries { return postgresQueries(b.lock, b, "") },
 		options:       func(level sql.IsolationLevel) *sql.TxOptions { return &sql.TxOptions{Isolation: level} },
-		list:          postgresList,
+		list:          bytesOrNull,
 		retryable:     postgresRetryable,
 		lockTimeout:   func(err error) bool { return sqlState(err) == lockNotAvailable },
 		refusalReason: postgresRefusalReason,
@@ -46,6 +46,7 @@ func PostgreSQL() Dialect {
 		replicated:    postgresReplicated,
 		check:         checkPostgres,
 		advise:        adviseOnEncoding,
+		inbox:         postgresInbox,
 		checkTables:   checkNothingPrepared,
 	}
 }
@@ -110,8 +111,8 @@ func postgresRetryable(err error) bool {
 	return state == serializationFailure || state == deadlockDetected
 }
 
-// postgresList passes raw bytes, because a text column would reject some valid JSON.
-func postgresList(encoded []byte) any {
+// bytesOrNull passes raw bytes, because a text column would reject some valid JSON.
+func bytesOrNull(encoded []byte) any {
 	if encoded == nil {
 		return nil
 	}

@@ -110,7 +110,7 @@ func inlineArgs(query string, args ...any) string {
 
 // newNative resolves the outcome table's qualified name, so that it is found under any search path.
 func newNative(ctx context.Context, p *Participant) (*native, error) {
-	n := &native{p: p}
+	n := &native{boundDatabase: boundDatabase{p: p}}
 	err := p.cfg.DB.QueryRowContext(ctx, `SELECT quote_ident(s.nspname) || '.assent_outcome' FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
 		WHERE t.oid = to_regclass('assent_outcome')`).Scan(&n.outcomes)
 	if err != nil {

@@ -1,7 +1,6 @@
 package participant
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -9,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -56,7 +54,7 @@ func PostgreSQLPrepared() Dialect {
 	d.queries = func(b timeouts) queries { return postgresQueries(min(b.lock, duplicateWait), b, rememberRole) }
 	d.refusalReason = preparedRefusalReason
 	d.check = checkPrepared
-	d.checkTables = checkNothingReserved
+	d.checkTables = checkNothingReserved("PostgreSQL")
 	return d
 }
 
@@ -79,27 +77,21 @@ const (
 // A transaction leaves pg_prepared_xacts only after its row has become visible, so a reader that checks
 // pg_prepared_xacts first and the row second cannot miss both.
 type native struct {
-	p        *Participant
-	outcomes string                 // the schema-qualified name of the outcome table
-	cluster  atomic.Pointer[string] // the cluster that the database is bound to; nil if not known yet
+	boundDatabase
+	outcomes string // the schema-qualified name of the outcome table
 	held     preparedCache
 }
 
-// prepare executes the branch and prepares it, or repeats its vote.
+// prepare implements preparedBranches.
 func (n *native) prepare(ctx context.Context, c *Call) (Vote, error) {
-	if n.held.has(c) { // probably still prepared, so avoid waiting for its row
-		if v, found, err := n.repeat(ctx, c); err != nil || found {
-			return v, err
-		}
-	}
-	v, err := n.p.prepare(ctx, c)
-	if errors.Is(err, errBranchBusy) {
-		if again, found, look := n.repeat(ctx, c); look != nil || found {
-			return again, look
-		}
-		// Another call is still running or has just ended the branch. The coordinator retries.
-	}
-	return v, err
+	return prepareOrRepeat(ctx, n.p, c, n.repeat)
+}
+
+func (n *native) holds(c *Call) bool { return n.held.has(c) }
+
+func (n *native) isPrepared(ctx context.Context, c *Call) (bool, error) {
+	gid, err := n.find(ctx, c)
+	return gid != "", err
 }
 
 // repeat returns the vote of a branch that is already prepared.
@@ -212,13 +204,9 @@ func (n *native) find(ctx context.Context, c *Call) (string, error) {
 
 // inDoubt lists prepared branches; see Resource.
 func (n *native) inDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]InDoubt, error) {
-	var cluster string
-	err := n.p.cfg.DB.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
-	switch {
-	case errors.Is(err, sql.ErrNoRows):
-		return nil, nil // no cluster has called yet
-	case err != nil:
-		return nil, fmt.Errorf("list in-doubt branches: %w", err)
+	cluster, err := n.boundTo(ctx)
+	if err != nil || cluster == "" {
+		return nil, err
 	}
 	all, err := n.list(ctx, gidPrefix+cluster+":")
 	if err != nil {
@@ -226,15 +214,10 @@ func (n *native) inDoubt(ctx context.Context, transaction string, branch uint32,
 	}
 	var list []InDoubt
 	for _, held := range all {
-		if held.Transaction > transaction || held.Transaction == transaction && held.Branch > branch {
-			held.Cluster = cluster
-			list = append(list, held.InDoubt)
-		}
+		held.Cluster = cluster
+		list = append(list, held.InDoubt)
 	}
-	slices.SortFunc(list, func(a, b InDoubt) int {
-		return cmp.Or(cmp.Compare(a.Transaction, b.Transaction), cmp.Compare(a.Branch, b.Branch))
-	})
-	return list[:min(limit, len(list))], nil
+	return pageAfter(list, transaction, branch, limit), nil
 }
 
 type heldBranch struct {
@@ -271,38 +254,6 @@ func (n *native) list(ctx context.Context, prefix string) ([]heldBranch, error) 
 		return nil, fmt.Errorf("look for prepared transactions: %w", err)
 	}
 	return list, nil
-}
-
-// bind binds the database to the first cluster that calls, and rejects calls from any other.
-func (n *native) bind(ctx context.Context, c *Call) error {
-	if err := n.p.checkIdentity(c); err != nil {
-		return err
-	}
-	switch {
-	case !validID(c.Transaction): // it will be embedded in a statement
-		return fmt.Errorf("%q is not a transaction id", clip(c.Transaction, 64))
-	case !validCluster(c.Cluster):
-		return fmt.Errorf("%w: the call does not specify a cluster", ErrCluster)
-	}
-	bound := n.cluster.Load()
-	if bound == nil || c.Cluster != *bound { // the database may have been rebound
-		var cluster string
-		err := n.p.transact(ctx, n.p.bookkeeping, func(tx *sql.Tx) (bool, error) {
-			if _, err := tx.ExecContext(ctx, `INSERT INTO assent_cluster (cluster) VALUES ($1) ON CONFLICT DO NOTHING`, c.Cluster); err != nil {
-				return false, err
-			}
-			return true, tx.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
-		})
-		if err != nil {
-			return fmt.Errorf("bind the database to its cluster: %w", err)
-		}
-		bound = &cluster
-		n.cluster.Store(bound)
-	}
-	if c.Cluster != *bound {
-		return fmt.Errorf("%w: this database serves %s, but the call is from %s", ErrCluster, *bound, c.Cluster)
-	}
-	return nil
 }
 
 const (
@@ -377,18 +328,6 @@ func checkPrepared(ctx context.Context, db *sql.DB) error {
 	}
 	if err != nil {
 		return fmt.Errorf("the driver does not support multiple statements in one Exec: use github.com/jackc/pgx/v5/stdlib or github.com/lib/pq: %w", err)
-	}
-	return nil
-}
-
-// checkNothingReserved rejects a database that has branches that only a Handler can end.
-func checkNothingReserved(ctx context.Context, db *sql.DB) error {
-	var reserved bool
-	if err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE state = 'prepared')`).Scan(&reserved); err != nil {
-		return fmt.Errorf("look for reserved branches: %w", err)
-	}
-	if reserved {
-		return errors.New("branches in this database are waiting for the Commit or Rollback of a Handler: run the service with PostgreSQL() until they have ended")
 	}
 	return nil
 }

@@ -53,6 +53,7 @@ func TestPostgreSQL(t *testing.T) {
 		{"the pool is left clean by open branches", openPoolIsClean},
 		{"one cluster", oneCluster},
 		{"actions", postgresActions},
+		{"inbox", testPostgresInbox},
 		{"bound anew", boundAnew},
 		{"identities of databases", postgresIdentities},
 		{"foreign prepared transactions", foreignPrepared},

@@ -18,8 +18,8 @@ func (p *Participant) Prepare(ctx context.Context, c *Call) (Vote, error) {
 		if err := p.checkCall(ctx, c); err != nil {
 			return Vote{}, err
 		}
-		if p.native != nil {
-			return p.native.prepare(ctx, c)
+		if p.prepared != nil {
+			return p.prepared.prepare(ctx, c)
 		}
 		return p.prepare(ctx, c)
 	})
@@ -47,7 +47,7 @@ func (p *Participant) prepareLocal(ctx context.Context, c *Call) (Vote, error) {
 			return p.prepareOpen(ctx, c, b)
 		}
 		p.open.leave(b)
-		if p.native != nil && p.native.held.has(c) { // prepared by the previous holder of the turn
+		if p.prepared != nil && p.prepared.holds(c) { // prepared by the previous holder of the turn
 			return Vote{}, errBranchBusy
 		}
 	}
@@ -84,7 +84,9 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 	if wrong != "" {
 		r.state, r.reason, r.retryable = stateRefused, wrong, c.Executed > 0
 	}
-	err = p.transact(ctx, p.working, func(tx *sql.Tx) (bool, error) {
+	policy := p.working
+	policy.branch = c
+	err = p.transact(ctx, policy, func(tx *sql.Tx) (bool, error) {
 		v, ended = Vote{}, nil
 		mark, inserted, err := p.insertRow(ctx, tx, c, r)
 		if err != nil {
@@ -109,8 +111,8 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 		last := r
 		last.applyVote(&v)
 		isNew := last.state != r.state || len(v.Results) > 0
-		if p.native != nil {
-			return p.native.conclude(ctx, tx, c, mark, &last, isNew)
+		if p.prepared != nil {
+			return p.prepared.conclude(ctx, tx, c, mark, &last, isNew)
 		}
 		if err := p.checkTxOpen(ctx, tx, c, r.state); err != nil {
 			return false, err
@@ -137,10 +139,10 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 // preparedRow returns the branch's row for a yes vote.
 func (p *Participant) preparedRow(c *Call) row {
 	r := newRow(c, statePrepared)
-	if c.OnePhase || p.native != nil { // a prepared transaction's row is invisible until it commits
+	if c.OnePhase || p.prepared != nil { // a prepared transaction's row is invisible until it commits
 		r.state = stateCommitted
 	}
-	if !c.OnePhase && p.native != nil || p.runsActions {
+	if !c.OnePhase && p.prepared != nil || p.runsActions {
 		r.operations = nil // never passed to a handler again
 	}
 	return r

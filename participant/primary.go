@@ -44,8 +44,10 @@ func (p *Participant) onOneServer(ctx context.Context, f func(*sql.Conn) error) 
 	}
 	defer conn.Close()
 	err = f(conn)
-	if sqlState(err) == readOnlyTransaction {
-		_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // Raw just returns that error
+	if errors.Is(err, errMySQLReadOnly) {
+		discard(conn)
+	} else if sqlState(err) == readOnlyTransaction {
+		discard(conn)
 		if !errors.Is(err, errStandby) {
 			err = fmt.Errorf("%w: %w", errStandby, err)
 		}
@@ -71,9 +73,17 @@ func (p *Participant) onPrimary(ctx context.Context, f func(*sql.Conn) error) er
 		if err := conn.QueryRowContext(ctx, p.cfg.Dialect.standby).Scan(&standby); err != nil {
 			return fmt.Errorf("check whether the server is a standby: %w", err)
 		}
-		if standby {
+		switch {
+		case standby && p.mysql != nil:
+			return errMySQLReadOnly
+		case standby:
 			return errStandby
 		}
 		return f(conn)
 	})
+}
+
+// discard closes conn instead of returning it to the pool. No transaction of database/sql may be open on it.
+func discard(conn *sql.Conn) {
+	_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // Raw just returns that error
 }

@@ -27,6 +27,9 @@ func (c *Call) Redact(err error) string {
 	if raised(err) || slices.ContainsFunc(quotesData, func(class string) bool { return strings.HasPrefix(state, class) }) {
 		text = strings.ReplaceAll(text, serverMessage(err), hidden+" (SQLSTATE "+state+")")
 	}
+	if e := asMySQLError(err); e.quotesData() {
+		text = strings.ReplaceAll(text, e.text, hidden+" (error "+strconv.Itoa(e.number)+", SQLSTATE "+e.state+")")
+	}
 	if c == nil {
 		return text
 	}

@@ -92,8 +92,8 @@ func (p *Participant) Registration(baseURL string) Registration {
 	if p.preparer == (onlyActions{}) {
 		r.HTTP, r.Capabilities = Endpoints{}, nil
 	}
-	if p.native != nil {
-		r.bound = p.native.boundTo
+	if p.prepared != nil {
+		r.bound = p.prepared.boundTo
 	}
 	return r
 }

@@ -49,10 +49,7 @@ func (p *Participant) Script(c *Call) (Script, bool) {
 		return Script{}, false
 	}
 	p.forget.observe(c)
-	p.forget.mu.Lock()
-	below := c.Transaction < p.forget.seen[home{c.Shard, c.Shards}]
-	p.forget.mu.Unlock()
-	if below {
+	if p.forget.covers(c) {
 		return Script{}, false
 	}
 	number := func(n int64) []byte { return strconv.AppendInt(nil, n, 10) }
@@ -68,12 +65,6 @@ func (p *Participant) Script(c *Call) (Script, bool) {
 	}
 	script.Settle = Statement{p.scripts.settle, script.guard}
 	return script, true
-}
-
-// serves reports whether the call is known to come from the cluster that this database is bound to.
-func (n *native) serves(c *Call) bool {
-	bound := n.cluster.Load()
-	return bound != nil && c.Cluster == *bound && validID(c.Transaction)
 }
 
 // Prepared records that a Script has prepared the branch.

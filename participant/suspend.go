@@ -116,7 +116,7 @@ func (p *Participant) resume(ctx context.Context, c *Call, b *openBranch) error 
 }
 
 func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error {
-	if err := p.open.beginTransaction(ctx, b); err != nil {
+	if err := p.open.beginTransaction(ctx, b, c); err != nil {
 		return err
 	}
 	work, cancel := b.workContext(ctx)

@@ -1,0 +1,171 @@
+package participant
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+)
+
+// MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
+// reserves, confirms and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN
+// that names a database, and InnoDB tables: a write to any other table survives a rollback.
+//
+// New rejects a server that could lose votes: one that is read-only, is a Galera node, or does not sync
+// its logs at every commit. Replication is asynchronous or falls back to that, so a failover can lose
+// votes and commits. The package logs an error when it finds the data on another server than before.
+//
+// Local transactions run at Config.Isolation, and are retried after a deadlock. A lock wait longer than
+// Config.LockTimeout, rounded up to whole seconds, is not a vote: the call gets a 503 and is retried.
+// On MySQL, Config.StatementTimeout applies only to SELECT. Bound other statements with their context:
+// when that ends, the package kills the session on the server, where the statement would otherwise
+// continue.
+//
+// The participant keeps one connection of Config.DB until Close, and the pool must allow at least four.
+// It restores the session variables that it changes. The service must not change them, release the
+// session's user-level locks, or run statements that commit implicitly, such as DDL and LOCK TABLES.
+func MySQL() Dialect {
+	return Dialect{
+		name:          "MySQL",
+		mysql:         true,
+		mayEndTxEarly: true, // a deadlock rolls back the whole transaction
+		schema:        mysqlSchema,
+		queries:       func(timeouts) queries { return mysqlQueries() },
+		options:       func(level sql.IsolationLevel) *sql.TxOptions { return &sql.TxOptions{Isolation: level} },
+		list:          bytesOrNull,
+		retryable:     mysqlRetryable,
+		lockTimeout:   mysqlLockTimeout,
+		refusalReason: func(error) string { return "" }, // there are no deferred constraints
+		txOpen:        mysqlTxOpen,
+		standby:       `SELECT ` + mysqlReadOnly,
+		advise:        adviseOnEngines,
+		inbox:         mysqlInbox,
+	}
+}
+
+// mysqlReadOnly is an SQL condition. The variable is a number or a word, depending on the version.
+const mysqlReadOnly = `CONCAT(@@global.read_only) NOT IN ('0', 'OFF')`
+
+// mysqlSchema stores text in binary columns, so that it is compared bytewise and no character set
+// applies. session and connection_id identify the local transaction that last wrote the row; see
+// mysqlTx.
+var mysqlSchema = []string{
+	`CREATE TABLE IF NOT EXISTS assent_outcome (
+		txn           VARBINARY(36)  NOT NULL,
+		branch        BIGINT         NOT NULL,
+		state         VARBINARY(32)  NOT NULL,
+		digest        VARBINARY(128) NOT NULL,
+		op_count      BIGINT         NOT NULL,
+		one_phase     BOOLEAN        NOT NULL,
+		token         VARBINARY(512) NOT NULL,
+		term          BIGINT         NOT NULL,
+		home          BIGINT         NOT NULL,
+		operations    LONGBLOB,
+		results       LONGBLOB,
+		reason        BLOB,
+		updated_ms    BIGINT         NOT NULL,
+		session       VARBINARY(64),
+		connection_id BIGINT UNSIGNED,
+		PRIMARY KEY (txn, branch),
+		KEY by_state (state)
+	) ENGINE = InnoDB`,
+	`CREATE TABLE IF NOT EXISTS assent_watermark (
+		shards    BIGINT         NOT NULL,
+		shard     BIGINT         NOT NULL,
+		forgotten VARBINARY(512) NOT NULL,
+		PRIMARY KEY (shards, shard)
+	) ENGINE = InnoDB`,
+	`CREATE TABLE IF NOT EXISTS assent_cluster (
+		one     BOOLEAN       NOT NULL DEFAULT TRUE PRIMARY KEY CHECK (one = TRUE),
+		cluster VARBINARY(32) NOT NULL
+	) ENGINE = InnoDB`,
+}
+
+func mysqlQueries() queries {
+	q := plainQueries()
+	// A duplicate is an error, which undoes only this statement. INSERT IGNORE would hide other errors,
+	// and the row count of ON DUPLICATE KEY UPDATE depends on the DSN.
+	q.insert = `INSERT INTO assent_outcome
+		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms, session, connection_id)
+		VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, @assent_session, CONNECTION_ID())`
+	q.lock = readQuery + ` FOR UPDATE`
+	q.finish = "" // there is no UPDATE … RETURNING
+	q.touch = strings.Replace(q.touch, "SET ", "SET session = @assent_session, ", 1)
+	q.insertForgotten = `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE shard = shard`
+	q.insertCluster = `INSERT INTO assent_cluster (cluster) VALUES (?) ON DUPLICATE KEY UPDATE one = one`
+	// Scopes have 60 bits, which floating-point arithmetic on untyped parameters would round.
+	q.readForgottenAction = `SELECT max(forgotten) FROM assent_watermark
+		WHERE shards > 0 AND shard = CAST(? AS SIGNED) + CAST(? AS SIGNED) % nullif(shards, 0)`
+	q.remove = `SELECT txn, branch FROM assent_outcome WHERE ` + forgotten // see mysqlRemove
+	return q
+}
+
+// mysqlTxOpen checks that this transaction's write to the row has not been rolled back. The state alone
+// would not prove it, because a duplicate call may have written the same state since.
+func mysqlTxOpen(ctx context.Context, tx *sql.Tx, table string, c *Call, _ string) (open bool, err error) {
+	err = tx.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM `+table+` WHERE txn = ? AND branch = ? AND session = CAST(@assent_session AS BINARY))`,
+		c.Transaction, c.Branch).Scan(&open)
+	return open, err
+}
+
+// mysqlRemove deletes the rows whose keys the query returns. A DELETE over a range would wait for every
+// locked row in it, including the uncommitted rows of prepared branches.
+func mysqlRemove(ctx context.Context, tx *sql.Tx, table, query string, args []any) error {
+	rows, err := tx.QueryContext(ctx, query, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	var keys []string
+	for rows.Next() {
+		var transaction string
+		var branch int64
+		if err := rows.Scan(&transaction, &branch); err != nil {
+			return err
+		}
+		keys = append(keys, fmt.Sprintf("SELECT X'%x' AS txn, %d AS branch", transaction, branch))
+	}
+	if err := rows.Err(); err != nil || len(keys) == 0 {
+		return err
+	}
+	// With a condition instead of the join, the optimizer may still prefer a scan.
+	_, err = tx.ExecContext(ctx, `DELETE o FROM (`+strings.Join(keys, " UNION ALL ")+`) k
+		STRAIGHT_JOIN `+table+` o FORCE INDEX (PRIMARY) ON o.txn = k.txn AND o.branch = k.branch`)
+	return err
+}
+
+// createMySQLTables runs those statements of schema whose table is missing, because even CREATE TABLE IF
+// NOT EXISTS needs the right to create tables. It rejects a table that is not transactional.
+func createMySQLTables(ctx context.Context, db *sql.DB, schema []string) error {
+	for _, statement := range schema {
+		table := strings.Fields(strings.TrimPrefix(statement, "CREATE TABLE IF NOT EXISTS"))[0]
+		var engine sql.NullString
+		lookUp := func() error {
+			return db.QueryRowContext(ctx, `SELECT max(engine) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?`, table).Scan(&engine)
+		}
+		err := lookUp()
+		if err == nil && !engine.Valid {
+			if _, err = db.ExecContext(ctx, statement); err == nil {
+				err = lookUp()
+			}
+		}
+		switch {
+		case err != nil:
+			return fmt.Errorf("%s: %w", table, err)
+		case engine.String != "InnoDB":
+			return fmt.Errorf("%s uses the engine %s: run ALTER TABLE %[1]s ENGINE = InnoDB", table, engine.String)
+		}
+	}
+	return nil
+}
+
+// adviseOnEngines warns about tables that cannot take part in a transaction.
+func adviseOnEngines(ctx context.Context, db *sql.DB) string {
+	var tables sql.NullString
+	err := db.QueryRowContext(ctx, `SELECT GROUP_CONCAT(table_name, ' (', engine, ')' ORDER BY table_name SEPARATOR ', ') FROM information_schema.tables
+		WHERE table_schema = DATABASE() AND engine <> 'InnoDB'`).Scan(&tables)
+	if err != nil || !tables.Valid {
+		return ""
+	}
+	return "these tables do not use InnoDB, so a rollback may not undo writes to them: " + tables.String
+}

@@ -1,0 +1,123 @@
+package participant
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// attachedBranches keeps the connections that prepared XA transactions are attached to. Losing one is
+// safe: the transaction stays prepared, and another connection can end it.
+type attachedBranches struct {
+	mu       sync.Mutex
+	branches map[branchKey]*attachedBranch
+	watchers sync.WaitGroup
+}
+
+type attachedBranch struct {
+	*mysqlTx
+	free      func()        // called once the connection is released
+	taken     chan struct{} // closed to stop the watcher
+	unwatched chan struct{} // closed when the watcher no longer uses the connection
+}
+
+// pingInterval is how often an attached connection is pinged. That keeps the server's wait_timeout from
+// closing it, and frees its slot after another process has taken the branch over.
+const pingInterval = 500 * time.Millisecond
+
+// add takes over the connection of a prepared transaction.
+func (a *attachedBranches) add(key branchKey, t *mysqlTx, free func()) {
+	a.drop(key) // the server has accepted the XID again, so an earlier connection no longer has it
+	b := &attachedBranch{mysqlTx: t, free: free, taken: make(chan struct{}), unwatched: make(chan struct{})}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.branches == nil {
+		a.branches = make(map[branchKey]*attachedBranch)
+	}
+	a.branches[key] = b
+	a.watchers.Go(func() { a.watch(key, b) })
+}
+
+// watch pings the connection until the branch is taken, and removes the branch if that fails.
+func (a *attachedBranches) watch(key branchKey, b *attachedBranch) {
+	defer close(b.unwatched)
+	for err := error(nil); err == nil; {
+		select {
+		case <-b.taken:
+			return
+		case <-time.After(pingInterval):
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), b.server.callTimeout)
+		err = b.conn.PingContext(ctx)
+		cancel()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.branches[key] == b {
+		delete(a.branches, key)
+		discard(b.conn)
+		b.free()
+	}
+}
+
+// take removes a branch and hands its connection to the caller. It returns nil if there is none.
+func (a *attachedBranches) take(key branchKey) *attachedBranch {
+	a.mu.Lock()
+	b := a.branches[key]
+	delete(a.branches, key)
+	a.mu.Unlock()
+	if b != nil {
+		close(b.taken)
+		<-b.unwatched
+	}
+	return b
+}
+
+// end runs XA COMMIT or XA ROLLBACK on the branch's connection, and reports whether that succeeded.
+func (a *attachedBranches) end(ctx context.Context, key branchKey, statement string) bool {
+	b := a.take(key)
+	if b == nil {
+		return false
+	}
+	defer b.free()
+	if _, err := b.conn.ExecContext(ctx, statement); err != nil {
+		b.server.log.Debug("a branch could not be ended on its own connection", "transaction", key.transaction, "branch", key.branch, "error", err)
+		discard(b.conn)
+		return false
+	}
+	b.release(ctx)
+	return true
+}
+
+// drop closes a branch's connection, which leaves the branch prepared.
+func (a *attachedBranches) drop(key branchKey) {
+	if b := a.take(key); b != nil {
+		discard(b.conn)
+		b.free()
+	}
+}
+
+func (a *attachedBranches) has(key branchKey) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.branches[key] != nil
+}
+
+func (a *attachedBranches) count() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.branches)
+}
+
+// close drops all branches. No call may be in progress.
+func (a *attachedBranches) close() {
+	a.mu.Lock()
+	keys := slices.Collect(maps.Keys(a.branches))
+	a.mu.Unlock()
+	for _, key := range keys {
+		a.drop(key)
+	}
+	a.watchers.Wait()
+}

@@ -1,0 +1,257 @@
+package participant
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// mysqlServer is a MySQL or MariaDB server, as seen through a pool.
+type mysqlServer struct {
+	db          *sql.DB
+	log         *slog.Logger
+	timeouts    timeouts      // of the service's work; zero keeps the session's settings
+	callTimeout time.Duration // bounds statements that no caller's context covers
+
+	mariaDB   bool
+	version   []int             // major, minor, patch
+	variables map[string]string // the session's, at startup
+
+	// reserved holds a connection that is not in any transaction, or nil after it broke. Callers that are
+	// in a transaction use it, and would deadlock if they all waited for a second one from the pool.
+	reserved chan *sql.Conn
+
+	changes atomic.Uint64 // see XAStats.ServerChanges
+}
+
+// minMySQLConns covers the reserved connection, one to end branches, and two that hold them.
+const minMySQLConns = 4
+
+// newMySQLServer reads the server's version and settings.
+func newMySQLServer(ctx context.Context, cfg *Config) (*mysqlServer, error) {
+	m := &mysqlServer{
+		db: cfg.DB, log: cfg.Logger.With("service", cfg.Service), variables: make(map[string]string),
+		timeouts: timeouts{cfg.LockTimeout, cfg.StatementTimeout}, callTimeout: cfg.Limits.CallTimeout,
+	}
+	var version string
+	var database sql.NullString
+	if err := m.db.QueryRowContext(ctx, `SELECT VERSION(), DATABASE()`).Scan(&version, &database); err != nil {
+		return nil, fmt.Errorf("query the server's version: %w", err)
+	}
+	if !database.Valid {
+		return nil, errors.New("the DSN names no database: add one, as in app@tcp(db:3306)/bank")
+	}
+	if _, err := m.db.ExecContext(ctx, `SIGNAL SQLSTATE '45000'`); !isMySQLError(err, mysqlSignal) {
+		return nil, errors.Join(errors.New("the server's error numbers are not available: use the driver github.com/go-sql-driver/mysql"), err)
+	}
+	if err := m.readVariables(ctx); err != nil {
+		return nil, fmt.Errorf("query the server's settings: %w", err)
+	}
+	m.variables["version"], m.variables["database"] = version, database.String
+	m.mariaDB, m.version = strings.Contains(version, "MariaDB"), make([]int, 3)
+	if _, err := fmt.Sscanf(version, "%d.%d.%d", &m.version[0], &m.version[1], &m.version[2]); err != nil {
+		return nil, fmt.Errorf("the server's version %q is not one of MySQL or MariaDB", version)
+	}
+	return m, nil
+}
+
+// readVariables uses SHOW, which omits the variables that a server does not have.
+func (m *mysqlServer) readVariables(ctx context.Context) error {
+	rows, err := m.db.QueryContext(ctx, `SHOW SESSION VARIABLES WHERE Variable_name IN ('autocommit', 'binlog_format', 'completion_type',
+		'innodb_flush_log_at_trx_commit', 'innodb_read_only', 'log_bin', 'lower_case_table_names', 'max_connections', 'read_only', 'sql_mode', 'sync_binlog',
+		'transaction_read_only', 'tx_read_only', 'wsrep_provider', 'group_replication_single_primary_mode')`)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var name string
+		var value sql.NullString
+		if err := rows.Scan(&name, &value); err != nil {
+			return err
+		}
+		m.variables[name] = value.String
+	}
+	return rows.Err()
+}
+
+func (m *mysqlServer) olderThan(version ...int) bool { return slices.Compare(m.version, version) < 0 }
+
+// check rejects a configuration that could lose votes.
+func (m *mysqlServer) check() error {
+	v := m.variables
+	on := func(name string) bool { return v[name] != "" && v[name] != "OFF" }
+	switch {
+	case m.mariaDB && m.olderThan(10, 5, 2):
+		return fmt.Errorf("%s is too old: it rolls back a prepared transaction when its client disconnects; use MariaDB 10.11 or later", v["version"])
+	case !m.mariaDB && m.olderThan(8, 0, 30):
+		return fmt.Errorf("MySQL %s is too old: a crash can lose prepared transactions; use MySQL 8.4 or later", v["version"])
+	case on("read_only"), on("innodb_read_only"):
+		return errMySQLReadOnly
+	case on("transaction_read_only"), on("tx_read_only"):
+		return errors.New("the sessions have transaction_read_only=ON: set it to OFF")
+	case v["wsrep_provider"] != "" && !strings.EqualFold(v["wsrep_provider"], "none"):
+		return errors.New("the server is a Galera node (wsrep_provider is set), whose row locks and prepared transactions do not span the cluster: use a single primary")
+	case v["group_replication_single_primary_mode"] == "OFF":
+		return errors.New("the server has group_replication_single_primary_mode=OFF, and row locks do not span the group: use a single primary")
+	case v["innodb_flush_log_at_trx_commit"] != "1" && v["innodb_flush_log_at_trx_commit"] != "3": // 3 is MariaDB's, and syncs more
+		return fmt.Errorf("the server has innodb_flush_log_at_trx_commit=%s: a vote could be lost in a power failure; set it to 1", v["innodb_flush_log_at_trx_commit"])
+	case on("log_bin") && v["sync_binlog"] != "1":
+		return fmt.Errorf("the server writes a binary log with sync_binlog=%s: a vote could be lost in a power failure; set it to 1", v["sync_binlog"])
+	case on("log_bin") && v["binlog_format"] == "STATEMENT":
+		return errors.New("the server has binlog_format=STATEMENT, which does not allow writes at READ COMMITTED: set it to ROW")
+	case !on("autocommit"):
+		return errors.New("the sessions have autocommit=OFF: add autocommit=1 to the DSN")
+	case v["completion_type"] != "NO_CHAIN":
+		return fmt.Errorf("the sessions have completion_type=%s: add completion_type=0 to the DSN", v["completion_type"])
+	case strings.Contains(v["sql_mode"], "EMPTY_STRING_IS_NULL"):
+		return errors.New("the sessions have EMPTY_STRING_IS_NULL in sql_mode: set sql_mode without it in the DSN")
+	}
+	if conns := m.db.Stats().MaxOpenConnections; conns > 0 && conns < minMySQLConns {
+		return fmt.Errorf("the pool allows %d connections, but at least %d are needed", conns, minMySQLConns)
+	}
+	return nil
+}
+
+// sessionSettings returns the statement that configures a session for one local transaction, and the one
+// that undoes it. The first also takes the user-level lock with the given name.
+func (m *mysqlServer) sessionSettings(lock string, level sql.IsolationLevel, xa bool) (set, restore string) {
+	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
+	// read_only does not stop a privileged account from writing to a replica. The subquery then fails.
+	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + mysqlReadOnly + `)`
+	restore = `SET @assent_session = NULL, @assent_locked = RELEASE_LOCK('` + lock + `')`
+	add := func(name, value string) {
+		set += `, @assent_` + name + ` = @@session.` + name + `, @@session.` + name + ` = ` + value
+		restore += `, @@session.` + name + ` = @assent_` + name
+	}
+	if level != sql.LevelDefault {
+		name := "transaction_isolation"
+		if m.mariaDB && m.olderThan(11, 1, 1) {
+			name = "tx_isolation"
+		}
+		add(name, "'"+strings.ReplaceAll(strings.ToUpper(level.String()), " ", "-")+"'")
+	}
+	if m.timeouts.lock > 0 {
+		seconds := strconv.Itoa(int(math.Ceil(m.timeouts.lock.Seconds())))
+		add("innodb_lock_wait_timeout", seconds)
+		add("lock_wait_timeout", seconds) // metadata locks; the default is a day or a year
+	}
+	switch ms := max(m.timeouts.statement.Milliseconds(), 1); {
+	case m.timeouts.statement <= 0:
+	case m.mariaDB:
+		add("max_statement_time", fmt.Sprintf("%d.%03d", ms/1000, ms%1000))
+	default:
+		add("max_execution_time", strconv.FormatInt(ms, 10))
+	}
+	if !xa {
+		// A deadlock ends the transaction. If the service ignores that error, its later writes must not
+		// commit by themselves. An XA transaction rejects them.
+		add("autocommit", "0")
+	}
+	return set, restore
+}
+
+// reserve takes the reserved connection from the pool.
+func (m *mysqlServer) reserve(ctx context.Context) error {
+	conn, err := m.db.Conn(ctx)
+	if err == nil {
+		m.reserved = make(chan *sql.Conn, 1)
+		m.reserved <- conn
+	}
+	return err
+}
+
+// close returns the reserved connection. It is safe to call more than once, and on nil.
+func (m *mysqlServer) close() {
+	if m == nil || m.reserved == nil {
+		return
+	}
+	if conn := <-m.reserved; conn != nil {
+		_ = conn.Close()
+	}
+	m.reserved <- nil
+}
+
+// readLatest scans the result of a query that sees everything committed so far and locks nothing. A query
+// in the caller's transaction can do neither: REPEATABLE READ may use an old snapshot, and SERIALIZABLE
+// locks what it reads until the transaction ends.
+func (m *mysqlServer) readLatest(ctx context.Context, result any, query string, args ...any) (err error) {
+	var conn *sql.Conn
+	select {
+	case conn = <-m.reserved:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { m.reserved <- conn }()
+	// Canceling a query closes its connection, which other calls need.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.callTimeout)
+	defer cancel()
+	for range 2 { // the server may have closed the connection since its last use
+		if conn == nil {
+			if conn, err = m.db.Conn(ctx); err != nil {
+				return err
+			}
+		}
+		var readOnly bool
+		if err = conn.QueryRowContext(ctx, `SELECT (`+query+`), `+mysqlReadOnly, args...).Scan(result, &readOnly); err == nil {
+			if !readOnly {
+				return nil
+			}
+			err = errMySQLReadOnly // a former primary, which may lag behind
+		}
+		discard(conn)
+		conn = nil
+	}
+	return err
+}
+
+// kill ends the session that holds a user-level lock, and reports whether there was one. A connection id
+// alone would not be safe to kill, because the server reuses ids after a restart.
+func kill(ctx context.Context, conn *sql.Conn, lock string) (found bool, err error) {
+	var id sql.Null[uint64]
+	if err := conn.QueryRowContext(ctx, `SELECT IS_USED_LOCK(?)`, lock).Scan(&id); err != nil || !id.Valid {
+		return false, err
+	}
+	if _, err := conn.ExecContext(ctx, fmt.Sprintf("KILL CONNECTION %d", id.V)); err != nil && !isMySQLError(err, mysqlUnknownThread) {
+		return true, fmt.Errorf("end session %d (every process of a service must use the same account): %w", id.V, err)
+	}
+	return true, nil
+}
+
+// serverShards takes the place of the shard count in the assent_watermark row that records the server.
+const serverShards = -6
+
+// checkSameServer logs an error if the data was last used on another server, and records the current one.
+func (p *Participant) checkSameServer(ctx context.Context) error {
+	id := `CONCAT('server_uuid ', @@server_uuid)`
+	if p.mysql.mariaDB {
+		id = `CONCAT('server_id ', @@server_id)` // unique within a replication topology
+	}
+	var current string
+	var previous sql.NullString
+	err := p.transact(ctx, p.bookkeeping, func(tx *sql.Tx) (bool, error) {
+		err := tx.QueryRowContext(ctx, `SELECT `+id+`, max(forgotten) FROM assent_watermark WHERE shards = ?`, serverShards).Scan(&current, &previous)
+		if err != nil || current == previous.String {
+			return false, err
+		}
+		_, err = tx.ExecContext(ctx, `REPLACE INTO assent_watermark (shards, shard, forgotten) VALUES (?, 0, ?)`, serverShards, current)
+		return true, err
+	})
+	if err != nil {
+		return fmt.Errorf("identify the server: %w", err)
+	}
+	if previous.Valid && previous.String != current {
+		p.mysql.changes.Add(1)
+		p.mysql.log.Error("the database has moved to another server, which may lack prepared branches and recent commits: "+
+			"check the coordinator for hazards, and the previous server with XA RECOVER", "previous", previous.String, "current", current)
+	}
+	return nil
+}

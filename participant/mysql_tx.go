@@ -1,0 +1,209 @@
+package participant
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+)
+
+// mysqlTx is a local transaction on MySQL or MariaDB, together with its connection.
+//
+// Neither server has settings that end with a transaction, so begin changes the session and end restores
+// it. A connection whose state is in any doubt is closed instead, because the pool resets nothing.
+//
+// The session holds a user-level lock with a random name, which is also written to the outcome row. It
+// tells any process whether the session is still there, and which one it is.
+//
+// Statements that end the transaction are sent with ExecContext, because the driver's Commit and Rollback
+// have no timeout. Rollback is then called only to release the *sql.Tx.
+type mysqlTx struct {
+	tx      *sql.Tx
+	conn    *sql.Conn
+	server  *mysqlServer
+	lock    string // the name of the user-level lock
+	restore string // the statement that restores the session
+	xid     string // as written in statements; empty unless it is an XA transaction
+	state   mysqlTxState
+	onEnd   func(attached bool) // optional; takes over the connection if a prepared transaction is attached to it
+}
+
+type mysqlTxState int
+
+const (
+	txActive    mysqlTxState = iota
+	txEnded                  // committed or rolled back
+	txPrepared               // XA PREPARE has succeeded
+	txUncertain              // a commit or XA PREPARE has failed, and may have taken effect
+)
+
+// begin begins a local transaction, which is an XA transaction if xid is not empty. The transaction
+// outlives ctx. Unless begin fails, the caller must call end.
+func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid string) (*mysqlTx, error) {
+	conn, err := m.db.Conn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := &mysqlTx{conn: conn, server: m, lock: "assent:" + rand.Text()}
+	var set string
+	set, t.restore = m.sessionSettings(t.lock, level, xid != "")
+	if _, err = conn.ExecContext(ctx, set); err == nil {
+		life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		stop := context.AfterFunc(ctx, cancel)
+		t.tx, err = conn.BeginTx(life, nil)
+		stop()
+	}
+	if err != nil {
+		discard(conn)
+		if isMySQLError(err, mysqlSubqueryRows) {
+			err = errMySQLReadOnly
+		}
+		return nil, err
+	}
+	if xid == "" {
+		return t, nil
+	}
+	// Only BeginTx creates a *sql.Tx, but XA START fails inside the transaction that it begins.
+	if err = t.exec(ctx, "ROLLBACK"); err == nil {
+		err = t.exec(ctx, "XA START "+xid)
+	}
+	if err != nil {
+		t.end(ctx, err) // t.xid is still empty: XA ROLLBACK would hit the branch of another session
+		if isMySQLError(err, mysqlXADuplicate) {
+			err = errBranchBusy
+		}
+		return nil, err
+	}
+	t.xid = xid
+	return t, nil
+}
+
+func (t *mysqlTx) exec(ctx context.Context, statement string) error {
+	_, err := t.tx.ExecContext(ctx, statement)
+	return err
+}
+
+// commit commits the transaction, in one phase. It may have committed even if an error is returned.
+func (t *mysqlTx) commit(ctx context.Context) error {
+	statement := "COMMIT"
+	if t.xid != "" {
+		statement = "XA COMMIT " + t.xid + " ONE PHASE"
+	}
+	if err := t.conclude(ctx, statement, txEnded); err != nil {
+		return &commitError{err}
+	}
+	return nil
+}
+
+// prepare prepares the XA transaction. It may be prepared even if an error is returned.
+func (t *mysqlTx) prepare(ctx context.Context) error {
+	return t.conclude(ctx, "XA PREPARE "+t.xid, txPrepared)
+}
+
+func (t *mysqlTx) conclude(ctx context.Context, statement string, next mysqlTxState) error {
+	if t.xid != "" {
+		if err := t.exec(ctx, "XA END "+t.xid); err != nil {
+			return err
+		}
+	}
+	t.state = txUncertain
+	if err := t.exec(ctx, statement); err != nil {
+		return err
+	}
+	t.state = next
+	return nil
+}
+
+// end rolls back the transaction if it is still active, and releases the connection, even if ctx has
+// ended. cause is the error that ended the transaction, if any.
+func (t *mysqlTx) end(ctx context.Context, cause error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.server.callTimeout)
+	defer cancel()
+	if t.state == txActive && t.rollback(ctx) == nil {
+		t.state = txEnded
+	}
+	// A prepared transaction that is still attached to its session rejects ROLLBACK.
+	err := t.tx.Rollback()
+	attached := t.state == txPrepared && isMySQLError(err, mysqlXAWrongState)
+	switch {
+	case attached:
+	case t.state == txActive:
+		discard(t.conn)
+		t.killAbandoned(ctx)
+	case t.state == txUncertain, err != nil, isMySQLError(cause, mysqlOptionPrevents, mysqlReadOnlyMode): // the next connection may reach the primary
+		discard(t.conn)
+	default:
+		t.release(ctx)
+	}
+	if t.onEnd != nil {
+		t.onEnd(attached)
+	}
+}
+
+func (t *mysqlTx) rollback(ctx context.Context) error {
+	statement := "ROLLBACK"
+	if t.xid != "" {
+		_ = t.exec(ctx, "XA END "+t.xid) // fails after a deadlock, when XA ROLLBACK is still required
+		statement = "XA ROLLBACK " + t.xid
+	}
+	if err := t.exec(ctx, statement); err != nil {
+		return err
+	}
+	var level, message string
+	var code int
+	switch err := t.tx.QueryRowContext(ctx, "SHOW WARNINGS").Scan(&level, &code, &message); {
+	case errors.Is(err, sql.ErrNoRows):
+	case err != nil:
+		return err
+	case code == mysqlIncompleteRollback:
+		t.server.log.Error("a rollback was incomplete: the work wrote to a table that is not transactional; convert it to InnoDB", "warning", message)
+	}
+	return nil
+}
+
+// release restores the session and returns the connection to the pool.
+func (t *mysqlTx) release(ctx context.Context) {
+	if _, err := t.conn.ExecContext(ctx, t.restore); err != nil {
+		discard(t.conn)
+	}
+	_ = t.conn.Close()
+}
+
+// killAbandoned ends the session of a closed connection. The server does not notice the closing while a
+// statement runs, and keeps the transaction's locks for that long.
+func (t *mysqlTx) killAbandoned(ctx context.Context) {
+	conn, err := t.server.db.Conn(ctx)
+	if err == nil {
+		defer conn.Close()
+		_, err = kill(ctx, conn, t.lock)
+	}
+	if err != nil {
+		t.server.log.Debug("an abandoned session could not be killed", "error", err)
+	}
+}
+
+// beginMySQL begins a local transaction. branch is the branch whose work it will run, or nil.
+func (p *Participant) beginMySQL(ctx context.Context, options *sql.TxOptions, branch *Call) (*mysqlTx, error) {
+	if p.xa != nil && branch != nil {
+		return p.xa.begin(ctx, options.Isolation, branch)
+	}
+	return p.mysql.begin(ctx, options.Isolation, "")
+}
+
+// transactMySQL is transactOnce for MySQL and MariaDB.
+func (p *Participant) transactMySQL(ctx context.Context, policy txPolicy, f func(tx *sql.Tx) (bool, error)) (err error) {
+	t, err := p.beginMySQL(ctx, policy.options, policy.branch)
+	if err != nil {
+		return err
+	}
+	defer func() { t.end(ctx, err) }() // also if f panics
+	commit, err := f(t.tx)
+	if err == nil && commit {
+		err = t.commit(ctx)
+	}
+	if errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil {
+		return fmt.Errorf("%w: %w", errTxEndedEarly, err)
+	}
+	return err
+}
