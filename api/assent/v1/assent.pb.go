@@ -4,14 +4,13 @@
 // 	protoc        (unknown)
 // source: assent/v1/assent.proto
 
-// Assent's API: atomic transactions over registered services.
+// Assent's API: atomic transactions across registered services.
 //
-// Every call exists as gRPC and as REST/JSON; the annotations name the REST
-// route. The REST forms differ from the canonical JSON mapping in five ways:
-// payloads and results are raw JSON instead of base64; an enum value is written
-// as its name without the prefix, in lower case ("committed"); durations are Go
-// durations ("5s", "250ms"); a cluster's incarnation and a shard's term are
-// numbers; unknown fields are refused.
+// Every call is available over gRPC and REST/JSON, and its annotation gives the REST route. The
+// REST JSON differs from the canonical protobuf mapping in five ways: payloads and results are
+// raw JSON instead of base64; an enum value is its name in lower case without the prefix
+// ("committed"); durations are Go durations ("5s", "250ms"); a cluster's incarnation and a
+// shard's term are numbers; and unknown fields are rejected.
 
 package assentv1
 
@@ -38,18 +37,18 @@ const (
 type When int32
 
 const (
-	// With prepare.
+	// In the prepare phase.
 	When_WHEN_UNSPECIFIED When = 0
-	// With prepare.
+	// In the prepare phase.
 	When_WHEN_PREPARE When = 1
-	// At once: its result is in the answer. Needs the service's execute endpoint, or an
+	// Immediately, with its result in the response. Requires the service's execute endpoint, or an
 	// action with an undo.
 	When_WHEN_NOW When = 2
-	// An action, once the transaction has committed.
+	// After the transaction has committed. Only for actions.
 	When_WHEN_AFTER_COMMIT When = 3
-	// In answers: an action that runs before the decision, and is undone by an abort.
+	// Only in responses: an action that runs before the decision, and is undone on abort.
 	When_WHEN_BEFORE_COMMIT When = 4
-	// In answers: the action that is asked while the client is silent.
+	// Only in responses: the action that is called when the client goes silent.
 	When_WHEN_CHECK When = 5
 )
 
@@ -106,12 +105,12 @@ type LockMode int32
 const (
 	// Exclusive.
 	LockMode_LOCK_MODE_UNSPECIFIED LockMode = 0
-	// Nobody else uses the key or anything below it.
+	// No other transaction may use the key or anything below it.
 	LockMode_LOCK_MODE_EXCLUSIVE LockMode = 1
-	// Others may read, nobody writes.
+	// Other transactions may read, but none may write.
 	LockMode_LOCK_MODE_SHARED LockMode = 2
-	// Others may go on reading, nobody else begins to read or updates: for work that
-	// reads first and then writes.
+	// Current readers may continue, but no other transaction may begin to read or update. For work
+	// that reads first and then writes.
 	LockMode_LOCK_MODE_UPDATE LockMode = 3
 )
 
@@ -158,11 +157,11 @@ func (LockMode) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{1}
 }
 
-// When a submission is answered.
+// When the response to a submission is sent.
 type WaitMode int32
 
 const (
-	// Decided; completed where a service is registered with isolation "participant".
+	// Decided, or completed if a service is registered with isolation "participant".
 	WaitMode_WAIT_MODE_UNSPECIFIED WaitMode = 0
 	// At the decision.
 	WaitMode_WAIT_MODE_DECIDED WaitMode = 1
@@ -215,15 +214,15 @@ func (WaitMode) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
 }
 
-// What becomes of actions that a hazard holds back.
+// What to do with the actions that a hazard holds back.
 type AfterCommit int32
 
 const (
 	// There are none.
 	AfterCommit_AFTER_COMMIT_UNSPECIFIED AfterCommit = 0
-	// They are done.
+	// Run them.
 	AfterCommit_AFTER_COMMIT_RUN AfterCommit = 1
-	// They are never done.
+	// Never run them.
 	AfterCommit_AFTER_COMMIT_DROP AfterCommit = 2
 )
 
@@ -268,21 +267,21 @@ func (AfterCommit) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
 }
 
-// Where a transaction stands.
+// The states of a transaction.
 type TransactionState int32
 
 const (
-	// Never answered.
+	// Never returned.
 	TransactionState_TRANSACTION_STATE_UNSPECIFIED TransactionState = 0
-	// Waits for its locks, or for its client's next step.
+	// Waiting for its locks, or for its client's next step.
 	TransactionState_TRANSACTION_STATE_ACTIVE TransactionState = 1
-	// Its participants execute and vote.
+	// Its participants are executing and voting.
 	TransactionState_TRANSACTION_STATE_PREPARING TransactionState = 2
-	// Commit is decided; participants are told.
+	// The decision is to commit, and participants are being notified.
 	TransactionState_TRANSACTION_STATE_COMMITTING TransactionState = 3
 	// Every branch has committed.
 	TransactionState_TRANSACTION_STATE_COMMITTED TransactionState = 4
-	// Abort is decided; participants are told.
+	// The decision is to abort, and participants are being notified.
 	TransactionState_TRANSACTION_STATE_ABORTING TransactionState = 5
 	// Every branch has rolled back, or never began.
 	TransactionState_TRANSACTION_STATE_ABORTED TransactionState = 6
@@ -337,13 +336,13 @@ func (TransactionState) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
 }
 
-// Where a branch stands.
+// The states of a branch.
 type BranchState int32
 
 const (
-	// Never answered.
+	// Never returned.
 	BranchState_BRANCH_STATE_UNSPECIFIED BranchState = 0
-	// Nothing was sent.
+	// No call has been made yet.
 	BranchState_BRANCH_STATE_WAITING BranchState = 1
 	// Prepare was sent.
 	BranchState_BRANCH_STATE_PREPARING BranchState = 2
@@ -353,33 +352,33 @@ const (
 	BranchState_BRANCH_STATE_READ_ONLY BranchState = 4
 	// The participant voted no.
 	BranchState_BRANCH_STATE_REFUSED BranchState = 5
-	// Commit is being told.
+	// Commit is being delivered.
 	BranchState_BRANCH_STATE_COMMITTING BranchState = 6
 	// The participant has committed.
 	BranchState_BRANCH_STATE_COMMITTED BranchState = 7
-	// Rollback is being told.
+	// Rollback is being delivered.
 	BranchState_BRANCH_STATE_ROLLING_BACK BranchState = 8
 	// The participant has rolled back.
 	BranchState_BRANCH_STATE_ROLLED_BACK BranchState = 9
-	// The participant ended otherwise than decided.
+	// The participant ended the branch contrary to the decision.
 	BranchState_BRANCH_STATE_HAZARD BranchState = 10
-	// Aborted before the participant was asked.
+	// The transaction aborted before the participant was called.
 	BranchState_BRANCH_STATE_NOT_CONTACTED BranchState = 11
-	// Operations run at the participant, before commit is asked for.
+	// Operations are running at the participant, before the commit is requested.
 	BranchState_BRANCH_STATE_EXECUTING BranchState = 12
-	// The action is being asked for.
+	// The action is being called.
 	BranchState_BRANCH_STATE_ACTING BranchState = 13
 	// The action is done.
 	BranchState_BRANCH_STATE_DONE BranchState = 14
 	// The action is being undone.
 	BranchState_BRANCH_STATE_UNDOING BranchState = 15
-	// Its undo has failed for a minute, and is still asked for.
+	// Its undo has been failing for a minute, and is still being retried.
 	BranchState_BRANCH_STATE_STUCK BranchState = 16
 	// The action is undone.
 	BranchState_BRANCH_STATE_UNDONE BranchState = 17
-	// The action follows the commit, and waits until a hazard is resolved.
+	// The after-commit action waits until a hazard is resolved.
 	BranchState_BRANCH_STATE_HELD BranchState = 18
-	// An operator said that the action is not to be done.
+	// An operator decided that the action will not run.
 	BranchState_BRANCH_STATE_DROPPED BranchState = 19
 	// A retry of the action was refused, but an earlier attempt may have taken effect. It is
 	// retried for a minute, then becomes a hazard.
@@ -463,13 +462,13 @@ func (BranchState) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
 }
 
-// What a participant answered to prepare.
+// A participant's response to prepare.
 type Vote int32
 
 const (
-	// Not known.
+	// Unknown.
 	Vote_VOTE_UNSPECIFIED Vote = 0
-	// Prepared, without time limit.
+	// Prepared, with no time limit.
 	Vote_VOTE_YES Vote = 1
 	// Refused.
 	Vote_VOTE_NO Vote = 2
@@ -520,7 +519,7 @@ func (Vote) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
 }
 
-// What a participant says became of a branch.
+// The outcome of a branch, according to its participant.
 type Outcome int32
 
 const (
@@ -591,7 +590,7 @@ type Capability int32
 const (
 	// Not a capability.
 	Capability_CAPABILITY_UNSPECIFIED Capability = 0
-	// Executes and commits in one step when it is the only participant; needs tombstone.
+	// Executes and commits in one step when it is the only participant. Requires tombstone.
 	Capability_CAPABILITY_ONE_PHASE Capability = 1
 	// May vote read_only.
 	Capability_CAPABILITY_READ_ONLY Capability = 2
@@ -647,13 +646,13 @@ func (Capability) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
 }
 
-// Who keeps transactions at a service apart.
+// Which side isolates the transactions at a service.
 type Isolation int32
 
 const (
 	// The coordinator.
 	Isolation_ISOLATION_UNSPECIFIED Isolation = 0
-	// The coordinator, by locks on keys.
+	// The coordinator, with locks on keys.
 	Isolation_ISOLATION_COORDINATOR Isolation = 1
 	// The participant; the coordinator takes no locks.
 	Isolation_ISOLATION_PARTICIPANT Isolation = 2
@@ -700,17 +699,17 @@ func (Isolation) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
 }
 
-// Whether a service takes new transactions.
+// Whether a service accepts new transactions.
 type ServiceState int32
 
 const (
-	// Never answered.
+	// Never returned.
 	ServiceState_SERVICE_STATE_UNSPECIFIED ServiceState = 0
-	// It does.
+	// It accepts new transactions.
 	ServiceState_SERVICE_STATE_ACTIVE ServiceState = 1
-	// It is being removed; open transactions go on.
+	// It is being removed, and only open transactions continue.
 	ServiceState_SERVICE_STATE_DRAINING ServiceState = 2
-	// It is gone.
+	// It has been removed.
 	ServiceState_SERVICE_STATE_REMOVED ServiceState = 3
 )
 
@@ -757,15 +756,15 @@ func (ServiceState) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
 }
 
-// How a node is.
+// The states of a node.
 type NodeState int32
 
 const (
-	// Never answered.
+	// Never returned.
 	NodeState_NODE_STATE_UNSPECIFIED NodeState = 0
-	// Heard of lately.
+	// It has reported its status recently.
 	NodeState_NODE_STATE_UP NodeState = 1
-	// Not heard of lately.
+	// It has not reported its status recently.
 	NodeState_NODE_STATE_DOWN NodeState = 2
 	// Being removed.
 	NodeState_NODE_STATE_LEAVING NodeState = 3
@@ -814,20 +813,20 @@ func (NodeState) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
 }
 
-// Body of a submission.
+// A one-shot transaction.
 type SubmitTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// UUIDv7 in canonical text: 36 lower-case characters. Made by the server when
-	// absent; the request is then not safely repeatable.
+	// UUIDv7 in canonical text: 36 lower-case characters. Absent: the server generates one, and the
+	// request cannot be retried safely.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// 1 to 64. One branch per service: several operations on one service go in one
-	// prepare, in their order. Each action is a branch of its own.
+	// 1 to 64. Each service has one branch, whose operations are sent in one prepare call, in order.
+	// Each action is a separate branch.
 	Operations []*Operation `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
-	// How long the transaction may take until its decision: 10 ms to 10 minutes, or to
-	// 30 days if it has actions alone. Absent: the server's default (10 s).
+	// The time allowed until the decision: 10 ms to 10 minutes, or to 30 days if the transaction has
+	// only actions. Absent: the server's default (10 s).
 	Timeout *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// When to answer. Absent: decided; completed where a service is registered with
-	// isolation "participant".
+	// When to respond. Absent: decided, or completed if a service is registered with isolation
+	// "participant".
 	Wait          WaitMode `protobuf:"varint,4,opt,name=wait,proto3,enum=assent.v1.WaitMode" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -891,23 +890,22 @@ func (x *SubmitTransactionRequest) GetWait() WaitMode {
 	return WaitMode_WAIT_MODE_UNSPECIFIED
 }
 
-// Body of a beginning.
+// Begins an interactive transaction.
 type BeginTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// UUIDv7 in canonical text. Made by the server when absent; the request is then
-	// not safely repeatable.
+	// UUIDv7 in canonical text. Absent: the server generates one, and the request cannot be retried
+	// safely.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// How long the transaction may take until its decision: 10 ms to 1 hour, or to 30
-	// days with a check. Absent: the server's default (1 minute).
+	// The time allowed until the decision: 10 ms to 1 hour, or to 30 days with a check. Absent: the
+	// server's default (1 minute).
 	Timeout *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// How long nothing may be heard of the client: 100 ms to 10 minutes. Absent: the
-	// server's default (10 s).
+	// How long the client may be idle: 100 ms to 10 minutes. Absent: the server's default (10 s).
 	IdleTimeout *durationpb.Duration `protobuf:"bytes,3,opt,name=idle_timeout,proto3" json:"idle_timeout,omitempty"`
-	// An aborted transaction that this one tries again: it keeps that one's age, so
-	// that it cannot starve.
+	// The aborted transaction that this one retries. It inherits that transaction's age, so that it
+	// cannot starve.
 	RetryOf string `protobuf:"bytes,4,opt,name=retry_of,proto3" json:"retry_of,omitempty"`
-	// Decides if the client is silent. The transaction then takes only actions that follow
-	// the commit. Absent: silence aborts.
+	// Decides the outcome if the client goes silent. The transaction can then contain only
+	// after-commit actions. Absent: an idle transaction aborts.
 	Check         *Check `protobuf:"bytes,5,opt,name=check,proto3" json:"check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -978,7 +976,7 @@ func (x *BeginTransactionRequest) GetCheck() *Check {
 	return nil
 }
 
-// An action that is asked whether to commit: done commits, refused aborts.
+// An action that is called to learn whether to commit. Success commits, and a refusal aborts.
 type Check struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of a registered service.
@@ -1047,14 +1045,14 @@ type EnlistOperationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Chosen by the client, from 1: names the step for ever.
+	// Chosen by the client, starting at 1. It identifies the step permanently.
 	Step uint32 `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
 	// 1 to 64.
 	Operations []*StepOperation `protobuf:"bytes,3,rep,name=operations,proto3" json:"operations,omitempty"`
 	// Further keys to lock before the operations run.
 	Locks []*ServiceLock `protobuf:"bytes,4,rep,name=locks,proto3" json:"locks,omitempty"`
-	// Instead of step, for who does not know which numbers are taken: a service that
-	// the client has called. 1 to 128 visible characters of ASCII.
+	// An alternative to step for a caller that does not know which numbers are in use, such as a
+	// service that the client has called. 1 to 128 visible ASCII characters.
 	StepKey       string `protobuf:"bytes,5,opt,name=step_key,proto3" json:"step_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1132,23 +1130,26 @@ type StepOperation struct {
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	// Any JSON value. In gRPC: its text, UTF-8, no duplicate names in an object.
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
-	// Keys that the operation uses. Without any, and none of the service among the
-	// step's own, it locks its whole service exclusively.
+	// Keys that the operation uses. If it has none, and the step's locks include none for its
+	// service, it locks the whole service exclusively.
 	Locks []*Lock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
-	// now, prepare, or after_commit for an action. Absent: when the commit is asked for; an
-	// action without an undo after the commit.
+	// now, prepare, or after_commit for an action. Absent: it runs when the commit is requested, or
+	// after the commit if it is an action without an undo.
 	When When `protobuf:"varint,4,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
-	// An action of the service. It locks only the keys that it names. With an undo it runs
-	// before the decision, without one after the commit. Absent: the operation is prepared.
+	// An action of the service. It locks only the keys that it declares. An action with an undo (a
+	// compensation) runs before the decision, and one without runs after the commit. Absent: the
+	// operation is prepared.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
-	// What later operations of this request call this one: at most 128 bytes.
+	// A name by which later operations of this request refer to this one: at most 128 bytes.
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
-	// Names of earlier operations of this request that must be prepared or done first. Empty:
-	// none. Absent: an action with an undo follows the prepares and the one before it.
+	// Names of earlier operations of this request that must be prepared or done first. Empty: no
+	// dependencies. Absent: an action with an undo runs after the prepares and after the previous
+	// such action.
 	After *structpb.ListValue `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`
-	// How long after the commit the action is done: at most 30 days.
+	// How long after the commit the action runs: at most 30 days.
 	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
-	// How often an action is called before the decision. Absent: until the timeout.
+	// The maximum number of attempts of an action before the decision. Absent: it is retried until
+	// the timeout.
 	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// Order key of an after-commit action, spelled like a lock key. Actions with the same service
 	// and order key are delivered one at a time, in commit order. Not allowed with delay.
@@ -1321,13 +1322,13 @@ func (x *ServiceLock) GetMode() LockMode {
 	return LockMode_LOCK_MODE_UNSPECIFIED
 }
 
-// The answer to a step.
+// The response to a step.
 type EnlistOperationsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where the transaction stands.
+	// The transaction's current state.
 	Transaction *Transaction `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// One JSON value for each operation, null for those that run with prepare. Absent
-	// if the transaction was aborted.
+	// One JSON value for each operation; null for those that do not run now. Absent if the
+	// transaction has aborted.
 	Results [][]byte `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
 	// The results were left out: over gRPC because a response has at most 4 MiB, over REST
 	// because one is nested too deeply. The same step over the other protocol returns them.
@@ -1392,11 +1393,12 @@ type AcquireLocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Chosen by the client, from 1: steps of operations and of locks share the numbers.
+	// Chosen by the client, starting at 1. Steps with operations and steps with locks share one
+	// sequence.
 	Step uint32 `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
 	// 1 to 256.
 	Locks []*ServiceLock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
-	// Instead of step, as for operations.
+	// An alternative to step, as in EnlistOperationsRequest.
 	StepKey       string `protobuf:"bytes,4,opt,name=step_key,proto3" json:"step_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1460,12 +1462,13 @@ func (x *AcquireLocksRequest) GetStepKey() string {
 	return ""
 }
 
-// Asks for the commit.
+// Requests the commit.
 type CommitTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// When to answer, as in a submission; "none" answers when the request is durable.
+	// When to respond, as in a submission. With "none", the response is sent once the request is
+	// durable.
 	Wait          WaitMode `protobuf:"varint,2,opt,name=wait,proto3,enum=assent.v1.WaitMode" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1564,12 +1567,12 @@ func (x *HeartbeatTransactionRequest) GetId() string {
 // Selects locks.
 type ListLocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only of this service. Absent: all.
+	// Only locks of this service. Absent: all.
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// Only this key of the service, those below it, and those above it that are locked as
-	// such; "/" is the whole service. Absent: all.
+	// Only this key of the service, the keys below it, and the keys above it that are locked
+	// explicitly; "/" is the whole service. Absent: all.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Only those that somebody waits for.
+	// Only locks that have waiters.
 	Waited bool `protobuf:"varint,3,opt,name=waited,proto3" json:"waited,omitempty"`
 	// 1 to 1000. Absent: 100.
 	PageSize int32 `protobuf:"varint,4,opt,name=page_size,proto3" json:"page_size,omitempty"`
@@ -1647,7 +1650,7 @@ func (x *ListLocksRequest) GetPageToken() string {
 // One page of locks.
 type ListLocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of services and keys.
+	// Sorted by service and key.
 	Locks []*LockInfo `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
 	// Absent: this was the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
@@ -1706,11 +1709,11 @@ type LockInfo struct {
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	// Absent: the whole service.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// The shard that keeps it.
+	// The shard whose lock table has the key.
 	Shard uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Who holds it.
+	// The transactions that hold it.
 	Holders []*LockOwner `protobuf:"bytes,4,rep,name=holders,proto3" json:"holders,omitempty"`
-	// Who waits for it; who is served first comes first.
+	// The transactions that wait for it, in the order in which they will be served.
 	Waiters       []*LockOwner `protobuf:"bytes,5,rep,name=waiters,proto3" json:"waiters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1781,19 +1784,18 @@ func (x *LockInfo) GetWaiters() []*LockOwner {
 	return nil
 }
 
-// A transaction at a key.
+// A transaction that holds or waits for a key.
 type LockOwner struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its id.
 	Transaction string `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// IS, IX, S, SIX, U, UIX or X.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
-	// When the first try of the transaction began: elders are served first.
+	// When the transaction's first attempt began. Older transactions are served first.
 	Age *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
-	// Since when it holds the key, or waits for it. Absent if that is not known: an
-	// interactive transaction may have got each key at another time, and what is held at
-	// another shard than its home, or waited for since before the last change of leader, is
-	// not timed.
+	// Since when it has held or waited for the key. Absent if unknown: an interactive transaction
+	// may acquire each key at a different time, and no time is kept for locks outside its home
+	// shard, or for waits that began before the last leader change.
 	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1857,7 +1859,7 @@ func (x *LockOwner) GetSince() *timestamppb.Timestamp {
 	return nil
 }
 
-// Asks for the latest deadlocks.
+// Requests the most recent deadlocks.
 type ListDeadlocksRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1894,10 +1896,10 @@ func (*ListDeadlocksRequest) Descriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
 }
 
-// The latest deadlocks.
+// The most recent deadlocks.
 type ListDeadlocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The latest first; at most 100 for each shard, since its leader took over.
+	// Newest first. Each shard reports at most 100, from its current leader's term.
 	Deadlocks     []*Deadlock `protobuf:"bytes,1,rep,name=deadlocks,proto3" json:"deadlocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1940,18 +1942,19 @@ func (x *ListDeadlocksResponse) GetDeadlocks() []*Deadlock {
 	return nil
 }
 
-// A cycle of waiting that was broken.
+// A wait-for cycle that was broken.
 type Deadlock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When.
+	// When it was detected.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// The shard that found it.
 	Shard uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The transaction that gave way: the youngest.
+	// The transaction that yielded: the youngest in the cycle.
 	Victim string `protobuf:"bytes,3,opt,name=victim,proto3" json:"victim,omitempty"`
-	// The victim gave back its locks and queued again, unseen by its client; else it aborted.
+	// The victim released its locks and queued again, without its client noticing. Otherwise it
+	// aborted.
 	Restarted bool `protobuf:"varint,4,opt,name=restarted,proto3" json:"restarted,omitempty"`
-	// Who waited for whom.
+	// The waits that formed the cycle.
 	Cycle         []*DeadlockWait `protobuf:"bytes,5,rep,name=cycle,proto3" json:"cycle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2025,7 +2028,7 @@ func (x *Deadlock) GetCycle() []*DeadlockWait {
 // One edge of a cycle.
 type DeadlockWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Who waits.
+	// The waiting transaction.
 	Transaction string `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// Name of the service.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
@@ -2033,7 +2036,7 @@ type DeadlockWait struct {
 	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// IS, IX, S, SIX, U, UIX or X.
 	Mode string `protobuf:"bytes,4,opt,name=mode,proto3" json:"mode,omitempty"`
-	// Who stands in the way.
+	// The transaction that blocks it.
 	WaitsFor      string `protobuf:"bytes,5,opt,name=waits_for,proto3" json:"waits_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2109,25 +2112,28 @@ type Operation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of a registered service.
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// Any JSON value. In gRPC: its text, UTF-8, no duplicate names in an object.
-	// White space between tokens is removed; numbers are passed on digit by digit.
+	// Any JSON value. In gRPC: its text, UTF-8, no duplicate names in an object. White space between
+	// tokens is removed, and numbers are passed on exactly as written.
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
-	// Keys that the operation uses. Without any it locks its whole service
-	// exclusively. At most 256 in a transaction.
+	// Keys that the operation uses. If it has none, it locks the whole service exclusively. At most
+	// 256 per transaction.
 	Locks []*Lock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
-	// after_commit, for an action that has an undo and need not be undone.
+	// after_commit makes an action run after the commit even though it has an undo.
 	When When `protobuf:"varint,4,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
-	// An action of the service. It locks only the keys that it names. With an undo it runs
-	// before the decision, without one after the commit. Absent: the operation is prepared.
+	// An action of the service. It locks only the keys that it declares. An action with an undo (a
+	// compensation) runs before the decision, and one without runs after the commit. Absent: the
+	// operation is prepared.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
-	// What later operations of this request call this one: at most 128 bytes.
+	// A name by which later operations of this request refer to this one: at most 128 bytes.
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
-	// Names of earlier operations of this request that must be prepared or done first. Empty:
-	// none. Absent: an action with an undo follows the prepares and the one before it.
+	// Names of earlier operations of this request that must be prepared or done first. Empty: no
+	// dependencies. Absent: an action with an undo runs after the prepares and after the previous
+	// such action.
 	After *structpb.ListValue `protobuf:"bytes,7,opt,name=after,proto3" json:"after,omitempty"`
-	// How long after the commit the action is done: at most 30 days.
+	// How long after the commit the action runs: at most 30 days.
 	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
-	// How often an action is called before the decision. Absent: until the timeout.
+	// The maximum number of attempts of an action before the decision. Absent: it is retried until
+	// the timeout.
 	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// Order key of an after-commit action, spelled like a lock key. Actions with the same service
 	// and order key are delivered one at a time, in commit order. Not allowed with delay.
@@ -2341,11 +2347,11 @@ func (x *GetTransactionRequest) GetId() string {
 // Selects transactions.
 type ListTransactionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A transaction state; "in_doubt": committing or aborting; "hazard": with an open
-	// hazard; "stuck": with an undo that has failed for a minute; "outbox": committed, with
-	// actions to be done yet; "failing": with an after-commit action whose latest attempt
-	// failed; "restored": undecided in the backup that the cluster was restored from, and not
-	// resolved. Absent: all.
+	// A transaction state, or one of these. "in_doubt": committing or aborting. "hazard": has an
+	// open hazard. "stuck": has an undo that has been failing for a minute. "outbox": committed,
+	// with actions still pending. "failing": has an after-commit action whose latest attempt failed.
+	// "restored": undecided in the backup that the cluster was restored from, and not resolved.
+	// Absent: all.
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	// Only transactions with a branch at this service. Absent: all.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
@@ -2353,9 +2359,9 @@ type ListTransactionsRequest struct {
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,proto3" json:"page_size,omitempty"`
 	// next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,proto3" json:"page_token,omitempty"`
-	// The latest ids first.
+	// Sort by id in descending order.
 	NewestFirst bool `protobuf:"varint,5,opt,name=newest_first,proto3" json:"newest_first,omitempty"`
-	// Only transactions that began at least so long ago. Absent: all.
+	// Only transactions that began at least this long ago. Absent: all.
 	OlderThan *durationpb.Duration `protobuf:"bytes,6,opt,name=older_than,proto3" json:"older_than,omitempty"`
 	// Only transactions that were aborted for this reason, such as LOCK_TIMEOUT. Absent: all.
 	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -2445,7 +2451,7 @@ func (x *ListTransactionsRequest) GetReason() string {
 // One page of transactions.
 type ListTransactionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of their ids, or backwards.
+	// Sorted by id.
 	Transactions []*Transaction `protobuf:"bytes,1,rep,name=transactions,proto3" json:"transactions,omitempty"`
 	// Absent: this was the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
@@ -2543,14 +2549,14 @@ func (x *RollbackTransactionRequest) GetId() string {
 	return ""
 }
 
-// Acknowledges a heuristic hazard.
+// Closes a heuristic hazard.
 type ResolveTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// What was found and done: 1 to 1024 bytes. Kept with the transaction.
+	// What was found and done: 1 to 1024 bytes. It is stored with the transaction.
 	Note string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
-	// Required if the hazard holds back actions that follow the commit.
+	// Required if the hazard holds back after-commit actions.
 	AfterCommit   AfterCommit `protobuf:"varint,3,opt,name=after_commit,proto3,enum=assent.v1.AfterCommit" json:"after_commit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2607,21 +2613,21 @@ func (x *ResolveTransactionRequest) GetAfterCommit() AfterCommit {
 	return AfterCommit_AFTER_COMMIT_UNSPECIFIED
 }
 
-// Ends one branch by hand.
+// Ends one branch manually.
 type SettleBranchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The branch's id: decimal, from 1.
 	Branch string `protobuf:"bytes,2,opt,name=branch,proto3" json:"branch,omitempty"`
-	// As found in the participant's data: committed or rolled_back; of an action done or
+	// As found in the participant's data: committed or rolled_back, or for an action, done or
 	// undone.
 	Outcome Outcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=assent.v1.Outcome" json:"outcome,omitempty"`
-	// Why, and who says so: 1 to 1024 bytes. Kept with the transaction.
+	// The justification and its source: 1 to 1024 bytes. It is stored with the transaction.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Change nothing; answer which keys would be free.
+	// Change nothing, and report which keys would be released.
 	DryRun bool `protobuf:"varint,5,opt,name=dry_run,proto3" json:"dry_run,omitempty"`
-	// Also while the participant answers.
+	// Settle even though the participant still responds.
 	Force         bool `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2827,25 +2833,25 @@ func (x *RetryBranchResponse) GetError() string {
 	return ""
 }
 
-// What is known of a transaction.
+// The state of a transaction.
 type Transaction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Where it stands.
+	// Its current state.
 	State TransactionState `protobuf:"varint,2,opt,name=state,proto3,enum=assent.v1.TransactionState" json:"state,omitempty"`
-	// Why it aborted; with aborting and aborted.
+	// Why it aborted. Set only in the states aborting and aborted.
 	Abort *Abort `protobuf:"bytes,3,opt,name=abort,proto3" json:"abort,omitempty"`
 	// One per service that prepares, and one per action.
 	Branches []*Branch `protobuf:"bytes,4,rep,name=branches,proto3" json:"branches,omitempty"`
 	// A single participant decides: it executes and commits in one step.
 	OnePhase bool `protobuf:"varint,5,opt,name=one_phase,proto3" json:"one_phase,omitempty"`
-	// A branch ended otherwise than decided, or the transaction is marked restored, and no
+	// A branch ended contrary to the decision, or the transaction is marked restored, and no
 	// operator has resolved it.
 	Hazard bool `protobuf:"varint,6,opt,name=hazard,proto3" json:"hazard,omitempty"`
-	// The id was known: this repeats the outcome of an earlier submission.
+	// The id was already known, so this response repeats the outcome of an earlier submission.
 	Replayed bool `protobuf:"varint,7,opt,name=replayed,proto3" json:"replayed,omitempty"`
-	// How long it may take until its decision.
+	// The time allowed until its decision.
 	Timeout *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// While active: the lock that it waits for.
 	WaitsFor *LockWait `protobuf:"bytes,9,opt,name=waits_for,proto3" json:"waits_for,omitempty"`
@@ -2857,16 +2863,16 @@ type Transaction struct {
 	DecidedAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=decided_at,proto3" json:"decided_at,omitempty"`
 	// When every branch had acknowledged.
 	EndedAt *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=ended_at,proto3" json:"ended_at,omitempty"`
-	// Begun to take steps.
+	// It is built in steps.
 	Interactive bool `protobuf:"varint,14,opt,name=interactive,proto3" json:"interactive,omitempty"`
-	// How long nothing may be heard of the client of an interactive transaction.
+	// How long the client of an interactive transaction may be idle.
 	IdleTimeout *durationpb.Duration `protobuf:"bytes,15,opt,name=idle_timeout,proto3" json:"idle_timeout,omitempty"`
-	// When its first try began, if it tries another again.
+	// When its first attempt began, if it retries another transaction.
 	Age *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=age,proto3" json:"age,omitempty"`
-	// Of an answer to SettleBranch: keys that the branch held and that are free now, or would
-	// be; with their service. At most 1000.
+	// Only in the response to SettleBranch: the branch's keys that were released, or would be in a
+	// dry run. Each is prefixed with its service. At most 1000.
 	Releases []string `protobuf:"bytes,17,rep,name=releases,proto3" json:"releases,omitempty"`
-	// The identity that began it. Absent: it was begun without a login, or never.
+	// The identity that began it. Absent: it was begun without authentication, or never begun.
 	Owner string `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
 	// It was undecided, with an undoable action, in the backup that the cluster was restored
 	// from. The old cluster may have ended it differently, so it is a hazard however it ends,
@@ -3046,9 +3052,9 @@ type Abort struct {
 	// IDLE_TIMEOUT, EXECUTE_REFUSED, EXECUTE_CONFLICT, EXECUTION_LOST, TOO_MANY_WAITERS,
 	// ACTION_REFUSED, ACTION_FAILED, ACTION_RESULT_UNUSABLE, CHECK_REFUSED, PREPARED_TOO_LONG.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// For people.
+	// A human-readable explanation.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// Whose answer or lock it was; may be absent.
+	// The service whose response or lock caused the abort; may be absent.
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
 	// The cause was a conflict, not a refusal: the same work may succeed in a new transaction.
 	Retry         bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
@@ -3121,9 +3127,9 @@ type Branch struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Name of the service.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// Where the branch stands.
+	// The branch's current state.
 	State BranchState `protobuf:"varint,3,opt,name=state,proto3,enum=assent.v1.BranchState" json:"state,omitempty"`
-	// Absent when not known: votes are not logged.
+	// Absent if unknown, because votes are not logged.
 	Vote Vote `protobuf:"varint,4,opt,name=vote,proto3,enum=assent.v1.Vote" json:"vote,omitempty"`
 	// JSON values that the participant returned from prepare; best effort after a
 	// restart of the coordinator.
@@ -3132,26 +3138,26 @@ type Branch struct {
 	Operations uint32 `protobuf:"varint,6,opt,name=operations,proto3" json:"operations,omitempty"`
 	// Calls made in its current phase, since the coordinator last started.
 	Attempts uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	// Why the last call had no definite answer.
+	// Why the last call got no definite response.
 	LastError string `protobuf:"bytes,8,opt,name=last_error,proto3" json:"last_error,omitempty"`
-	// What the participant says instead of what was decided.
+	// The outcome that the participant reports, if it contradicts the decision.
 	Hazard Outcome `protobuf:"varint,9,opt,name=hazard,proto3,enum=assent.v1.Outcome" json:"hazard,omitempty"`
 	// The operator's note on a resolved hazard.
 	Resolution string `protobuf:"bytes,10,opt,name=resolution,proto3" json:"resolution,omitempty"`
 	// Results or payloads were left out: the caller may not see them, or the response would be
 	// too large, or they are nested too deeply. GetTransaction over REST omits the least.
 	ResultsOmitted bool `protobuf:"varint,11,opt,name=results_omitted,proto3" json:"results_omitted,omitempty"`
-	// When the participant is asked next, while it owes an answer and is in a pause.
+	// When the participant is called next, if the branch is in a backoff.
 	RetryAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=retry_at,proto3" json:"retry_at,omitempty"`
 	// How an operator ended the branch.
 	Settlement *Settlement `protobuf:"bytes,13,opt,name=settlement,proto3" json:"settlement,omitempty"`
-	// The payloads of the branch's operations: with an open hazard, and in GetTransaction and
-	// SettleBranch while the branch is unfinished. Never in lists. Absent where they were too
-	// large to be kept.
+	// The payloads of the branch's operations. They are included if there is an open hazard, and in
+	// GetTransaction and SettleBranch while the branch is unfinished, but never in lists. Absent if
+	// they were too large to keep.
 	Payloads [][]byte `protobuf:"bytes,14,rep,name=payloads,proto3" json:"payloads,omitempty"`
-	// The action that the branch is. Absent: it is prepared.
+	// The name of the branch's action. Absent: the branch is prepared.
 	Action string `protobuf:"bytes,15,opt,name=action,proto3" json:"action,omitempty"`
-	// Of an action: before_commit, after_commit or check.
+	// For an action: before_commit, after_commit or check.
 	When When `protobuf:"varint,16,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
 	// The JSON value that an action returned before the decision; best effort once the
 	// branch has ended.
@@ -3342,9 +3348,9 @@ type Settlement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As found in the participant's data.
 	Outcome Outcome `protobuf:"varint,1,opt,name=outcome,proto3,enum=assent.v1.Outcome" json:"outcome,omitempty"`
-	// Why.
+	// The operator's justification.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// When.
+	// When it was settled.
 	At            *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3408,7 +3414,7 @@ type LockWait struct {
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// IS, IX, S, SIX, U, UIX or X.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
-	// Ids of at most 8 transactions that stand in the way. Empty without the role read.
+	// The ids of at most 8 transactions that block it. Empty for a caller without the read role.
 	For           []string `protobuf:"bytes,3,rep,name=for,proto3" json:"for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3468,30 +3474,30 @@ func (x *LockWait) GetFor() []string {
 // A registration.
 type PutServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 63 characters: a-z, 0-9, ".", "_", "-", the first a letter or digit.
+	// 1 to 63 characters from a-z, 0-9, ".", "_" and "-", starting with a letter or digit.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Where its HTTP callbacks are. Absent: it has actions alone.
+	// Its HTTP callbacks. Absent: it has only actions.
 	Http *HttpEndpoints `protobuf:"bytes,2,opt,name=http,proto3" json:"http,omitempty"`
-	// What it offers; for people and programs, without meaning to the coordinator.
-	// At most 64, of 1 to 256 bytes.
+	// Labels for what it offers, which the coordinator does not interpret. At most 64, each of 1 to
+	// 256 bytes.
 	Resources []string `protobuf:"bytes,3,rep,name=resources,proto3" json:"resources,omitempty"`
 	// Absent: tombstone.
 	Capabilities []Capability `protobuf:"varint,4,rep,packed,name=capabilities,proto3,enum=assent.v1.Capability" json:"capabilities,omitempty"`
 	// Absent: coordinator.
 	Isolation Isolation `protobuf:"varint,5,opt,name=isolation,proto3,enum=assent.v1.Isolation" json:"isolation,omitempty"`
-	// Refuse operations that declare no key.
+	// Reject operations that declare no key.
 	RequireKeys bool `protobuf:"varint,6,opt,name=require_keys,proto3" json:"require_keys,omitempty"`
 	// Absent: the server's defaults.
 	Limits *ServiceLimits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Shards that share the locks of its keys, by the first segment of a key: 1 to 1024.
-	// Absent: 1. A lock on the whole service is taken in each.
+	// The number of shards across which its locks are spread, by the first segment of each key: 1 to
+	// 1024. Absent: 1. A lock on the whole service is acquired in every one.
 	LockPartitions uint32 `protobuf:"varint,8,opt,name=lock_partitions,proto3" json:"lock_partitions,omitempty"`
-	// Names the data behind the service: made once, kept with the data, at most 64
-	// printable ASCII characters without spaces. Once one is known, a registration with
-	// another is refused until the service has been removed, and every call carries it.
-	// Absent: what is known stays.
+	// Identifies the data behind the service: at most 64 printable ASCII characters without spaces,
+	// generated once and stored with the data. Once an identity is known, every call carries it, and
+	// a registration with a different one is rejected until the service has been removed. Absent:
+	// the known identity is kept.
 	Identity string `protobuf:"bytes,9,opt,name=identity,proto3" json:"identity,omitempty"`
-	// What it does without preparing it, by name: at most 256.
+	// Its actions (work that is not prepared), by name: at most 256.
 	Actions       map[string]*Action `protobuf:"bytes,10,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3597,20 +3603,21 @@ func (x *PutServiceRequest) GetActions() map[string]*Action {
 	return nil
 }
 
-// How an action is asked for.
+// How to call an action.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// URL that gets the payload by POST, with an Idempotency-Key.
+	// URL that receives the payload in a POST, with an Idempotency-Key header.
 	Do string `protobuf:"bytes,1,opt,name=do,proto3" json:"do,omitempty"`
-	// URL that takes it back. Absent: the action runs after the commit.
+	// URL of the compensation. Absent: the action runs after the commit.
 	Undo string `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
-	// An undo that comes first makes it refuse for ever, so it can be undone without its answer.
+	// If the undo arrives first, the service permanently refuses the action. The action can then be
+	// undone without waiting for its response.
 	Tombstone bool `protobuf:"varint,3,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
-	// HTTP statuses from 400 to 499 that say no, besides 422.
+	// HTTP statuses from 400 to 499 that mean a refusal, in addition to 422.
 	Refused []uint32 `protobuf:"varint,4,rep,packed,name=refused,proto3" json:"refused,omitempty"`
-	// Names headers that the nodes' configuration holds.
+	// The name of a set of headers in the nodes' configuration.
 	Credential string `protobuf:"bytes,5,opt,name=credential,proto3" json:"credential,omitempty"`
-	// Of one try: 10 ms to 10 minutes. Absent: the service's prepare_timeout.
+	// The timeout of one attempt: 10 ms to 10 minutes. Absent: the service's prepare_timeout.
 	Timeout *durationpb.Duration `protobuf:"bytes,6,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// HTTP statuses from 200 to 499 that mean success of do. They replace the default: every
 	// 2xx except 202.
@@ -3746,7 +3753,7 @@ type HttpEndpoints struct {
 	Commit string `protobuf:"bytes,2,opt,name=commit,proto3" json:"commit,omitempty"`
 	// Undoes a branch.
 	Rollback string `protobuf:"bytes,3,opt,name=rollback,proto3" json:"rollback,omitempty"`
-	// Tells what is durably known of a branch; optional.
+	// Reports the durable state of a branch; optional.
 	Status string `protobuf:"bytes,4,opt,name=status,proto3" json:"status,omitempty"`
 	// Executes operations before prepare; optional.
 	Execute string `protobuf:"bytes,5,opt,name=execute,proto3" json:"execute,omitempty"`
@@ -3828,14 +3835,14 @@ func (x *HttpEndpoints) GetInDoubt() string {
 	return ""
 }
 
-// Limits of the calls to a service.
+// Limits on the calls to a service.
 type ServiceLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Calls at one time: 1 to 10000. Absent: 128.
+	// Concurrent calls: 1 to 10000. Absent: 128.
 	MaxInFlight uint32 `protobuf:"varint,1,opt,name=max_in_flight,proto3" json:"max_in_flight,omitempty"`
-	// Of one try of prepare: 10 ms to 10 minutes. Absent: 3 s.
+	// The timeout of one prepare attempt: 10 ms to 10 minutes. Absent: 3 s.
 	PrepareTimeout *durationpb.Duration `protobuf:"bytes,2,opt,name=prepare_timeout,proto3" json:"prepare_timeout,omitempty"`
-	// Of one try of commit, rollback or status: 10 ms to 10 minutes. Absent: 10 s.
+	// The timeout of one commit, rollback or status attempt: 10 ms to 10 minutes. Absent: 10 s.
 	FinishTimeout *durationpb.Duration `protobuf:"bytes,3,opt,name=finish_timeout,proto3" json:"finish_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3892,26 +3899,26 @@ func (x *ServiceLimits) GetFinishTimeout() *durationpb.Duration {
 	return nil
 }
 
-// A registered service, defaults filled in.
+// A registered service, with defaults filled in.
 type Service struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name that operations use.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Where its HTTP callbacks are.
+	// Its HTTP callbacks.
 	Http *HttpEndpoints `protobuf:"bytes,2,opt,name=http,proto3" json:"http,omitempty"`
-	// What it offers.
+	// Labels for what it offers.
 	Resources []string `protobuf:"bytes,3,rep,name=resources,proto3" json:"resources,omitempty"`
-	// What it can do.
+	// Its optional features.
 	Capabilities []Capability `protobuf:"varint,4,rep,packed,name=capabilities,proto3,enum=assent.v1.Capability" json:"capabilities,omitempty"`
-	// Who keeps its transactions apart.
+	// Which side isolates its transactions.
 	Isolation Isolation `protobuf:"varint,5,opt,name=isolation,proto3,enum=assent.v1.Isolation" json:"isolation,omitempty"`
-	// Operations without keys are refused.
+	// Operations without keys are rejected.
 	RequireKeys bool `protobuf:"varint,6,opt,name=require_keys,proto3" json:"require_keys,omitempty"`
-	// Limits of the calls to it.
+	// Limits on the calls to it.
 	Limits *ServiceLimits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Changes only by removal and new registration.
+	// Changes only when the service is removed and registered again.
 	Generation uint64 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Whether it takes new transactions.
+	// Whether it accepts new transactions.
 	State ServiceState `protobuf:"varint,9,opt,name=state,proto3,enum=assent.v1.ServiceState" json:"state,omitempty"`
 	// Transactions with a branch here that have not ended.
 	OpenTransactions uint32 `protobuf:"varint,10,opt,name=open_transactions,proto3" json:"open_transactions,omitempty"`
@@ -3919,13 +3926,13 @@ type Service struct {
 	RegisteredAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=registered_at,proto3" json:"registered_at,omitempty"`
 	// When its registration was last replaced.
 	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=updated_at,proto3" json:"updated_at,omitempty"`
-	// Shards that share the locks of its keys.
+	// The number of shards across which its locks are spread.
 	LockPartitions uint32 `protobuf:"varint,13,opt,name=lock_partitions,proto3" json:"lock_partitions,omitempty"`
-	// Names the data behind it; empty: not known.
+	// Identifies the data behind it. Absent: unknown.
 	Identity string `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
-	// How it answers.
+	// How it has been responding.
 	Health *ServiceHealth `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
-	// What it does without preparing it, by name.
+	// Its actions, by name.
 	Actions       map[string]*Action `protobuf:"bytes,16,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4073,31 +4080,31 @@ func (x *Service) GetActions() map[string]*Action {
 	return nil
 }
 
-// How a service answers, as far as the coordinator has called it since it last started.
+// How a service has responded to the coordinator's calls since the coordinator last started.
 type ServiceHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its last definite answer. Absent: none yet.
+	// The time of its last definite response. Absent: none yet.
 	AnsweredAt *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=answered_at,proto3" json:"answered_at,omitempty"`
-	// Calls without a definite answer since then.
+	// Calls without a definite response since then.
 	Failures uint32 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`
 	// When the first of them failed.
 	FailingSince *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=failing_since,proto3" json:"failing_since,omitempty"`
-	// What went wrong with the last one.
+	// The error of the last one.
 	LastError string `protobuf:"bytes,4,opt,name=last_error,proto3" json:"last_error,omitempty"`
-	// Calls under way.
+	// Calls in flight.
 	InFlight uint32 `protobuf:"varint,5,opt,name=in_flight,proto3" json:"in_flight,omitempty"`
-	// Branches that owe an answer and are in a pause, or wait for a free call.
+	// Branches that are in a backoff, or are waiting for capacity to make a call.
 	Waiting uint32 `protobuf:"varint,6,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// When the next of them is asked.
+	// When the next of them is retried.
 	RetryAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=retry_at,proto3" json:"retry_at,omitempty"`
-	// Actions that are to follow commits, those of undecided transactions included.
+	// Pending after-commit actions, including those of undecided transactions.
 	Outbox uint32 `protobuf:"varint,8,opt,name=outbox,proto3" json:"outbox,omitempty"`
-	// Undos that have failed for a minute.
+	// Undos that have been failing for a minute.
 	Stuck uint32 `protobuf:"varint,9,opt,name=stuck,proto3" json:"stuck,omitempty"`
-	// Why the last call failed, for programs; empty if that has no name. SIGNATURE_REFUSED: the
-	// service does not accept the coordinator's signature, certificate or credential. SLOW: the
-	// call timed out. IN_PROGRESS: the service responded 202. ERROR_IN_BODY: a success status
-	// came with an HTML page or a JSON error.
+	// A code for why the last call failed; empty if none applies. SIGNATURE_REFUSED: the service
+	// does not accept the coordinator's signature, certificate or credential. SLOW: the call timed
+	// out. IN_PROGRESS: the service responded 202. ERROR_IN_BODY: a success status came with an HTML
+	// page or a JSON error.
 	Cause string `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
 	// After-commit actions whose latest attempt failed.
 	FailingMessages uint32 `protobuf:"varint,11,opt,name=failing_messages,proto3" json:"failing_messages,omitempty"`
@@ -4285,7 +4292,7 @@ func (x *GetServiceRequest) GetName() string {
 	return ""
 }
 
-// Asks for every service.
+// Requests all services.
 type ListServicesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// next_page_token of the previous page.
@@ -4331,12 +4338,12 @@ func (x *ListServicesRequest) GetPageToken() string {
 	return ""
 }
 
-// Every registered service.
+// The registered services.
 type ListServicesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of names.
+	// Sorted by name.
 	Services []*Service `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
-	// Absent: this was the last page. A gRPC answer has at most 4 MiB; REST has one page.
+	// Absent: this was the last page. A gRPC response has at most 4 MiB; REST returns a single page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4386,7 +4393,7 @@ func (x *ListServicesResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Names the service to ask.
+// Names the service whose calls to retry.
 type WakeServiceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the service.
@@ -4432,16 +4439,16 @@ func (x *WakeServiceRequest) GetName() string {
 	return ""
 }
 
-// What a service said.
+// How a service responded to the retries.
 type WakeServiceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How it stands now.
+	// Its current state.
 	Service *Service `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// Branches that it was asked about.
+	// The number of branches that were retried.
 	Asked uint32 `protobuf:"varint,2,opt,name=asked,proto3" json:"asked,omitempty"`
-	// Of these, those that it has answered.
+	// How many of them got a definite response.
 	Answered uint32 `protobuf:"varint,3,opt,name=answered,proto3" json:"answered,omitempty"`
-	// What went wrong with the others; absent: nothing.
+	// Why the others failed. Absent: none failed.
 	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4551,7 +4558,7 @@ func (x *DeleteServiceRequest) GetName() string {
 	return ""
 }
 
-// Asks for the cluster.
+// Requests the state of the cluster.
 type GetClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4634,7 +4641,7 @@ func (x *DrainNodeRequest) GetName() string {
 	return ""
 }
 
-// Names the node that is drained no more.
+// Names the node whose drain or removal to cancel.
 type UndrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name, or its member id.
@@ -4726,7 +4733,7 @@ func (x *RemoveNodeRequest) GetName() string {
 	return ""
 }
 
-// Says how many nodes vote on each shard.
+// Sets the number of voters per shard.
 type SetReplicasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1, 3, 5 or 7.
@@ -4772,10 +4779,10 @@ func (x *SetReplicasRequest) GetReplicas() uint32 {
 	return 0
 }
 
-// Names the shard that another node is to lead.
+// Names the shard whose leadership to transfer.
 type TransferShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From 0.
+	// The shard's number, starting at 0.
 	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	// Name or member id of one of its voters. Absent: any other voter.
 	To            string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
@@ -4864,22 +4871,22 @@ func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
-// The nodes that are one coordinator.
+// The nodes that form one coordinator.
 type Cluster struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 32 hexadecimal digits, made with the cluster.
+	// The cluster's id: 32 hexadecimal digits, generated at bootstrap.
 	Cluster string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// 1, and one more each time the cluster is restored from a backup.
+	// Starts at 1, and increases each time the cluster is restored from a backup.
 	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// Name of the node that answers.
+	// The name of the responding node.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// How many shards there are.
+	// The number of shards.
 	Shards uint32 `protobuf:"varint,4,opt,name=shards,proto3" json:"shards,omitempty"`
-	// In the order of member ids.
+	// Sorted by member id.
 	Nodes []*ClusterNode `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// One for each shard, in order.
 	Placement []*ShardPlacement `protobuf:"bytes,6,rep,name=placement,proto3" json:"placement,omitempty"`
-	// How many nodes vote on each shard, as far as there are enough.
+	// The target number of voters per shard, if there are enough nodes.
 	Replicas uint32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// The cluster was restored with --hold, and at least one shard has not been released.
 	Held          bool `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
@@ -4976,25 +4983,27 @@ func (x *Cluster) GetHeld() bool {
 // A node of the cluster.
 type ClusterNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Member id: the name, "@", and digits made with the data directory.
+	// Member id: the name, "@", and digits generated when the data directory was created.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// As --node says.
+	// The name given with --node.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// host:port for the other nodes. Absent: the node is alone.
+	// host:port for the other nodes. Absent: the node is standalone.
 	Peer string `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"`
-	// Base URL of its REST API. Absent: it has told none.
+	// Base URL of its REST API. Absent: it has not advertised one.
 	Http string `protobuf:"bytes,4,opt,name=http,proto3" json:"http,omitempty"`
 	// host:port of its gRPC API. Absent: it has none.
 	Grpc string `protobuf:"bytes,5,opt,name=grpc,proto3" json:"grpc,omitempty"`
-	// As the node that answers sees it.
+	// Its state, as the responding node sees it.
 	State NodeState `protobuf:"varint,6,opt,name=state,proto3,enum=assent.v1.NodeState" json:"state,omitempty"`
-	// It leads nothing if others can, and gets nothing new.
+	// It leads no shard that another node can lead, and gets no new replicas.
 	Draining bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
-	// Of the records that its version knows.
+	// The highest log level that its version supports.
 	Level uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
-	// host:port where the node that answers dials it in vain; empty: it is reached.
+	// The addresses (host:port) at which the responding node fails to reach it. Empty: it is
+	// reachable.
 	UnreachableAt []string `protobuf:"bytes,9,rep,name=unreachable_at,proto3" json:"unreachable_at,omitempty"`
-	// How its ports are protected: full, loopback, upgrading or none. Absent: it has not told.
+	// How its ports are protected: full, loopback, upgrading or none. Absent: it has not reported
+	// that.
 	Protection    string `protobuf:"bytes,10,opt,name=protection,proto3" json:"protection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5100,18 +5109,18 @@ func (x *ClusterNode) GetProtection() string {
 	return ""
 }
 
-// Where a shard is.
+// The replicas of a shard.
 type ShardPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From 0.
+	// The shard's number, starting at 0.
 	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Member id; absent in gRPC, empty in REST, while no leader is known.
+	// The leader's member id. While no leader is known, it is absent in gRPC and empty in REST.
 	Leader string `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
-	// Of the leader; rises with every election.
+	// The leader's Raft term, which increases with every election.
 	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	// Member ids of the replicas that vote.
 	Voters []string `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
-	// Member ids of the replicas that only follow.
+	// Member ids of the replicas that follow the log without voting.
 	Learners      []string `protobuf:"bytes,5,rep,name=learners,proto3" json:"learners,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5182,7 +5191,7 @@ func (x *ShardPlacement) GetLearners() []string {
 	return nil
 }
 
-// Asks for a page of the audit trail.
+// Requests a page of the audit trail.
 type ListAuditEntriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 1000. Absent: 100.
@@ -5240,7 +5249,7 @@ func (x *ListAuditEntriesRequest) GetPageToken() string {
 // One page of the audit trail.
 type ListAuditEntriesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The latest first.
+	// Newest first.
 	Entries []*AuditEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Absent: this was the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
@@ -5292,21 +5301,21 @@ func (x *ListAuditEntriesResponse) GetNextPageToken() string {
 	return ""
 }
 
-// Something that an operator did.
+// One operator action.
 type AuditEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When.
+	// When it happened.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// settle, resolve, rollback, register, delete, drain, undrain, remove, transfer, replicas,
 	// restore or release.
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
 	// The transaction, service, node or shard. Absent: the cluster.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// More about it, for people.
+	// Human-readable details.
 	Detail string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
-	// The identity. Absent: there was no login.
+	// The operator's identity. Absent: the request was not authenticated.
 	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
-	// Why, as the operator said.
+	// The justification that the operator gave.
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5384,7 +5393,7 @@ func (x *AuditEntry) GetReason() string {
 	return ""
 }
 
-// Asks what is wrong.
+// Requests the cluster's problems.
 type ListFindingsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -5421,18 +5430,19 @@ func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
-// What is wrong, as one node sees it.
+// The cluster's problems, as one node sees them.
 type ListFindingsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// critical or warning: the worst severity; ok: there are at most notices.
+	// The highest severity, critical or warning, or ok if there are only notices or no findings.
 	Status string `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
-	// When the node looked.
+	// When the node examined the cluster.
 	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	// Its name.
+	// That node's name.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// The worst first; at most 200.
+	// Most severe first; at most 200.
 	Findings []*Finding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
-	// What could not be read: cluster, vitals, services, waits or hazards. With any, status is not ok.
+	// The parts that could not be read: cluster, vitals, services, waits or hazards. If there are
+	// any, status is not ok.
 	Missing       []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5503,7 +5513,7 @@ func (x *ListFindingsResponse) GetMissing() []string {
 	return nil
 }
 
-// One cause, with all that follows from it. Its sentences are for people, and may change.
+// One root cause with all its consequences. Its texts are human-readable and may change.
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Such as service_silent or node_down. Later versions may add kinds.
@@ -5514,19 +5524,19 @@ type Finding struct {
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 	// A headline.
 	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
-	// When it began. Absent: not known.
+	// When it began. Absent: unknown.
 	Since *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
-	// The service's own words, or a short cause for who may not see data.
+	// The service's own error text, or a short summary for a caller that may not see data.
 	Said string `protobuf:"bytes,6,opt,name=said,proto3" json:"said,omitempty"`
-	// What follows from it.
+	// Its consequences.
 	Affected []*Affected `protobuf:"bytes,7,rep,name=affected,proto3" json:"affected,omitempty"`
-	// What goes on as usual.
+	// What continues to work.
 	NotAffected string `protobuf:"bytes,8,opt,name=not_affected,proto3" json:"not_affected,omitempty"`
-	// When the service is asked again. Absent: no try is waiting.
+	// When the service is called again. Absent: no retry is scheduled.
 	NextTry *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=next_try,proto3" json:"next_try,omitempty"`
-	// Whether it mends itself.
+	// Whether the problem resolves itself.
 	Outlook string `protobuf:"bytes,10,opt,name=outlook,proto3" json:"outlook,omitempty"`
-	// What to do.
+	// Its remedies.
 	Ways []*WayOut `protobuf:"bytes,11,rep,name=ways,proto3" json:"ways,omitempty"`
 	// URL of its section in the manual.
 	Runbook       string `protobuf:"bytes,12,opt,name=runbook,proto3" json:"runbook,omitempty"`
@@ -5651,7 +5661,7 @@ func (x *Finding) GetRunbook() string {
 // A consequence of a finding.
 type Affected struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of transactions. Absent: it counts none.
+	// The number of affected transactions. Absent: the consequence does not count any.
 	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
 	// A sentence.
 	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
@@ -5712,14 +5722,14 @@ func (x *Affected) GetList() string {
 	return ""
 }
 
-// What to do about a finding in one case.
+// A remedy for a finding in one particular case.
 type WayOut struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When this is the way.
+	// The case in which this remedy applies.
 	Case string `protobuf:"bytes,1,opt,name=case,proto3" json:"case,omitempty"`
 	// What to do.
 	Advice string `protobuf:"bytes,2,opt,name=advice,proto3" json:"advice,omitempty"`
-	// A command line. Words in capitals are to be replaced.
+	// A command line. Words in capitals are placeholders.
 	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	// For a button: wake, change_address, settle (a service); resolve, rollback, show_transaction
 	// (a transaction); drain, remove_node (a node); show_messages (a service); show_cluster,

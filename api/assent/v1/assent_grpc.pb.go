@@ -4,14 +4,13 @@
 // - protoc             (unknown)
 // source: assent/v1/assent.proto
 
-// Assent's API: atomic transactions over registered services.
+// Assent's API: atomic transactions across registered services.
 //
-// Every call exists as gRPC and as REST/JSON; the annotations name the REST
-// route. The REST forms differ from the canonical JSON mapping in five ways:
-// payloads and results are raw JSON instead of base64; an enum value is written
-// as its name without the prefix, in lower case ("committed"); durations are Go
-// durations ("5s", "250ms"); a cluster's incarnation and a shard's term are
-// numbers; unknown fields are refused.
+// Every call is available over gRPC and REST/JSON, and its annotation gives the REST route. The
+// REST JSON differs from the canonical protobuf mapping in five ways: payloads and results are
+// raw JSON instead of base64; an enum value is its name in lower case without the prefix
+// ("committed"); durations are Go durations ("5s", "250ms"); a cluster's incarnation and a
+// shard's term are numbers; and unknown fields are rejected.
 
 package assentv1
 
@@ -48,54 +47,56 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TransactionService runs transactions and tells what became of them.
+// TransactionService runs transactions and reports their outcomes.
 type TransactionServiceClient interface {
-	// Run a transaction: all of its operations happen, or none.
+	// Run a transaction: either all of its operations take effect, or none.
 	//
-	// A definite abort is a normal answer with state "aborted". An error means that
-	// nothing was stored, but for OUTCOME_UNKNOWN: then ask with the id. Sending the
-	// same id and body again is always safe: it executes once and answers the same
-	// outcome. When the request's deadline ends first, the current state is answered.
+	// An abort is a successful response with the state "aborted". An error means that nothing was
+	// stored, except for OUTCOME_UNKNOWN: in that case, look up the id. The request is idempotent: a
+	// retry with the same id and body is executed only once and returns the same outcome. If the
+	// request's deadline expires first, the response has the current state.
 	SubmitTransaction(ctx context.Context, in *SubmitTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// Begin an interactive transaction: operations and locks follow step by step, and
-	// commit or rollback ends it. The same id and body again answer the same one.
+	// Begin an interactive transaction. Operations and locks are added in steps, until a commit or
+	// rollback ends it. A retry with the same id and body returns the same transaction.
 	BeginTransaction(ctx context.Context, in *BeginTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// Add operations to an interactive transaction. Their locks are waited for first;
-	// those that run now are executed before the answer.
+	// Add operations to an interactive transaction. The request first waits for their locks, and
+	// then for the results of the operations that run now.
 	//
-	// The same step and body again do it once and answer the same. A transaction that
-	// was aborted meanwhile - as a deadlock's victim, say - is the answer, without results.
+	// A retry with the same step and body is executed only once and returns the same response. If
+	// the transaction has aborted in the meantime, for example as a deadlock victim, the response
+	// has the transaction and no results.
 	EnlistOperations(ctx context.Context, in *EnlistOperationsRequest, opts ...grpc.CallOption) (*EnlistOperationsResponse, error)
-	// Lock keys for an interactive transaction. Answered when all are held, or by the
-	// transaction's abort.
+	// Lock keys for an interactive transaction. Returns when all are held, or when the transaction
+	// aborts.
 	AcquireLocks(ctx context.Context, in *AcquireLocksRequest, opts ...grpc.CallOption) (*Transaction, error)
 	// Commit an interactive transaction: prepare every branch, then decide.
 	CommitTransaction(ctx context.Context, in *CommitTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// Say that the client of an interactive transaction is alive.
+	// Signal that the client of an interactive transaction is alive.
 	HeartbeatTransaction(ctx context.Context, in *HeartbeatTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// List locks that are held or waited for, in the order of services and keys.
+	// List the locks that are held or waited for, sorted by service and key.
 	ListLocks(ctx context.Context, in *ListLocksRequest, opts ...grpc.CallOption) (*ListLocksResponse, error)
-	// List the latest cycles of waiting that were broken, the latest first.
+	// List the deadlocks that were broken most recently, newest first.
 	ListDeadlocks(ctx context.Context, in *ListDeadlocksRequest, opts ...grpc.CallOption) (*ListDeadlocksResponse, error)
-	// Tell the state of a transaction.
+	// Get the state of a transaction.
 	GetTransaction(ctx context.Context, in *GetTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// List open and retained transactions in the order of their ids.
+	// List open and retained transactions, sorted by id.
 	ListTransactions(ctx context.Context, in *ListTransactionsRequest, opts ...grpc.CallOption) (*ListTransactionsResponse, error)
-	// Abort a transaction that is not decided.
+	// Abort a transaction that is not decided yet.
 	//
-	// An id that nobody knows is recorded as aborted, so that a late submission of
-	// it is refused. A transaction whose commit is decided answers ALREADY_COMMITTED
-	// with the transaction among the details.
+	// An unknown id is recorded as aborted, so that a late submission with that id cannot commit. If
+	// the commit is already decided, the request fails with ALREADY_COMMITTED, and the error's
+	// details include the transaction.
 	RollbackTransaction(ctx context.Context, in *RollbackTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// Acknowledge a heuristic hazard: a participant ended its branch otherwise than
-	// decided, an operator has looked into it, and the note says what was done.
+	// Close a heuristic hazard: a participant ended its branch contrary to the decision. The note
+	// records what the operator found and did.
 	ResolveTransaction(ctx context.Context, in *ResolveTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// End one branch by hand, because its participant is gone for good.
+	// End one branch manually, because its participant is permanently lost.
 	//
-	// The outcome is what was found in the participant's data; the decision stays as it is.
-	// The branch owes no answer any more, and its keys are free. Refused while the
-	// participant answers, unless forced. The transaction is listed with the hazards until
-	// it is resolved. The same outcome again answers the same.
+	// The outcome is what the operator found in the participant's data; the decision does not
+	// change. The coordinator stops calling the participant for this branch, and releases its locks.
+	// Unless forced, the request is rejected while the participant still responds. The transaction
+	// is listed as a hazard until it is resolved. A retry with the same outcome returns the same
+	// response.
 	SettleBranch(ctx context.Context, in *SettleBranchRequest, opts ...grpc.CallOption) (*Transaction, error)
 	// Retry one branch now instead of after its backoff, and wait for the service's response.
 	//
@@ -256,54 +257,56 @@ func (c *transactionServiceClient) RetryBranch(ctx context.Context, in *RetryBra
 // All implementations must embed UnimplementedTransactionServiceServer
 // for forward compatibility.
 //
-// TransactionService runs transactions and tells what became of them.
+// TransactionService runs transactions and reports their outcomes.
 type TransactionServiceServer interface {
-	// Run a transaction: all of its operations happen, or none.
+	// Run a transaction: either all of its operations take effect, or none.
 	//
-	// A definite abort is a normal answer with state "aborted". An error means that
-	// nothing was stored, but for OUTCOME_UNKNOWN: then ask with the id. Sending the
-	// same id and body again is always safe: it executes once and answers the same
-	// outcome. When the request's deadline ends first, the current state is answered.
+	// An abort is a successful response with the state "aborted". An error means that nothing was
+	// stored, except for OUTCOME_UNKNOWN: in that case, look up the id. The request is idempotent: a
+	// retry with the same id and body is executed only once and returns the same outcome. If the
+	// request's deadline expires first, the response has the current state.
 	SubmitTransaction(context.Context, *SubmitTransactionRequest) (*Transaction, error)
-	// Begin an interactive transaction: operations and locks follow step by step, and
-	// commit or rollback ends it. The same id and body again answer the same one.
+	// Begin an interactive transaction. Operations and locks are added in steps, until a commit or
+	// rollback ends it. A retry with the same id and body returns the same transaction.
 	BeginTransaction(context.Context, *BeginTransactionRequest) (*Transaction, error)
-	// Add operations to an interactive transaction. Their locks are waited for first;
-	// those that run now are executed before the answer.
+	// Add operations to an interactive transaction. The request first waits for their locks, and
+	// then for the results of the operations that run now.
 	//
-	// The same step and body again do it once and answer the same. A transaction that
-	// was aborted meanwhile - as a deadlock's victim, say - is the answer, without results.
+	// A retry with the same step and body is executed only once and returns the same response. If
+	// the transaction has aborted in the meantime, for example as a deadlock victim, the response
+	// has the transaction and no results.
 	EnlistOperations(context.Context, *EnlistOperationsRequest) (*EnlistOperationsResponse, error)
-	// Lock keys for an interactive transaction. Answered when all are held, or by the
-	// transaction's abort.
+	// Lock keys for an interactive transaction. Returns when all are held, or when the transaction
+	// aborts.
 	AcquireLocks(context.Context, *AcquireLocksRequest) (*Transaction, error)
 	// Commit an interactive transaction: prepare every branch, then decide.
 	CommitTransaction(context.Context, *CommitTransactionRequest) (*Transaction, error)
-	// Say that the client of an interactive transaction is alive.
+	// Signal that the client of an interactive transaction is alive.
 	HeartbeatTransaction(context.Context, *HeartbeatTransactionRequest) (*Transaction, error)
-	// List locks that are held or waited for, in the order of services and keys.
+	// List the locks that are held or waited for, sorted by service and key.
 	ListLocks(context.Context, *ListLocksRequest) (*ListLocksResponse, error)
-	// List the latest cycles of waiting that were broken, the latest first.
+	// List the deadlocks that were broken most recently, newest first.
 	ListDeadlocks(context.Context, *ListDeadlocksRequest) (*ListDeadlocksResponse, error)
-	// Tell the state of a transaction.
+	// Get the state of a transaction.
 	GetTransaction(context.Context, *GetTransactionRequest) (*Transaction, error)
-	// List open and retained transactions in the order of their ids.
+	// List open and retained transactions, sorted by id.
 	ListTransactions(context.Context, *ListTransactionsRequest) (*ListTransactionsResponse, error)
-	// Abort a transaction that is not decided.
+	// Abort a transaction that is not decided yet.
 	//
-	// An id that nobody knows is recorded as aborted, so that a late submission of
-	// it is refused. A transaction whose commit is decided answers ALREADY_COMMITTED
-	// with the transaction among the details.
+	// An unknown id is recorded as aborted, so that a late submission with that id cannot commit. If
+	// the commit is already decided, the request fails with ALREADY_COMMITTED, and the error's
+	// details include the transaction.
 	RollbackTransaction(context.Context, *RollbackTransactionRequest) (*Transaction, error)
-	// Acknowledge a heuristic hazard: a participant ended its branch otherwise than
-	// decided, an operator has looked into it, and the note says what was done.
+	// Close a heuristic hazard: a participant ended its branch contrary to the decision. The note
+	// records what the operator found and did.
 	ResolveTransaction(context.Context, *ResolveTransactionRequest) (*Transaction, error)
-	// End one branch by hand, because its participant is gone for good.
+	// End one branch manually, because its participant is permanently lost.
 	//
-	// The outcome is what was found in the participant's data; the decision stays as it is.
-	// The branch owes no answer any more, and its keys are free. Refused while the
-	// participant answers, unless forced. The transaction is listed with the hazards until
-	// it is resolved. The same outcome again answers the same.
+	// The outcome is what the operator found in the participant's data; the decision does not
+	// change. The coordinator stops calling the participant for this branch, and releases its locks.
+	// Unless forced, the request is rejected while the participant still responds. The transaction
+	// is listed as a hazard until it is resolved. A retry with the same outcome returns the same
+	// response.
 	SettleBranch(context.Context, *SettleBranchRequest) (*Transaction, error)
 	// Retry one branch now instead of after its backoff, and wait for the service's response.
 	//
@@ -715,21 +718,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// RegistryService keeps the services that take part in transactions.
+// RegistryService manages the services that participate in transactions.
 type RegistryServiceClient interface {
-	// Register a service, or replace its endpoints and limits at once. The identity
-	// (generation) of a registered service stays.
+	// Register a service, or atomically replace its endpoints and limits. Replacing a registration
+	// keeps its generation.
 	PutService(ctx context.Context, in *PutServiceRequest, opts ...grpc.CallOption) (*Service, error)
-	// Tell how a service is registered.
+	// Get a service's registration and health.
 	GetService(ctx context.Context, in *GetServiceRequest, opts ...grpc.CallOption) (*Service, error)
-	// List every registered service in the order of names.
+	// List all registered services, sorted by name.
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
-	// Drain a service, then remove it: it takes no new transactions, and goes when
-	// its last open one has ended. When the request's deadline ends first, the
-	// draining service is answered; it is removed all the same.
+	// Drain a service, then remove it. It accepts no new transactions, and is removed when its last
+	// open one ends. If the request's deadline expires first, the response shows the service as
+	// draining, and the removal continues.
 	DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*Service, error)
-	// Ask a service now for what it owes, instead of when its next pause ends: after it has
-	// been mended. Answers what it said.
+	// Retry a service's pending calls now instead of after their backoff, for example after the
+	// service has been repaired. Returns how it responded.
 	WakeService(ctx context.Context, in *WakeServiceRequest, opts ...grpc.CallOption) (*WakeServiceResponse, error)
 }
 
@@ -795,21 +798,21 @@ func (c *registryServiceClient) WakeService(ctx context.Context, in *WakeService
 // All implementations must embed UnimplementedRegistryServiceServer
 // for forward compatibility.
 //
-// RegistryService keeps the services that take part in transactions.
+// RegistryService manages the services that participate in transactions.
 type RegistryServiceServer interface {
-	// Register a service, or replace its endpoints and limits at once. The identity
-	// (generation) of a registered service stays.
+	// Register a service, or atomically replace its endpoints and limits. Replacing a registration
+	// keeps its generation.
 	PutService(context.Context, *PutServiceRequest) (*Service, error)
-	// Tell how a service is registered.
+	// Get a service's registration and health.
 	GetService(context.Context, *GetServiceRequest) (*Service, error)
-	// List every registered service in the order of names.
+	// List all registered services, sorted by name.
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
-	// Drain a service, then remove it: it takes no new transactions, and goes when
-	// its last open one has ended. When the request's deadline ends first, the
-	// draining service is answered; it is removed all the same.
+	// Drain a service, then remove it. It accepts no new transactions, and is removed when its last
+	// open one ends. If the request's deadline expires first, the response shows the service as
+	// draining, and the removal continues.
 	DeleteService(context.Context, *DeleteServiceRequest) (*Service, error)
-	// Ask a service now for what it owes, instead of when its next pause ends: after it has
-	// been mended. Answers what it said.
+	// Retry a service's pending calls now instead of after their backoff, for example after the
+	// service has been repaired. Returns how it responded.
 	WakeService(context.Context, *WakeServiceRequest) (*WakeServiceResponse, error)
 	mustEmbedUnimplementedRegistryServiceServer()
 }
@@ -995,34 +998,34 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ClusterService shows the nodes that are one coordinator, and moves what they hold.
-// Every node answers.
+// ClusterService reports the nodes of the cluster, and moves replicas and leaders among them.
+// Any node serves these requests.
 type ClusterServiceClient interface {
-	// Tell which nodes there are, and where each shard is, as the asked node knows it.
+	// Get the nodes and the placement of each shard, as the responding node sees them.
 	GetCluster(ctx context.Context, in *GetClusterRequest, opts ...grpc.CallOption) (*Cluster, error)
-	// Move leaders off a node, and place nothing new there: before it is stopped for a
-	// while. It keeps its replicas.
+	// Move leaders off a node and place nothing new on it, in preparation for stopping it
+	// temporarily. It keeps its replicas.
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*Cluster, error)
-	// Take a drain back, or a removal that has not ended.
+	// Cancel a drain, or a removal that is still in progress.
 	UndrainNode(ctx context.Context, in *UndrainNodeRequest, opts ...grpc.CallOption) (*Cluster, error)
-	// Move a node's replicas to others, then forget it. It is answered at once, with the
-	// node leaving; it is gone when it is not among the nodes any more.
+	// Move a node's replicas to other nodes, then remove it. Returns immediately, with the node in
+	// the state "leaving". The removal is complete when the node is no longer listed.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*Cluster, error)
-	// Say how many nodes vote on each shard, for those that there are and those that come.
-	// It is answered at once; voters are added and removed one at a time.
+	// Set the number of voters per shard, for current and future nodes. Returns immediately; voters
+	// are added and removed one at a time.
 	SetReplicas(ctx context.Context, in *SetReplicasRequest, opts ...grpc.CallOption) (*Cluster, error)
-	// Have another voter lead a shard.
+	// Transfer the leadership of a shard to another voter.
 	TransferShard(ctx context.Context, in *TransferShardRequest, opts ...grpc.CallOption) (*Cluster, error)
 	// Release a cluster that was restored with --hold: services are called and timers run again.
 	//
 	// Shards are released one by one, so repeat the request after an error. It has no effect on
 	// a cluster that is not held.
 	ReleaseCluster(ctx context.Context, in *ReleaseClusterRequest, opts ...grpc.CallOption) (*Cluster, error)
-	// List what operators did, the latest first. Each shard keeps the latest 500 entries of
-	// each action.
+	// List operator actions, newest first. Each shard keeps the latest 500 entries for each kind of
+	// action.
 	ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesResponse, error)
-	// Tell what is wrong and what to do about it, the worst first. It is answered even while
-	// shards have no leader.
+	// List the cluster's problems and their remedies, most severe first. It works even while shards
+	// have no leader.
 	ListFindings(ctx context.Context, in *ListFindingsRequest, opts ...grpc.CallOption) (*ListFindingsResponse, error)
 }
 
@@ -1128,34 +1131,34 @@ func (c *clusterServiceClient) ListFindings(ctx context.Context, in *ListFinding
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
 //
-// ClusterService shows the nodes that are one coordinator, and moves what they hold.
-// Every node answers.
+// ClusterService reports the nodes of the cluster, and moves replicas and leaders among them.
+// Any node serves these requests.
 type ClusterServiceServer interface {
-	// Tell which nodes there are, and where each shard is, as the asked node knows it.
+	// Get the nodes and the placement of each shard, as the responding node sees them.
 	GetCluster(context.Context, *GetClusterRequest) (*Cluster, error)
-	// Move leaders off a node, and place nothing new there: before it is stopped for a
-	// while. It keeps its replicas.
+	// Move leaders off a node and place nothing new on it, in preparation for stopping it
+	// temporarily. It keeps its replicas.
 	DrainNode(context.Context, *DrainNodeRequest) (*Cluster, error)
-	// Take a drain back, or a removal that has not ended.
+	// Cancel a drain, or a removal that is still in progress.
 	UndrainNode(context.Context, *UndrainNodeRequest) (*Cluster, error)
-	// Move a node's replicas to others, then forget it. It is answered at once, with the
-	// node leaving; it is gone when it is not among the nodes any more.
+	// Move a node's replicas to other nodes, then remove it. Returns immediately, with the node in
+	// the state "leaving". The removal is complete when the node is no longer listed.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*Cluster, error)
-	// Say how many nodes vote on each shard, for those that there are and those that come.
-	// It is answered at once; voters are added and removed one at a time.
+	// Set the number of voters per shard, for current and future nodes. Returns immediately; voters
+	// are added and removed one at a time.
 	SetReplicas(context.Context, *SetReplicasRequest) (*Cluster, error)
-	// Have another voter lead a shard.
+	// Transfer the leadership of a shard to another voter.
 	TransferShard(context.Context, *TransferShardRequest) (*Cluster, error)
 	// Release a cluster that was restored with --hold: services are called and timers run again.
 	//
 	// Shards are released one by one, so repeat the request after an error. It has no effect on
 	// a cluster that is not held.
 	ReleaseCluster(context.Context, *ReleaseClusterRequest) (*Cluster, error)
-	// List what operators did, the latest first. Each shard keeps the latest 500 entries of
-	// each action.
+	// List operator actions, newest first. Each shard keeps the latest 500 entries for each kind of
+	// action.
 	ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error)
-	// Tell what is wrong and what to do about it, the worst first. It is answered even while
-	// shards have no leader.
+	// List the cluster's problems and their remedies, most severe first. It works even while shards
+	// have no leader.
 	ListFindings(context.Context, *ListFindingsRequest) (*ListFindingsResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }
