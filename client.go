@@ -92,41 +92,41 @@ func NewID() string {
 
 // Limits on the attempts of a request, and on the backoff between them.
 const (
-	// maxAnswerBytes bounds the size of a response.
-	maxAnswerBytes = 32 << 20
+	// maxResponseBytes bounds the size of a response.
+	maxResponseBytes = 32 << 20
 
-	firstPause = 10 * time.Millisecond
-	maxPause   = time.Second
-	// unreadyPause caps the Retry-After of a coordinator that has no leader. An election takes less
+	initialBackoff = 10 * time.Millisecond
+	maxBackoff     = time.Second
+	// unreadyBackoff caps the Retry-After of a coordinator that has no leader. An election takes less
 	// than the second that the coordinator may request.
-	unreadyPause = 250 * time.Millisecond
-	// answerWithin is how long the coordinator may hold a request. A long wait thus becomes a series
+	unreadyBackoff = 250 * time.Millisecond
+	// responseTimeout is how long the coordinator may hold a request. A long wait thus becomes a series
 	// of requests, rather than one silent connection that may be dead.
-	answerWithin = 20 * time.Second
+	responseTimeout = 20 * time.Second
 )
 
-// noAnswerError means that the context ended before the outcome of the request was known.
+// noResponseError means that the context ended before the outcome of the request was known.
 // It includes the last response as text only, because an *Error in the chain would mean that
 // nothing was changed.
-type noAnswerError struct {
+type noResponseError struct {
 	error
-	mute bool // the error says nothing except that the context ended
+	uninformative bool // the error says nothing except that the context ended
 }
 
-func (e *noAnswerError) Unwrap() error { return e.error }
+func (e *noResponseError) Unwrap() error { return e.error }
 
 // unsentError means that the request was never sent.
 type unsentError struct{ error }
 
 func (e *unsentError) Unwrap() error { return e.error }
 
-// laterRefusalError means that a retry was rejected while an earlier attempt may have been accepted
+// retryRejectedError means that a retry was rejected while an earlier attempt may have been accepted
 // or may still arrive. The rejection proves nothing about that attempt: a service's registration may
 // have changed, another node may have other limits, and the contents of a transaction and its steps
 // are forgotten once it has ended.
-type laterRefusalError struct{ refused *Error }
+type retryRejectedError struct{ refused *Error }
 
-func (e *laterRefusalError) Error() string {
+func (e *retryRejectedError) Error() string {
 	return e.refused.Error() + "; an earlier attempt of the request got no response"
 }
 
@@ -140,38 +140,38 @@ func (c *Client) call(ctx context.Context, id, method, path string, body, answer
 			return &unsentError{fmt.Errorf("assent: %w", err)}
 		}
 	}
-	taken := false // an earlier attempt may have been accepted
-	last := ""     // the last error other than the end of ctx
-	r := &discovery.Request{Key: id, Method: method, Path: path, Body: encoded, Wait: answerWithin, MaxBytes: maxAnswerBytes}
+	accepted := false // an earlier attempt may have been accepted
+	last := ""        // the last error other than the end of ctx
+	r := &discovery.Request{Key: id, Method: method, Path: path, Body: encoded, Wait: responseTimeout, MaxBytes: maxResponseBytes}
 	r.TraceParent, r.TraceState = c.trace.of(ctx)
-	pause := firstPause
+	pause := initialBackoff
 	for {
 		after, err := c.try(ctx, r, answer)
 		var refused *Error
 		if errors.As(err, &refused) {
-			if after < 0 && method != http.MethodGet && (taken || r.MaybeTaken()) {
-				return ofLaterTry(err)
+			if after < 0 && method != http.MethodGet && (accepted || r.MaybeTaken()) {
+				return fromRetry(err)
 			}
-			taken = taken || !refused.answer().Untaken()
+			accepted = accepted || !refused.answer().Untaken()
 		}
 		if err == nil || after < 0 {
 			return err
 		}
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			return &noAnswerError{fmt.Errorf("%w; last: %s", ended(ctx), cmp.Or(last, err.Error())), last == ""}
+			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), cmp.Or(last, err.Error())), last == ""}
 		}
-		last = lastWord(err)
+		last = finalError(err)
 		wait := max(after, pause/2+time.Duration(mathrand.Int64N(int64(pause/2)+1)))
 		c.log.DebugContext(ctx, "assent: retrying request", "method", method, "path", path, "after", wait, "error", err)
 		if !sleep(ctx, wait) {
-			return &noAnswerError{fmt.Errorf("%w; last: %s", ended(ctx), last), false}
+			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), last), false}
 		}
-		pause = min(2*pause, maxPause)
+		pause = min(2*pause, maxBackoff)
 	}
 }
 
-// lastWord describes a failed attempt, for the error that is returned if it was the last one.
-func lastWord(err error) string {
+// finalError describes a failed attempt, for the error that is returned if it was the last one.
+func finalError(err error) string {
 	var refused *Error
 	if errors.As(err, &refused) && refused.about != nil && refused.Status == http.StatusGatewayTimeout {
 		return refused.about.waits() // more useful than "outcome unknown"
@@ -179,20 +179,20 @@ func lastWord(err error) string {
 	return err.Error()
 }
 
-// ask is like call, for requests whose response is the transaction.
-func (c *Client) ask(ctx context.Context, id, method, path string, body any) (*Transaction, error) {
+// transactionCall is like call, for requests whose response is the transaction.
+func (c *Client) transactionCall(ctx context.Context, id, method, path string, body any) (*Transaction, error) {
 	t := &Transaction{}
 	if err := c.call(ctx, id, method, path, body, t); err != nil {
 		return nil, err
 	}
 	if t.ID != id {
-		return nil, errStrange
+		return nil, errUnexpectedResponse
 	}
 	return t, nil
 }
 
-// errStrange means that a 200 response does not carry the id of the requested transaction.
-var errStrange = errors.New("assent: the response is not from a coordinator")
+// errUnexpectedResponse means that a 200 response does not carry the id of the requested transaction.
+var errUnexpectedResponse = errors.New("assent: the response is not from a coordinator")
 
 // sleep waits for d and reports false if ctx ended first.
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -247,15 +247,15 @@ func (c *Client) try(ctx context.Context, r *discovery.Request, answer any) (aft
 		after = refused.RetryAfter // exact, not an estimate: an earlier retry would be rejected
 	}
 	if got.Status == http.StatusServiceUnavailable || got.Status == http.StatusGatewayTimeout {
-		after = min(after, unreadyPause) // the node has already waited for a leader
+		after = min(after, unreadyBackoff) // the node has already waited for a leader
 	}
 	return after, errorOf(refused)
 }
 
-// ofLaterTry wraps the rejection of a retry in a laterRefusalError, because it does not prove that
+// fromRetry wraps the rejection of a retry in a retryRejectedError, because it does not prove that
 // earlier attempts failed. Rejections based on the transaction's record or id hold for all attempts,
 // and are returned unchanged.
-func ofLaterTry(err error) error {
+func fromRetry(err error) error {
 	var refused *Error
 	if !errors.As(err, &refused) || !refused.answer().Untaken() {
 		return err
@@ -265,7 +265,7 @@ func ofLaterTry(err error) error {
 		discovery.ReasonNotInteractive, discovery.ReasonOnePhasePending, discovery.ReasonInvalidID:
 		return err
 	}
-	return &laterRefusalError{refused}
+	return &retryRejectedError{refused}
 }
 
 // Transaction is the coordinator's view of a transaction.
@@ -361,19 +361,19 @@ func (t *Transaction) err() error {
 // *Error with the reason NOT_FOUND if it never began, or ID_EXPIRED if the id is so old that any
 // record would have been forgotten.
 func (c *Client) Get(ctx context.Context, id string) (*Transaction, error) {
-	return c.ask(ctx, id, http.MethodGet, "/v1/transactions/"+url.PathEscape(id), nil)
+	return c.transactionCall(ctx, id, http.MethodGet, "/v1/transactions/"+url.PathEscape(id), nil)
 }
 
 // Rollback aborts an undecided transaction. If the coordinator has not seen the id, Rollback ensures
 // that the transaction never begins. For a committed transaction it returns an *Error with the reason
 // ALREADY_COMMITTED.
 func (c *Client) Rollback(ctx context.Context, id string) (*Transaction, error) {
-	return c.ask(ctx, id, http.MethodPost, "/v1/transactions/"+url.PathEscape(id)+"/rollback", nil)
+	return c.transactionCall(ctx, id, http.MethodPost, "/v1/transactions/"+url.PathEscape(id)+"/rollback", nil)
 }
 
 // unknown wraps err in an *UnknownOutcomeError, unless err proves that the request had no effect.
-// told is the last state that the coordinator reported, or nil.
-func unknown(id string, err error, told *Transaction) error {
+// reported is the last state that the coordinator reported, or nil.
+func unknown(id string, err error, reported *Transaction) error {
 	if _, ok := err.(*unsentError); ok { //nolint:errorlint // as call returns it
 		return err
 	}
@@ -383,8 +383,8 @@ func unknown(id string, err error, told *Transaction) error {
 		}
 		err = errors.New(err.Error()) // an *Error in the chain would mean that nothing was changed
 	}
-	if none, ok := err.(*noAnswerError); ok && none.mute && told != nil { //nolint:errorlint // likewise
-		err = fmt.Errorf("%w; last: %s", errors.Unwrap(none.error), told.waits())
+	if none, ok := err.(*noResponseError); ok && none.uninformative && reported != nil { //nolint:errorlint // likewise
+		err = fmt.Errorf("%w; last: %s", errors.Unwrap(none.error), reported.waits())
 	}
-	return &UnknownOutcomeError{ID: id, Err: err, Committed: told != nil && told.Committed()}
+	return &UnknownOutcomeError{ID: id, Err: err, Committed: reported != nil && reported.Committed()}
 }

@@ -46,15 +46,15 @@ func (c *clock) newID(like string) string {
 	return h[:8] + "-" + h[8:] + id[13:]
 }
 
-// tells records the coordinator's time if err rejects id as expired or from the future. It reports
+// learn records the coordinator's time if err rejects id as expired or from the future. It reports
 // whether the request may be retried with a new id: the request had no effect, and the id's timestamp
 // was off. (If an earlier attempt may have been accepted, err is not an *Error.)
-func (c *clock) tells(id string, err error) bool {
+func (c *clock) learn(id string, err error) bool {
 	refused, ok := err.(*Error) //nolint:errorlint // as call returns it
 	if !ok || refused.Reason != discovery.ReasonIDFromFuture && refused.Reason != ReasonIDExpired {
 		return false
 	}
-	told, err1 := strconv.ParseInt(refused.Details["coordinator_time_ms"], 10, 64)
+	coordinatorMs, err1 := strconv.ParseInt(refused.Details["coordinator_time_ms"], 10, 64)
 	shards, err2 := strconv.ParseUint(refused.Details["shards"], 10, 64)
 	made, home, ok := readID(id)
 	if err1 != nil || err2 != nil || !ok || shards == 0 || shards > maxShards {
@@ -65,8 +65,8 @@ func (c *clock) tells(id string, err error) bool {
 	if c.shards != shards {
 		c.shards, c.ahead = shards, map[uint64]time.Duration{}
 	}
-	c.ahead[home%shards] = time.Until(time.UnixMilli(told))
-	off := time.Duration(told-made) * time.Millisecond
+	c.ahead[home%shards] = time.Until(time.UnixMilli(coordinatorMs))
+	off := time.Duration(coordinatorMs-made) * time.Millisecond
 	return off.Abs() > time.Second
 }
 

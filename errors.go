@@ -76,7 +76,7 @@ func (e *AbortedError) Error() string {
 //
 // If you retry a transaction with actions yourself, first wait until Get shows it as "aborted", and
 // not as a hazard. Before that its undos may still be running.
-func (e *AbortedError) Retryable() bool { return !e.Unsettled && (e.exhausted() || e.inTheWay()) }
+func (e *AbortedError) Retryable() bool { return !e.Unsettled && (e.exhausted() || e.contended()) }
 
 // exhausted reports whether the transaction used up the time or the attempts that it was given.
 func (e *AbortedError) exhausted() bool {
@@ -87,9 +87,9 @@ func (e *AbortedError) exhausted() bool {
 	return false
 }
 
-// inTheWay reports whether the abort was caused by a conflict with other transactions, or by a
+// contended reports whether the abort was caused by a conflict with other transactions, or by a
 // participant losing the work that it had executed.
-func (e *AbortedError) inTheWay() bool {
+func (e *AbortedError) contended() bool {
 	if e.Retry {
 		return true
 	}

@@ -111,25 +111,25 @@ func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error)
 	if s.Completed {
 		body.Wait = "completed"
 	}
-	taken := false
-	var told *Transaction
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		t, err := c.ask(ctx, body.ID, http.MethodPost, "/v1/transactions", body)
-		if s.ID == "" && !taken && c.clock.tells(body.ID, err) {
+	accepted := false
+	var reported *Transaction
+	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+		t, err := c.transactionCall(ctx, body.ID, http.MethodPost, "/v1/transactions", body)
+		if s.ID == "" && !accepted && c.clock.learn(body.ID, err) {
 			body.ID = c.clock.newID("")
 			continue
 		}
-		if taken {
-			err = ofLaterTry(err)
+		if accepted {
+			err = fromRetry(err)
 		}
 		if err == nil {
-			taken, told = true, t
+			accepted, reported = true, t
 		}
-		var later *laterRefusalError
+		var later *retryRejectedError
 		switch {
-		case told != nil && told.Committed() && forgotten(err):
-			told.State = "committed" // only ended transactions are forgotten
-			return told, nil
+		case reported != nil && reported.Committed() && forgotten(err):
+			reported.State = "committed" // only ended transactions are forgotten
+			return reported, nil
 		case errors.As(err, &later):
 			// A rollback settles the earlier attempt: if it has not begun, it never will.
 			rolled, err := c.Rollback(ctx, body.ID)
@@ -144,7 +144,7 @@ func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error)
 				if t, err := c.Get(ctx, body.ID); err == nil && (t.State == "committed" || t.Committed() && !s.Completed) {
 					return t, nil
 				}
-				if taken = true; !sleep(ctx, pause) {
+				if accepted = true; !sleep(ctx, pause) {
 					return nil, unknown(body.ID, ended(ctx), &Transaction{State: "committing"})
 				}
 				continue // resubmit until the response comes from the transaction's record
@@ -155,7 +155,7 @@ func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error)
 			}
 			return nil, &UnknownOutcomeError{ID: body.ID, Err: err}
 		case err != nil:
-			return told, unknown(body.ID, err, told)
+			return reported, unknown(body.ID, err, reported)
 		case t.Aborted():
 			return t, t.err()
 		case t.State == "committed", t.Committed() && !s.Completed:

@@ -21,7 +21,7 @@ type Option func(*options)
 
 type options struct {
 	timeout, idle time.Duration
-	tries         int
+	attempts      int
 	until         until
 	check         *check
 }
@@ -44,7 +44,7 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 func WithIdleTimeout(d time.Duration) Option { return func(o *options) { o.idle = d } }
 
 // WithTries limits the number of attempts. Run always makes at least one. The default is 10.
-func WithTries(n int) Option { return func(o *options) { o.tries = n } }
+func WithTries(n int) Option { return func(o *options) { o.attempts = n } }
 
 // Completed makes Run wait until every participant has applied the commit, however long that takes,
 // so that later reads at the participants see it. If the context ends first, Run returns an
@@ -60,12 +60,12 @@ func Completed() Option { return func(o *options) { o.until = untilCompleted } }
 func Decided() Option { return func(o *options) { o.until = untilDecided } }
 
 const (
-	defaultIdle  = 10 * time.Second
-	defaultTries = 10
-	// rollbackPatience bounds the rollback of a failed attempt, and lateRollback bounds it once the
+	defaultIdle     = 10 * time.Second
+	defaultAttempts = 10
+	// rollbackTimeout bounds the rollback of a failed attempt, and lateRollback bounds it once the
 	// context has ended. If the rollback fails, the coordinator times the transaction out.
-	rollbackPatience = 5 * time.Second
-	lateRollback     = time.Second
+	rollbackTimeout = 5 * time.Second
+	lateRollback    = time.Second
 	// seenWithin is how long Run waits by default for participants after the decision. An unavailable
 	// participant must not block Run's callers.
 	seenWithin = time.Second
@@ -92,7 +92,7 @@ const (
 // A retry begins only after the actions of the previous attempt are undone. If that takes longer
 // than 90 seconds, or if that attempt is a hazard, Run returns its *AbortedError instead.
 func (c *Client) Run(ctx context.Context, f func(ctx context.Context, tx *Tx) error, opts ...Option) error {
-	o := options{idle: defaultIdle, tries: defaultTries}
+	o := options{idle: defaultIdle, attempts: defaultAttempts}
 	for _, set := range opts {
 		set(&o)
 	}
@@ -106,7 +106,7 @@ func (c *Client) Run(ctx context.Context, f func(ctx context.Context, tx *Tx) er
 			return tx.complete(ctx)
 		}
 		a := aborted(err, tx.id)
-		if a == nil || !a.inTheWay() || a.exhausted() || try >= o.tries || ctx.Err() != nil {
+		if a == nil || !a.contended() || a.exhausted() || try >= o.attempts || ctx.Err() != nil {
 			return err
 		}
 		if why := tx.awaitUndone(ctx); why != nil {
@@ -160,11 +160,11 @@ func (c *Client) begin(ctx context.Context, retryOf string, o *options) (*Tx, er
 	if o.check != nil {
 		body["check"] = o.check
 	}
-	if _, err := c.ask(ctx, id, http.MethodPost, "/v1/transactions:begin", body); err != nil {
-		if c.clock.tells(id, err) {
+	if _, err := c.transactionCall(ctx, id, http.MethodPost, "/v1/transactions:begin", body); err != nil {
+		if c.clock.learn(id, err) {
 			return c.begin(ctx, retryOf, o)
 		}
-		var later *laterRefusalError
+		var later *retryRejectedError
 		if errors.As(err, &later) { // if an earlier attempt began it, it has no steps and will time out
 			return nil, later.refused
 		}
@@ -187,7 +187,7 @@ func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat 
 		if !finished || err != nil && aborted(err, tx.id) == nil {
 			// f may have seen the abort only as the failure of a service that it called. Add the
 			// abort to the error, so that Run still retries.
-			if a := tx.rollback(ctx, err); a != nil && a.inTheWay() {
+			if a := tx.rollback(ctx, err); a != nil && a.contended() {
 				err = errors.Join(err, a)
 			}
 		}
@@ -222,7 +222,7 @@ func (tx *Tx) heartbeats(ctx context.Context, every time.Duration) {
 		case <-ctx.Done():
 			return
 		}
-		if t, err := tx.c.ask(ctx, tx.id, http.MethodPost, tx.path("/heartbeat"), nil); err == nil && t.Aborted() {
+		if t, err := tx.c.transactionCall(ctx, tx.id, http.MethodPost, tx.path("/heartbeat"), nil); err == nil && t.Aborted() {
 			tx.end(tx.abortIn(t))
 			return
 		}
@@ -236,7 +236,7 @@ func (tx *Tx) rollback(ctx context.Context, why error) *AbortedError {
 	if tx.checked || errors.As(why, &unknown) && unknown.ID == tx.id {
 		return nil
 	}
-	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackPatience)
+	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(lateRollback, cancel) })()
 	t, err := tx.c.Rollback(within, tx.id)
@@ -249,22 +249,22 @@ func (tx *Tx) rollback(ctx context.Context, why error) *AbortedError {
 
 // commit requests the commit and retries until the transaction is decided.
 func (tx *Tx) commit(ctx context.Context) error {
-	taken, wait := false, "" // the default is "completed" if a service has isolation "participant"
+	accepted, wait := false, "" // the default is "completed" if a service has isolation "participant"
 	if tx.until == untilDecided {
 		wait = "decided"
 	}
-	var told *Transaction
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		t, err := tx.askCommit(ctx, wait)
-		if taken {
-			err = ofLaterTry(err)
+	var reported *Transaction
+	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+		t, err := tx.requestCommit(ctx, wait)
+		if accepted {
+			err = fromRetry(err)
 		}
-		taken = true
+		accepted = true
 		switch {
 		case tx.checked && errors.As(err, new(*Error)): // the check may still commit it, despite the rejection
-			return unknown(tx.id, errors.New(err.Error()), told)
+			return unknown(tx.id, errors.New(err.Error()), reported)
 		case err != nil:
-			return unknown(tx.id, err, told)
+			return unknown(tx.id, err, reported)
 		case t.Committed():
 			tx.committed = t
 			return nil
@@ -273,16 +273,16 @@ func (tx *Tx) commit(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return unknown(tx.id, fmt.Errorf("%w; last: %s", ended(ctx), t.waits()), t)
 		}
-		told = t
+		reported = t
 		sleep(ctx, pause)
 	}
 }
 
-func (tx *Tx) askCommit(ctx context.Context, wait string) (*Transaction, error) {
+func (tx *Tx) requestCommit(ctx context.Context, wait string) (*Transaction, error) {
 	body := struct {
 		Wait string `json:"wait,omitempty"`
 	}{wait}
-	return tx.c.ask(ctx, tx.id, http.MethodPost, tx.path("/commit"), body)
+	return tx.c.transactionCall(ctx, tx.id, http.MethodPost, tx.path("/commit"), body)
 }
 
 // complete waits for the participants to apply the commit, for as long as tx.until requires.
@@ -294,14 +294,14 @@ func (tx *Tx) complete(ctx context.Context) error {
 	if tx.until == untilSeen {
 		within, cancel := context.WithTimeout(ctx, seenWithin)
 		defer cancel()
-		if _, err := tx.askCommit(within, "completed"); err != nil {
+		if _, err := tx.requestCommit(within, "completed"); err != nil {
 			tx.c.log.DebugContext(ctx, "assent: committed, but not acknowledged yet", "transaction", tx.id, "error", err)
 		}
 		return nil
 	}
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		now, err := tx.askCommit(ctx, "completed")
-		var none *noAnswerError
+	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+		now, err := tx.requestCommit(ctx, "completed")
+		var none *noResponseError
 		switch {
 		case err == nil:
 			t = now
@@ -326,7 +326,7 @@ func (tx *Tx) complete(ctx context.Context) error {
 // If that transaction committed, every participant has applied the commit.
 func forgotten(err error) bool {
 	var refused *Error
-	var later *laterRefusalError
+	var later *retryRejectedError
 	if errors.As(err, &later) {
 		refused = later.refused
 	}
@@ -353,7 +353,7 @@ func (tx *Tx) unanswered() error {
 // still do so, although the function sees an error, so the transaction must not commit. left returns
 // the error for the function. Definite failures are returned unchanged and not recorded.
 func (tx *Tx) left(err error) error {
-	var none *noAnswerError
+	var none *noResponseError
 	var unsent *unsentError
 	var refused *Error
 	switch {
@@ -361,9 +361,9 @@ func (tx *Tx) left(err error) error {
 	case errors.As(err, &unsent), errors.As(err, &refused) && refused.answer().Untaken():
 		return err
 	case refused != nil:
-		err = &noAnswerError{error: errors.New(err.Error())}
+		err = &noResponseError{error: errors.New(err.Error())}
 	default:
-		err = &noAnswerError{error: err}
+		err = &noResponseError{error: err}
 	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -509,7 +509,7 @@ func (tx *Tx) take(ctx context.Context, path string, body, answer any, t *Transa
 		return err
 	}
 	if t.ID != tx.id {
-		return tx.left(errStrange)
+		return tx.left(errUnexpectedResponse)
 	}
 	if t.State != "active" {
 		return tx.left(fmt.Errorf("assent: transaction %s accepts no more steps: it is %q", tx.id, t.State))

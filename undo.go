@@ -14,10 +14,10 @@ import (
 // would be refused because of its own earlier booking, or have its new booking cancelled.
 
 const (
-	// undoPatience bounds the wait for the undos of one attempt. It exceeds the minute after which the
+	// undoTimeout bounds the wait for the undos of one attempt. It exceeds the minute after which the
 	// coordinator reports an undo as stuck, or a doubted action as a hazard.
-	undoPatience = 90 * time.Second
-	maxUndoPause = 250 * time.Millisecond
+	undoTimeout    = 90 * time.Second
+	maxUndoBackoff = 250 * time.Millisecond
 )
 
 var errHazard = errors.New("it is a hazard, so part of its work may still be in effect")
@@ -25,10 +25,10 @@ var errHazard = errors.New("it is a hazard, so part of its work may still be in 
 // awaitUndone returns nil once nothing that the aborted transaction did is in effect any more, and
 // otherwise why it must not be retried.
 func (tx *Tx) awaitUndone(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, undoPatience)
+	ctx, cancel := context.WithTimeout(ctx, undoTimeout)
 	defer cancel()
 	t := tx.atAbort.Load()
-	for pause := firstPause; ; pause = min(2*pause, maxUndoPause) {
+	for pause := initialBackoff; ; pause = min(2*pause, maxUndoBackoff) {
 		switch {
 		case t == nil: // the abort was reported by another service's step
 		case t.hazardous():
@@ -38,7 +38,7 @@ func (tx *Tx) awaitUndone(ctx context.Context) error {
 		case !sleep(ctx, pause):
 			return fmt.Errorf("its actions are not undone yet: %s", t.waits())
 		}
-		now, err := tx.c.ask(ctx, tx.id, http.MethodGet, tx.path(""), nil)
+		now, err := tx.c.transactionCall(ctx, tx.id, http.MethodGet, tx.path(""), nil)
 		switch {
 		case forgotten(err): // only ended transactions without an open hazard are forgotten
 			return nil

@@ -16,10 +16,10 @@ import (
 
 // This file converts the actions in requests into log records. Whether an action runs before or after
 // the commit is determined from the registry once, and is then fixed by the record. Dependencies
-// between operations are in order.go.
+// between operations are in after.go.
 
 // actionOf returns the record form of an operation's action, or nil if the operation is to be prepared.
-func actionOf(op *wire.Operation, now bool, v *txn.Service, at place) (*txn.Action, *reason.Error) {
+func actionOf(op *wire.Operation, now bool, v *txn.Service, at operationRef) (*txn.Action, *reason.Error) {
 	if op.Action == "" {
 		if v.PrepareURL == "" {
 			return nil, reason.New(reason.CannotPrepare, actionsHint(v), "%s specifies no action, but service %q has only actions", at, v.Name).About(at.String() + ".action")
@@ -30,22 +30,22 @@ func actionOf(op *wire.Operation, now bool, v *txn.Service, at place) (*txn.Acti
 	if known == nil {
 		return nil, unknownAction(v, op.Action).About(at.String() + ".action")
 	}
-	misfit := func(field, hint, why string) (*txn.Action, *reason.Error) {
+	invalid := func(field, hint, why string) (*txn.Action, *reason.Error) {
 		field = at.String() + "." + field
 		return nil, reason.New(reason.InvalidAction, hint, "field %q: action %q of service %q %s", field, op.Action, v.Name, why).About(field)
 	}
 	undoable := known.UndoURL != "" && !op.AfterCommit
 	switch {
 	case undoable && op.Delay != 0:
-		return misfit("delay", `add "when": "after_commit", or omit it`, "runs before the decision, and only after-commit actions can be delayed")
+		return invalid("delay", `add "when": "after_commit", or omit it`, "runs before the decision, and only after-commit actions can be delayed")
 	case undoable:
 		return &txn.Action{Name: known.Name, Kind: txn.Undoable, InOrder: op.After == nil, Now: now, Tombstone: known.Tombstone, Attempts: op.Attempts}, nil
 	case now:
-		return misfit("when", `register it with an "undo", or let it run after the commit`, "has no undo, so an abort could not compensate for it")
+		return invalid("when", `register it with an "undo", or let it run after the commit`, "has no undo, so an abort could not compensate for it")
 	case op.Attempts != 0:
-		return misfit("attempts", "omit it", "runs after the commit, and is retried until it succeeds")
+		return invalid("attempts", "omit it", "runs after the commit, and is retried until it succeeds")
 	case len(op.Locks) > 0:
-		return misfit("locks", "omit them", "runs after the commit, when the transaction no longer holds locks")
+		return invalid("locks", "omit them", "runs after the commit, when the transaction no longer holds locks")
 	}
 	return &txn.Action{Name: known.Name, Kind: txn.Retriable, DelayMs: uint64(op.Delay.Milliseconds())}, nil
 }
@@ -66,9 +66,9 @@ func actionsHint(v *txn.Service) string {
 	return "use one of its actions: " + strings.Join(names, ", ")
 }
 
-// tooEarly replaces an unknown action or service error with UPGRADE_PENDING if the request uses
+// explainUpgrade replaces an unknown action or service error with UPGRADE_PENDING if the request uses
 // actions and the cluster's level does not yet allow registering any.
-func (n *Node) tooEarly(refused *reason.Error, acts func() bool) *reason.Error {
+func (n *Node) explainUpgrade(refused *reason.Error, acts func() bool) *reason.Error {
 	if refused == nil || refused.Code != reason.UnknownAction && refused.Code != reason.UnknownService || n.Level() >= txn.LevelActions || !acts() {
 		return refused
 	}
@@ -93,13 +93,13 @@ func (n *Node) openChecked(ctx context.Context, c txn.Open, q *wire.Check) (wire
 		}
 		return n.open(ctx, &c)
 	})
-	return t, n.tooEarly(refused, func() bool { return true })
+	return t, n.explainUpgrade(refused, func() bool { return true })
 }
 
 // unlessBegun returns refused, or nil if the id already has a record. The record then determines the
 // response, regardless of the registry's current state.
 func (n *Node) unlessBegun(ctx context.Context, id txnid.ID, refused *reason.Error) *reason.Error {
-	if err := n.settled(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
+	if err := n.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
 		if sh.State().Get(id) != nil {
 			refused = nil
 		}

@@ -15,7 +15,7 @@ func TestActionsWaitForTheLevel(t *testing.T) {
 	}{{txn.LevelActions - 1, true, reason.UpgradePending}, {txn.LevelActions - 1, false, reason.UnknownService}, {txn.LevelActions, true, reason.UnknownService}} {
 		var n Node
 		n.members.Store(&members{level: c.level})
-		if got := n.tooEarly(unknownError("hotel"), func() bool { return c.acts }); got.Code != c.want {
+		if got := n.explainUpgrade(unknownError("hotel"), func() bool { return c.acts }); got.Code != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}

@@ -24,16 +24,16 @@ func withCaller(ctx context.Context, token shard.Token, ev shard.Event) shard.Ev
 	return ev
 }
 
-// isGuest reports whether the caller is a guest, that is, the transaction belongs to another identity.
-func isGuest(ctx context.Context, owner string) bool {
+// isNonOwner reports whether the caller is a guest, that is, the transaction belongs to another identity.
+func isNonOwner(ctx context.Context, owner string) bool {
 	name := wire.CallerOf(ctx).Name
 	return name != "" && owner != "" && owner != name
 }
 
-// forGuest limits the response to a guest's step to the transaction's state and the outcome of that
+// forNonOwner limits the response to a guest's step to the transaction's state and the outcome of that
 // step. Otherwise, enlisting a step would be a way to read another identity's transaction.
-func forGuest(ctx context.Context, t wire.Transaction, s *wire.Step) wire.Transaction {
-	if !isGuest(ctx, t.Owner) {
+func forNonOwner(ctx context.Context, t wire.Transaction, s *wire.Step) wire.Transaction {
+	if !isNonOwner(ctx, t.Owner) {
 		return t
 	}
 	t.Branches, t.WaitsFor = nil, nil

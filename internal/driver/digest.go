@@ -14,20 +14,20 @@ import (
 // Digests distinguish a retried request from a different request with the same id. They are stored in
 // the log, so the way they are computed must never change.
 
-// words is the input of a digest: an unambiguous encoding of strings and numbers.
-type words []byte
+// digestInput is the input of a digest: an unambiguous encoding of strings and numbers.
+type digestInput []byte
 
-// usualWords is the buffer size, in bytes, that keeps the encoding of a typical request on the stack.
-const usualWords = 512
+// digestInputBytes is the buffer size, in bytes, that keeps the encoding of a typical request on the stack.
+const digestInputBytes = 512
 
-func (w words) count(v uint64) words         { return binary.AppendUvarint(w, v) }
-func (w words) millis(d time.Duration) words { return w.count(uint64(d.Milliseconds())) }
-func (w words) text(s string) words          { return append(w.count(uint64(len(s))), s...) }
-func (w words) payload(b []byte) words       { return append(w.count(uint64(len(b))), b...) }
+func (w digestInput) count(v uint64) digestInput         { return binary.AppendUvarint(w, v) }
+func (w digestInput) millis(d time.Duration) digestInput { return w.count(uint64(d.Milliseconds())) }
+func (w digestInput) text(s string) digestInput          { return append(w.count(uint64(len(s))), s...) }
+func (w digestInput) payload(b []byte) digestInput       { return append(w.count(uint64(len(b))), b...) }
 
 // action appends an operation's action name and when it runs. The attempt limit is omitted, just as
 // shard.Work omits the timeout.
-func (w words) action(op *wire.Operation) words {
+func (w digestInput) action(op *wire.Operation) digestInput {
 	flags := uint64(0)
 	if op.AfterCommit {
 		flags |= 1
@@ -43,7 +43,7 @@ func (w words) action(op *wire.Operation) words {
 }
 
 // operation appends an operation, without its locks.
-func (w words) operation(op *wire.Operation) words {
+func (w digestInput) operation(op *wire.Operation) digestInput {
 	if op.Acts() { // other operations keep the digest that earlier versions compute
 		w = w.text("").action(op)
 	}
@@ -53,7 +53,7 @@ func (w words) operation(op *wire.Operation) words {
 // submissionDigest identifies the exact decoded request. See shard.Work for which other requests count
 // as equivalent. It depends only on the request, because defaults may change between attempts.
 func submissionDigest(s *wire.Submission) [32]byte {
-	w := make(words, 0, usualWords).millis(s.Timeout)
+	w := make(digestInput, 0, digestInputBytes).millis(s.Timeout)
 	for i := range s.Operations {
 		op := &s.Operations[i]
 		w = w.operation(op).count(uint64(len(op.Locks)))
@@ -67,7 +67,7 @@ func submissionDigest(s *wire.Submission) [32]byte {
 // actionDigest returns the digest of an action's branch. Participants never see it; it only
 // distinguishes one request's work from another's.
 func actionDigest(op *wire.Operation) [32]byte {
-	w := make(words, 0, usualWords).count(0) // no payload starts with a zero byte
+	w := make(digestInput, 0, digestInputBytes).count(0) // no payload starts with a zero byte
 	return sha256.Sum256(w.payload(op.Payload).action(op))
 }
 
@@ -87,7 +87,7 @@ func payloadDigest(ops [][]byte) [32]byte {
 }
 
 func beginningDigest(b *wire.Beginning) [32]byte {
-	return sha256.Sum256(make(words, 0, usualWords).text("begin").millis(b.Timeout).millis(b.IdleTimeout).text(b.RetryOf))
+	return sha256.Sum256(make(digestInput, 0, digestInputBytes).text("begin").millis(b.Timeout).millis(b.IdleTimeout).text(b.RetryOf))
 }
 
 // stepDigests identify a decoded step. The first is written to the log, and the second is what another
@@ -117,7 +117,7 @@ func sortedLocks(list []lockName) []lockName {
 }
 
 func stepDigest(s *wire.Step, order func([]lockName) []lockName) [32]byte {
-	w := make(words, 0, usualWords).text("step")
+	w := make(digestInput, 0, digestInputBytes).text("step")
 	for i := range s.Operations {
 		op := &s.Operations[i]
 		now := uint64(0)

@@ -12,17 +12,17 @@ type inFlight interface {
 	InFlight(service string, shard uint32) int
 }
 
-// use adds a service's health to u. It must run on the shard's loop.
-func (n *Node) use(u *wire.Use, sh *shard.Shard, at uint32, service string) {
+// addHealth adds a service's health to u. It must run on the shard's loop.
+func (n *Node) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service string) {
 	h := sh.Health(service)
-	flying := h.Asked
-	if c, ok := n.caller.(inFlight); ok && flying > 0 {
-		flying = min(flying, c.InFlight(service, at))
+	sent := h.Asked
+	if c, ok := n.caller.(inFlight); ok && sent > 0 {
+		sent = min(sent, c.InFlight(service, at))
 	}
 	u.Failed = unixMs(h.FailedMs)
 	u.Health = wire.ServiceHealth{
 		Answered: unixMs(h.AnsweredMs), Failures: h.Failures, FailingSince: unixMs(h.FailingMs), LastError: h.LastError,
-		InFlight: flying, Waiting: h.Asked - flying + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: rm.Cause(h.LastError),
+		InFlight: sent, Waiting: h.Asked - sent + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: rm.Cause(h.LastError),
 		InDoubt: h.InDoubt, InDoubtSince: unixMs(h.InDoubtMs), Stuck: h.Stuck,
 		FailingMessages: h.FailingMessages, MessagesFailingSince: unixMs(h.MessagesFailingMs), MessageError: h.MessageError,
 	}

@@ -23,7 +23,7 @@ func (h *hints) due(service string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	if last, told := h.last[service]; told && now.Sub(last) < hintEvery {
+	if last, logged := h.last[service]; logged && now.Sub(last) < hintEvery {
 		return false
 	}
 	if h.last == nil {
@@ -39,17 +39,17 @@ func (h *hints) forget(service string) {
 	delete(h.last, service)
 }
 
-// place identifies an operation within a request, for error messages and logs.
-type place struct {
+// operationRef identifies an operation within a request, for error messages and logs.
+type operationRef struct {
 	id    txnid.ID
 	step  *wire.Step // nil for a one-shot transaction
 	index int        // position in the request's operations
 }
 
-func (p place) String() string { return "operations[" + strconv.Itoa(p.index) + "]" }
+func (p operationRef) String() string { return "operations[" + strconv.Itoa(p.index) + "]" }
 
 // undeclared counts an operation without keys, and logs it at most once per hintEvery and service.
-func (n *Node) undeclared(service string, at place) {
+func (n *Node) undeclared(service string, at operationRef) {
 	n.metrics.undeclared(service)
 	if !n.hints.due(service) {
 		return

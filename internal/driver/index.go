@@ -25,7 +25,7 @@ type index struct {
 	anew bool // news starts with the shard's complete contents, which replace the lists
 
 	reading  sync.Mutex // guards the fields below; acquired before mu
-	elder    func(a, b *txn.Txn) bool
+	older    func(a, b *txn.Txn) bool
 	lists    map[listName]*btree.BTreeG[*txn.Txn]
 	changing map[txnid.ID]shard.Listed // entries that may change lists: open, open hazard, or in the outbox
 	spare    []shard.Listed
@@ -66,9 +66,9 @@ const (
 	maxNews  = 16 * foldNews
 )
 
-func newIndex(elder func(a, b *txn.Txn) bool) *index { return &index{anew: true, elder: elder} }
+func newIndex(older func(a, b *txn.Txn) bool) *index { return &index{anew: true, older: older} }
 
-func elder(a, b *txn.Txn) bool { return a.ID.Less(b.ID) }
+func older(a, b *txn.Txn) bool { return a.ID.Less(b.ID) }
 
 // note queues changes and reports whether it is time to fold. It is called by the shard's loop.
 func (x *index) note(news []shard.Listed) bool {
@@ -137,7 +137,7 @@ func (x *index) put(l *shard.Listed) {
 	eachList(l, func(name listName) {
 		list := x.lists[name]
 		if list == nil {
-			list = btree.NewBTreeGOptions(x.elder, btree.Options{NoLocks: true})
+			list = btree.NewBTreeGOptions(x.older, btree.Options{NoLocks: true})
 			x.lists[name] = list
 		}
 		list.Set(l.Txn)

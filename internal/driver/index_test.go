@@ -23,7 +23,7 @@ func idOf(n int) txnid.ID { return txnid.New(uint64(1+n), [10]byte{}) }
 func TestIndex(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 1))
-		x, all := newIndex(elder), map[txnid.ID]*txn.Txn{}
+		x, all := newIndex(older), map[txnid.ID]*txn.Txn{}
 		services, forgotten := []string{"a", "b", "c"}, map[txnid.ID]bool{}
 		for step := range 600 {
 			id := idOf(step/6 + random.IntN(20))
@@ -119,7 +119,7 @@ func comparePage(t *testing.T, when string, random *rand.Rand, x *index, all map
 // comparisons of ids that pages cost, beside so many that have ended.
 func comparisons(retained int) map[string]int {
 	n := 0
-	x := newIndex(func(a, b *txn.Txn) bool { n++; return elder(a, b) })
+	x := newIndex(func(a, b *txn.Txn) bool { n++; return older(a, b) })
 	news := make([]shard.Listed, retained)
 	for i := range news {
 		v := &txn.Txn{ID: idOf(i), Status: txn.Committed, Branches: []txn.Branch{{Service: "a", Fate: txn.FateDone}}}

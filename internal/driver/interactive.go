@@ -107,14 +107,14 @@ func (n *Node) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transac
 			}
 		}
 	}
-	return t, asError(n.tooEarly(refused, s.Acts))
+	return t, asError(n.explainUpgrade(refused, s.Acts))
 }
 
 func (n *Node) enlist(ctx context.Context, id txnid.ID, s wire.Step) (wire.Transaction, *reason.Error) {
 	digests := n.stepDigests(&s)
 	if s.Key != "" {
 		t, refused := n.enlistKeyed(ctx, id, &s, digests)
-		return forGuest(ctx, t, &s), refused
+		return forNonOwner(ctx, t, &s), refused
 	}
 	return n.enlistNumbered(ctx, id, &s, digests)
 }
@@ -179,7 +179,7 @@ func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	if err != nil {
 		// Regardless of the current registry and limits, a step that is already enlisted gets its
 		// recorded result, and a decided transaction returns its decision.
-		if known, unsure := n.answersStep(ctx, id, s.Number, digests); unsure != nil {
+		if known, unsure := n.knownStep(ctx, id, s.Number, digests); unsure != nil {
 			return wire.Transaction{}, unsure
 		} else if !known {
 			return wire.Transaction{}, err
@@ -195,8 +195,8 @@ func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	return t, err
 }
 
-func (n *Node) answersStep(ctx context.Context, id txnid.ID, number uint32, digests stepDigests) (known bool, unsure *reason.Error) {
-	err := n.settled(ctx, id, func(sh *shard.Shard) bool { return sh.StepUnderWay(id, number) }, func(sh *shard.Shard) {
+func (n *Node) knownStep(ctx context.Context, id txnid.ID, number uint32, digests stepDigests) (known bool, unsure *reason.Error) {
+	err := n.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.StepUnderWay(id, number) }, func(sh *shard.Shard) {
 		if t := sh.State().Get(id); t != nil && t.Interactive {
 			step := t.FindStep(number)
 			known = t.Status.Decided() || step != nil && slices.Contains(digests[:], step.Digest)
@@ -231,7 +231,7 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 		if err != nil {
 			return nil, nil, err
 		}
-		act, err := actionOf(&op.Operation, op.Now, v, place{id, s, i})
+		act, err := actionOf(&op.Operation, op.Now, v, operationRef{id, s, i})
 		if err != nil {
 			return nil, nil, err
 		}
@@ -250,7 +250,7 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 		if len(op.Locks) == 0 && locked[v.Name] {
 			continue // the step's own locks declare the keys that it uses at this service
 		}
-		if needs, err = n.needs(needs, &op.Operation, v, place{id, s, i}); err != nil {
+		if needs, err = n.needs(needs, &op.Operation, v, operationRef{id, s, i}); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -267,7 +267,7 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 			listed[v.Name] = true
 			locksOf = append(locksOf, shard.Registration{Service: v.Name, Generation: v.Generation})
 		}
-		if needs, err = n.needs(needs, &wire.Operation{Service: l.Service, Locks: []wire.DeclaredLock{l.DeclaredLock}}, v, place{id, s, i}); err != nil {
+		if needs, err = n.needs(needs, &wire.Operation{Service: l.Service, Locks: []wire.DeclaredLock{l.DeclaredLock}}, v, operationRef{id, s, i}); err != nil {
 			return nil, nil, err
 		}
 	}

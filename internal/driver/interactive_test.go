@@ -328,7 +328,7 @@ func TestInteractiveIdle(t *testing.T) {
 }
 
 // beginTwo begins two; within one millisecond the lesser id is the elder.
-func (s *system) beginTwo() (elder, younger wire.Transaction) {
+func (s *system) beginTwo() (older, younger wire.Transaction) {
 	ids := []string{driver.NewID().String(), driver.NewID().String()}
 	slices.Sort(ids)
 	return s.begin(wire.Beginning{ID: ids[0]}), s.begin(wire.Beginning{ID: ids[1]})
@@ -339,21 +339,21 @@ func (s *system) beginTwo() (elder, younger wire.Transaction) {
 func TestInteractiveDeadlock(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
-	elder, younger := s.beginTwo()
-	s.step(elder.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
+	older, younger := s.beginTwo()
+	s.step(older.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
 	s.step(younger.ID, 1, listOp("a", "append", "y", 2, wire.Exclusive, false))
 	var waits sync.WaitGroup
 	var r wire.Transaction
 	waits.Go(func() { r = s.step(younger.ID, 2, listOp("a", "append", "x", 4, wire.Exclusive, false)) })
 	s.eventually("the younger waits", func() bool {
 		page, err := s.node.Locks(t.Context(), wire.LockQuery{Service: "a", Waited: true})
-		return err == nil && len(page.Locks) == 1 && page.Locks[0].Key == "x" && len(page.Locks[0].Waiters) == 1 && page.Locks[0].Holders[0].Transaction == elder.ID
+		return err == nil && len(page.Locks) == 1 && page.Locks[0].Key == "x" && len(page.Locks[0].Waiters) == 1 && page.Locks[0].Holders[0].Transaction == older.ID
 	})
-	if r := s.step(elder.ID, 2, listOp("a", "append", "y", 3, wire.Exclusive, false)); r.State != "active" {
+	if r := s.step(older.ID, 2, listOp("a", "append", "y", 3, wire.Exclusive, false)); r.State != "active" {
 		t.Errorf("the elder: %+v", r)
 	}
 	waits.Wait()
-	if r.Abort == nil || r.Abort.Reason != reason.Deadlock || !strings.Contains(r.Abort.Message, elder.ID) {
+	if r.Abort == nil || r.Abort.Reason != reason.Deadlock || !strings.Contains(r.Abort.Message, older.ID) {
 		t.Fatalf("the younger: %+v", r)
 	}
 	found, err := s.node.Deadlocks(t.Context())
@@ -364,7 +364,7 @@ func TestInteractiveDeadlock(t *testing.T) {
 	if !retry.Age.Equal(r.Age) {
 		t.Errorf("the retry is of %v, the victim was of %v", retry.Age, r.Age)
 	}
-	if r, err := s.node.Commit(t.Context(), elder.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
+	if r, err := s.node.Commit(t.Context(), older.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
 		t.Errorf("the elder: %+v, %v", r, err)
 	}
 }
@@ -374,17 +374,17 @@ func TestInteractiveDeadlock(t *testing.T) {
 func TestInteractiveWound(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
-	elder, younger := s.beginTwo()
+	older, younger := s.beginTwo()
 	s.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
-	if r := s.step(elder.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
+	if r := s.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
 		t.Fatalf("the elder: %+v", r)
 	}
 	r, err := s.node.Transaction(t.Context(), younger.ID)
 	if err != nil || r.Abort == nil || r.Abort.Reason != reason.Wounded || r.Abort.Service != "a" ||
-		!strings.Contains(r.Abort.Message, elder.ID) || !strings.Contains(r.Abort.Message, "a/x (X)") {
+		!strings.Contains(r.Abort.Message, older.ID) || !strings.Contains(r.Abort.Message, "a/x (X)") {
 		t.Errorf("the younger: %+v, %v", r.Abort, err)
 	}
-	if r, err := s.node.Commit(t.Context(), elder.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
+	if r, err := s.node.Commit(t.Context(), older.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
 		t.Errorf("the elder: %+v, %v", r, err)
 	}
 }
@@ -394,8 +394,8 @@ func TestInteractiveWound(t *testing.T) {
 func TestMaxLockWait(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.MaxLockWaitUs = 100_000 })
 	s.addLedger(t.TempDir(), "a")
-	elder, younger := s.beginTwo()
-	s.step(elder.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
+	older, younger := s.beginTwo()
+	s.step(older.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
 	s.step(younger.ID, 1, listOp("a", "append", "y", 1, wire.Exclusive, false))
 	for {
 		_, err := s.node.Heartbeat(t.Context(), younger.ID)
@@ -410,7 +410,7 @@ func TestMaxLockWait(t *testing.T) {
 			break
 		}
 	}
-	waited := "waited for 100 ms (the lock wait limit) for a/x (X) behind transaction " + elder.ID
+	waited := "waited for 100 ms (the lock wait limit) for a/x (X) behind transaction " + older.ID
 	r := s.step(younger.ID, 2, listOp("a", "append", "x", 2, wire.Exclusive, false))
 	if r.Abort == nil || r.Abort.Reason != reason.LockTimeout || r.Abort.Message != waited || r.Abort.Service != "a" {
 		t.Errorf("a step: %+v", r)
@@ -420,7 +420,7 @@ func TestMaxLockWait(t *testing.T) {
 	if r.Abort == nil || r.Abort.Reason != reason.LockTimeout || r.Abort.Message != waited {
 		t.Errorf("in one request: %+v", r)
 	}
-	if r, err := s.node.Commit(t.Context(), elder.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
+	if r, err := s.node.Commit(t.Context(), older.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
 		t.Errorf("the elder: %+v, %v", r, err)
 	}
 }
@@ -431,7 +431,7 @@ func TestInteractiveUpgrade(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
 	for _, mode := range []wire.LockMode{wire.Shared, wire.Update} {
-		elder, younger := s.beginTwo()
+		older, younger := s.beginTwo()
 		lock := func(tx wire.Transaction) {
 			l := wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: "x", Mode: mode}}
 			if _, err := s.node.Enlist(t.Context(), tx.ID, wire.Step{Number: 1, Locks: []wire.ServiceLock{l}}); err != nil {
@@ -451,7 +451,7 @@ func TestInteractiveUpgrade(t *testing.T) {
 		}
 		var waits sync.WaitGroup
 		var r wire.Transaction
-		lock(elder)
+		lock(older)
 		waits.Go(func() {
 			lock(younger)
 			r = write(younger)
@@ -462,7 +462,7 @@ func TestInteractiveUpgrade(t *testing.T) {
 				return err == nil && len(page.Locks) == 1 && len(page.Locks[0].Holders) == 2
 			})
 		}
-		if r := write(elder); r.State != "committed" {
+		if r := write(older); r.State != "committed" {
 			t.Errorf("mode %d: the elder: %+v", mode, r)
 		}
 		waits.Wait()

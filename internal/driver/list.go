@@ -431,8 +431,8 @@ func (n *Node) LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wire
 		}
 		for len(keys) > 0 {
 			err := n.lead(ctx, at, func(sh *shard.Shard) {
-				for told := 0; told < perTurn && len(keys) > 0; keys = keys[1:] {
-					told++
+				for listed := 0; listed < perTurn && len(keys) > 0; keys = keys[1:] {
+					listed++
 					l, ok := sh.State().LockAt(keys[0])
 					if !ok || !match(l.Key, len(l.Waiters)) || !within(l.Key) && !covers(&l) {
 						continue
@@ -441,7 +441,7 @@ func (n *Node) LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wire
 					list = append(list, wire.Lock{
 						Service: service, Key: key, Shard: at, Holders: holders(sh, l.Holders, false), Waiters: holders(sh, l.Waiters, true),
 					})
-					told += len(l.Holders) + len(l.Waiters)
+					listed += len(l.Holders) + len(l.Waiters)
 				}
 			})
 			if err != nil {
@@ -550,7 +550,7 @@ func (n *Node) OpenAt(ctx context.Context, at uint32, services []string) ([]wire
 	for from := 0; from < len(services); from += perTurn {
 		err := n.lead(ctx, at, func(sh *shard.Shard) {
 			for i := from; i < min(from+perTurn, len(services)); i++ {
-				n.use(&uses[i], sh, at, services[i])
+				n.addHealth(&uses[i], sh, at, services[i])
 			}
 		})
 		if err != nil {

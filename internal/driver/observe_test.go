@@ -125,24 +125,24 @@ func TestShardsDeadlock(t *testing.T) {
 	o := startObserved(t, testShards)
 	o.addLedger(t.TempDir(), "a")
 	away := (txn.LockShard("a", "x", 1, testShards) + 1) % testShards
-	elder := o.begin(wire.Beginning{ID: idAt(away)})
+	older := o.begin(wire.Beginning{ID: idAt(away)})
 	younger := o.begin(wire.Beginning{ID: idAt((away + 1) % testShards)})
-	for !elder.Age.Before(younger.Age) {
+	for !older.Age.Before(younger.Age) {
 		time.Sleep(time.Millisecond)
 		younger = o.begin(wire.Beginning{ID: idAt((away + 1) % testShards)})
 	}
-	o.step(elder.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
+	o.step(older.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
 	o.step(younger.ID, 1, listOp("a", "append", "y", 2, wire.Exclusive, false))
 	var waits sync.WaitGroup
 	var r wire.Transaction
 	waits.Go(func() { r = o.step(younger.ID, 2, listOp("a", "append", "x", 4, wire.Exclusive, false)) })
 	o.meters("one waits", map[string]float64{"lock_waiters": 1, "lock_longest_queue": 1, "lock_waits_total": 1, "lock_grants_total": 2})
-	if r := o.step(elder.ID, 2, listOp("a", "append", "y", 3, wire.Exclusive, false)); r.State != "active" {
+	if r := o.step(older.ID, 2, listOp("a", "append", "y", 3, wire.Exclusive, false)); r.State != "active" {
 		t.Errorf("the elder: %+v", r)
 	}
 	waits.Wait()
-	if r.Abort == nil || r.Abort.Reason != reason.Deadlock || !strings.Contains(r.Abort.Message, elder.ID+" waits for a/y (X) behind "+younger.ID) ||
-		!strings.Contains(r.Abort.Message, younger.ID+" waits for a/x (X) behind "+elder.ID) {
+	if r.Abort == nil || r.Abort.Reason != reason.Deadlock || !strings.Contains(r.Abort.Message, older.ID+" waits for a/y (X) behind "+younger.ID) ||
+		!strings.Contains(r.Abort.Message, younger.ID+" waits for a/x (X) behind "+older.ID) {
 		t.Errorf("the younger: %+v", r.Abort)
 	}
 	found, err := o.node.Deadlocks(t.Context())
@@ -150,7 +150,7 @@ func TestShardsDeadlock(t *testing.T) {
 		t.Errorf("deadlocks: %+v, %v", found, err)
 	}
 	o.meters("after the cycle", map[string]float64{"deadlocks_total": 1, "wounds_total": 0, "needless_victims_total": 0, "lock_waiters": 0, "lock_longest_queue": 0})
-	if r, err := o.node.Commit(t.Context(), elder.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
+	if r, err := o.node.Commit(t.Context(), older.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
@@ -162,15 +162,15 @@ func TestVictimsCounted(t *testing.T) {
 		t.Run(fmt.Sprint(home), func(t *testing.T) {
 			o := startObserved(t, testShards)
 			o.addLedger(t.TempDir(), "a")
-			elder := o.begin(wire.Beginning{ID: idAt(home)})
+			older := o.begin(wire.Beginning{ID: idAt(home)})
 			younger := o.begin(wire.Beginning{ID: idAt(home)})
-			if elder.Age.Equal(younger.Age) && younger.ID < elder.ID {
-				elder, younger = younger, elder
+			if older.Age.Equal(younger.Age) && younger.ID < older.ID {
+				older, younger = younger, older
 			}
 			o.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
-			o.step(elder.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true))
+			o.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true))
 			o.meters("the younger gave way", map[string]float64{"wounds_total": 1, "needless_victims_total": 1, "deadlocks_total": 0})
-			if _, err := o.node.Rollback(t.Context(), elder.ID); err != nil {
+			if _, err := o.node.Rollback(t.Context(), older.ID); err != nil {
 				t.Error(err)
 			}
 		})
@@ -185,26 +185,26 @@ func TestDeadlockOfTwoTables(t *testing.T) {
 	cycles := 0.0
 	for elders := range uint32(testShards) {
 		for youngers := range uint32(testShards) {
-			elder := o.begin(wire.Beginning{ID: idAt(elders)})
+			older := o.begin(wire.Beginning{ID: idAt(elders)})
 			younger := o.begin(wire.Beginning{ID: idAt(youngers)})
-			for !elder.Age.Before(younger.Age) {
+			for !older.Age.Before(younger.Age) {
 				time.Sleep(time.Millisecond)
 				younger = o.begin(wire.Beginning{ID: idAt(youngers)})
 			}
 			op := func(service string) wire.StepOperation {
 				return listOp(service, "append", "k", 1, wire.Exclusive, false)
 			}
-			o.step(elder.ID, 1, op(names[0]))
+			o.step(older.ID, 1, op(names[0]))
 			o.step(younger.ID, 1, op(names[1]))
 			var waits sync.WaitGroup
 			var r wire.Transaction
 			waits.Go(func() { r = o.step(younger.ID, 2, op(names[0])) })
 			o.eventually("its home knows that the younger waits", func() bool {
 				r, err := o.node.Transaction(t.Context(), younger.ID)
-				return err == nil && r.WaitsFor != nil && slices.Equal(r.WaitsFor.For, []string{elder.ID})
+				return err == nil && r.WaitsFor != nil && slices.Equal(r.WaitsFor.For, []string{older.ID})
 			})
 			closed := time.Now().Truncate(time.Millisecond)
-			if r := o.step(elder.ID, 2, op(names[1])); r.State != "active" {
+			if r := o.step(older.ID, 2, op(names[1])); r.State != "active" {
 				t.Errorf("homes %d, %d: the elder: %+v", elders, youngers, r)
 			}
 			waits.Wait()
@@ -214,18 +214,18 @@ func TestDeadlockOfTwoTables(t *testing.T) {
 			if txn.LockShard(names[1], "k", 1, testShards) == youngers {
 				want = reason.Wounded
 			}
-			if r.Abort == nil || r.Abort.Reason != want || !strings.Contains(r.Abort.Message, elder.ID) {
+			if r.Abort == nil || r.Abort.Reason != want || !strings.Contains(r.Abort.Message, older.ID) {
 				t.Errorf("homes %d, %d: the younger: %+v, want %s", elders, youngers, r.Abort, want)
 			}
 			found, err := o.node.Deadlocks(t.Context())
 			if err != nil || len(found) == 0 || found[0].Victim != younger.ID || found[0].Restarted || found[0].At.Before(closed) || len(found[0].Cycle) != 2 ||
-				found[0].Cycle[0] != (wire.CycleWait{Transaction: elder.ID, Service: names[1], Key: "k", Mode: "X", WaitsFor: younger.ID}) ||
-				found[0].Cycle[1] != (wire.CycleWait{Transaction: younger.ID, Service: names[0], Key: "k", Mode: "X", WaitsFor: elder.ID}) {
+				found[0].Cycle[0] != (wire.CycleWait{Transaction: older.ID, Service: names[1], Key: "k", Mode: "X", WaitsFor: younger.ID}) ||
+				found[0].Cycle[1] != (wire.CycleWait{Transaction: younger.ID, Service: names[0], Key: "k", Mode: "X", WaitsFor: older.ID}) {
 				t.Errorf("homes %d, %d: deadlocks: %+v, %v", elders, youngers, found, err)
 			}
 			cycles++
 			o.meters("after the cycle", map[string]float64{"deadlocks_total": cycles, "wounds_total": 0, "needless_victims_total": 0})
-			if _, err := o.node.Rollback(t.Context(), elder.ID); err != nil {
+			if _, err := o.node.Rollback(t.Context(), older.ID); err != nil {
 				t.Error(err)
 			}
 		}
@@ -252,13 +252,13 @@ func TestRestartOfTwoTables(t *testing.T) {
 	o := startObserved(t, testShards)
 	names := o.twoTables()
 	for home := range uint32(testShards) {
-		elder := o.begin(wire.Beginning{})
+		older := o.begin(wire.Beginning{})
 		book := func(service string) wire.StepOperation {
 			return listOp(service, "append", "k", 1, wire.Exclusive, false)
 		}
-		o.step(elder.ID, 1, book(names[0]))
+		o.step(older.ID, 1, book(names[0]))
 		id := idAt(home)
-		for younger, _ := txnid.Parse(id); younger.UnixMs() <= uint64(elder.Age.UnixMilli()); younger, _ = txnid.Parse(id) {
+		for younger, _ := txnid.Parse(id); younger.UnixMs() <= uint64(older.Age.UnixMilli()); younger, _ = txnid.Parse(id) {
 			time.Sleep(time.Millisecond)
 			id = idAt(home)
 		}
@@ -274,19 +274,19 @@ func TestRestartOfTwoTables(t *testing.T) {
 			r, errT := o.node.Transaction(t.Context(), id)
 			// Those of the round before may not have given back theirs.
 			return err == nil && errT == nil && len(page.Locks) == 1 && len(page.Locks[0].Holders) == 1 && page.Locks[0].Holders[0].Transaction == id &&
-				r.WaitsFor != nil && slices.Equal(r.WaitsFor.For, []string{elder.ID})
+				r.WaitsFor != nil && slices.Equal(r.WaitsFor.For, []string{older.ID})
 		})
 		closed := time.Now().Truncate(time.Millisecond)
-		if r := o.step(elder.ID, 2, book(names[1])); r.State != "active" {
+		if r := o.step(older.ID, 2, book(names[1])); r.State != "active" {
 			t.Errorf("home %d: the elder: %+v", home, r)
 		}
 		found, err := o.node.Deadlocks(t.Context())
 		if err != nil || len(found) == 0 || found[0].Victim != id || !found[0].Restarted || found[0].At.Before(closed) || len(found[0].Cycle) != 2 ||
-			found[0].Cycle[0] != (wire.CycleWait{Transaction: elder.ID, Service: names[1], Key: "k", Mode: "X", WaitsFor: id}) ||
-			found[0].Cycle[1] != (wire.CycleWait{Transaction: id, Service: names[0], Key: "k", Mode: "X", WaitsFor: elder.ID}) {
+			found[0].Cycle[0] != (wire.CycleWait{Transaction: older.ID, Service: names[1], Key: "k", Mode: "X", WaitsFor: id}) ||
+			found[0].Cycle[1] != (wire.CycleWait{Transaction: id, Service: names[0], Key: "k", Mode: "X", WaitsFor: older.ID}) {
 			t.Errorf("home %d: deadlocks: %+v, %v", home, found, err)
 		}
-		if _, err := o.node.Rollback(t.Context(), elder.ID); err != nil {
+		if _, err := o.node.Rollback(t.Context(), older.ID); err != nil {
 			t.Error(err)
 		}
 		done.Wait()

@@ -154,9 +154,9 @@ func (n *Node) nearby(id txnid.ID, op *wire.Operation) txnid.ID {
 
 // A follower's copy of the registry lags slightly. These constants bound the wait for it to catch up.
 const (
-	registryPatience = time.Second
-	registryPause    = 2 * time.Millisecond
-	registryTries    = 3
+	registryTimeout  = time.Second
+	registryBackoff  = 2 * time.Millisecond
+	registryAttempts = 3
 )
 
 // fingerprint returns a hash that distinguishes the registrations of a service.
@@ -234,7 +234,7 @@ func (n *Node) withRegistry(ctx context.Context, services func() []string, reque
 		default:
 			return t, refused
 		}
-		if try == registryTries || !n.awaitRegistry(ctx, followed) {
+		if try == registryAttempts || !n.awaitRegistry(ctx, followed) {
 			return t, registryBehind()
 		}
 	}
@@ -261,12 +261,12 @@ func registryBehind() *reason.Error {
 
 // awaitRegistry waits until the local copy satisfies ok, and reports whether it did so in time.
 func (n *Node) awaitRegistry(ctx context.Context, ok func(*registry) bool) bool {
-	for end := time.Now().Add(registryPatience); time.Now().Before(end); {
+	for end := time.Now().Add(registryTimeout); time.Now().Before(end); {
 		if ok(n.registry.Load()) {
 			return true
 		}
 		select {
-		case <-time.After(registryPause):
+		case <-time.After(registryBackoff):
 		case <-ctx.Done():
 			return false
 		case <-n.stop:

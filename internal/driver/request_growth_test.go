@@ -29,10 +29,10 @@ func TestOversizedSubmissionIsNotComputed(t *testing.T) {
 }
 
 func TestBranchesOfGroupsAndOrders(t *testing.T) {
-	branches, places := branchesOf(&wire.Submission{Operations: []wire.Operation{
+	branches, branchIndex := branchesOf(&wire.Submission{Operations: []wire.Operation{
 		{Service: "a", Action: "x"}, {Service: "b"}, {Service: "a", After: []uint32{1}}, {Service: "a", Action: "x"}, {Service: "a", After: []uint32{0, 1, 2}},
 	}}, nil)
-	if got := fmt.Sprint(places, branches[2].After); got != "[0 1 2 3 2] [1 0]" {
+	if got := fmt.Sprint(branchIndex, branches[2].After); got != "[0 1 2 3 2] [1 0]" {
 		t.Error(got)
 	}
 }

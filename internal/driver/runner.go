@@ -73,7 +73,7 @@ const releadPause = 500 * time.Millisecond
 
 func newRunner(n *Node, cfg shard.Config) *runner {
 	r := &runner{
-		n: n, idx: cfg.Shard, sh: shard.New(cfg), index: newIndex(elder),
+		n: n, idx: cfg.Shard, sh: shard.New(cfg), index: newIndex(older),
 		inbox:      make(chan request, n.cfg.InboxLimit),
 		applied:    make(chan *applyBatch),
 		leadership: make(chan replog.Leadership),
@@ -211,7 +211,7 @@ func (r *runner) act() {
 		}
 		r.list(rd.Listed)
 		for i := range rd.Replies {
-			r.answer(&rd.Replies[i])
+			r.deliverReply(&rd.Replies[i])
 		}
 		for i := range rd.Calls {
 			r.call(&rd.Calls[i])
@@ -279,7 +279,7 @@ func (r *runner) untilWake() time.Duration {
 	return max(wait, 0)
 }
 
-func (r *runner) answer(rep *shard.Reply) {
+func (r *runner) deliverReply(rep *shard.Reply) {
 	if ch, ok := r.waiting[rep.Token]; ok {
 		delete(r.waiting, rep.Token)
 		ch <- *rep // buffered: one reply for each token

@@ -122,24 +122,24 @@ func TestShardsWound(t *testing.T) {
 	s := startShards(t, testShards, nil)
 	s.addLedger(t.TempDir(), "a")
 	away := (txn.LockShard("a", "x", 1, testShards) + 1) % testShards
-	elder := s.begin(wire.Beginning{ID: idAt(away)})
+	older := s.begin(wire.Beginning{ID: idAt(away)})
 	younger := s.begin(wire.Beginning{ID: idAt(away)})
-	if elder.Age.Equal(younger.Age) && younger.ID < elder.ID {
-		elder, younger = younger, elder
+	if older.Age.Equal(younger.Age) && younger.ID < older.ID {
+		older, younger = younger, older
 	}
 	s.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
-	if r := s.step(elder.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
+	if r := s.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
 		t.Fatalf("the elder: %+v", r)
 	}
 	r, err := s.node.Transaction(t.Context(), younger.ID)
-	if err != nil || r.Abort == nil || r.Abort.Reason != reason.Wounded || r.Abort.Service != "a" || !strings.Contains(r.Abort.Message, elder.ID) {
+	if err != nil || r.Abort == nil || r.Abort.Reason != reason.Wounded || r.Abort.Service != "a" || !strings.Contains(r.Abort.Message, older.ID) {
 		t.Errorf("the younger: %+v, %v", r.Abort, err)
 	}
 	retry, err := s.node.Begin(t.Context(), wire.Beginning{RetryOf: younger.ID}) // its id is made to find the first try's record
 	if err != nil || !retry.Age.Equal(younger.Age) {
 		t.Errorf("the retry is of %v, its first try was of %v: %v", retry.Age, younger.Age, err)
 	}
-	for _, id := range []string{elder.ID, retry.ID} {
+	for _, id := range []string{older.ID, retry.ID} {
 		if r, err := s.node.Commit(t.Context(), id, wire.WaitCompleted); err != nil || r.State != "committed" {
 			t.Errorf("%+v, %v", r, err)
 		}

@@ -48,7 +48,7 @@ func (n *Node) submit(ctx context.Context, text string, s wire.Submission) (wire
 			}
 		}
 	}
-	return t, asError(n.tooEarly(refused, s.Acts))
+	return t, asError(n.explainUpgrade(refused, s.Acts))
 }
 
 // asError converts a nil *reason.Error to a nil error.
@@ -96,7 +96,7 @@ func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire
 		return wire.Transaction{}, nil
 	}
 	var record *txn.Txn // a copy, which is compared outside the shard's loop
-	err := n.settled(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
+	err := n.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
 		if t := sh.State().Get(id); t != nil {
 			record = new(*t)
 			record.Branches = slices.Clone(t.Branches)
@@ -135,20 +135,20 @@ func repeats(s *wire.Submission, record *txn.Txn) bool {
 	return shard.Asks(record, submissionDigest(s), shard.WorkOf(branches))
 }
 
-// settled runs look on the id's home shard once no record for the id is in flight. Rejecting a request
+// whenRecorded runs look on the id's home shard once no record for the id is in flight. Rejecting a request
 // while an earlier attempt's record is in flight would be wrong, since that attempt may still succeed.
 // It fails with OUTCOME_UNKNOWN if the record's fate is not known in time.
-func (n *Node) settled(ctx context.Context, id txnid.ID, underWay func(*shard.Shard) bool, look func(*shard.Shard)) *reason.Error {
+func (n *Node) whenRecorded(ctx context.Context, id txnid.ID, proposed func(*shard.Shard) bool, look func(*shard.Shard)) *reason.Error {
 	for range 2 {
-		coming := false
+		pending := false
 		if err := n.home(id).run(ctx, func(sh *shard.Shard) {
-			if coming = underWay(sh); !coming {
+			if pending = proposed(sh); !pending {
 				look(sh)
 			}
 		}); err != nil {
 			return asReason(err)
 		}
-		if !coming {
+		if !pending {
 			return nil
 		}
 		if _, err := n.get(wire.WithCaller(ctx, wire.Caller{}), id, false); err != nil && asReason(err).Code != reason.NotFound { // a barrier: ordered after that record in the log
@@ -178,7 +178,7 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 		return nil, 0, reason.New(reason.EmptyOperations, "specify at least one operation", "the transaction has no operations")
 	}
 	var few [16]int
-	branches, places := branchesOf(s, few[:0])
+	branches, branchIndex := branchesOf(s, few[:0])
 	b := &txn.Begin{ID: id, TimeoutMs: n.timeoutMs(s), TraceParent: s.TraceParent, Branches: branches}
 	b.Digest = submissionDigest(s)
 	needs := make([]lock.Need, 0, 4*len(s.Operations))
@@ -192,12 +192,12 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 		}
 		only = v
 		isolated = isolated || v.Isolated
-		at := places[i]
+		at := branchIndex[i]
 		b.Branches[at].Generation, b.Branches[at].Isolated = v.Generation, v.Isolated
-		if b.Branches[at].Act, err = actionOf(op, false, v, place{id: id, index: i}); err != nil {
+		if b.Branches[at].Act, err = actionOf(op, false, v, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
-		if needs, err = n.needs(needs, op, v, place{id: id, index: i}); err != nil {
+		if needs, err = n.needs(needs, op, v, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -216,7 +216,7 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 // branchesOf groups a submission into branches: one per service for prepared operations, and one per
 // action, in order of first appearance. It appends each operation's branch index to places. Fields
 // that come from the registry are left unset.
-func branchesOf(s *wire.Submission, places []int) ([]txn.BeginBranch, []int) {
+func branchesOf(s *wire.Submission, branchIndex []int) ([]txn.BeginBranch, []int) {
 	list := make([]txn.BeginBranch, 0, min(len(s.Operations), 4))
 	prepared, waits := map[string]int{}, map[[2]int]bool{} // branch index by service; pairs already in an After
 	for i := range s.Operations {
@@ -230,12 +230,12 @@ func branchesOf(s *wire.Submission, places []int) ([]txn.BeginBranch, []int) {
 			}
 		}
 		b := &list[at]
-		b.Ops, places = append(b.Ops, op.Payload), append(places, at)
+		b.Ops, branchIndex = append(b.Ops, op.Payload), append(branchIndex, at)
 		if op.Action != "" {
 			b.Act, b.Digest = &txn.Action{Name: op.Action}, actionDigest(op)
 		}
 		for _, j := range op.After {
-			if other := places[j]; other != at && !waits[[2]int{at, other}] {
+			if other := branchIndex[j]; other != at && !waits[[2]int{at, other}] {
 				waits[[2]int{at, other}] = true
 				b.After = append(b.After, uint32(other))
 			}
@@ -246,7 +246,7 @@ func branchesOf(s *wire.Submission, places []int) ([]txn.BeginBranch, []int) {
 			list[i].Digest = payloadDigest(list[i].Ops)
 		}
 	}
-	return list, places
+	return list, branchIndex
 }
 
 // foldNeeds calls lock.Fold and enforces a record's lock limit, toward which each key's ancestors count.
@@ -284,7 +284,7 @@ func waitMode(w wire.WaitMode, isolated bool) shard.WaitMode {
 
 // needs appends the locks of an operation. An operation that declares no keys locks its whole service,
 // unless it is an action or the service isolates itself ("No keys, whole service" in docs/internals/protocol.md).
-func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at place) ([]lock.Need, *reason.Error) {
+func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at operationRef) ([]lock.Need, *reason.Error) {
 	if v.Isolated || op.Action != "" && len(op.Locks) == 0 {
 		return dst, nil
 	}

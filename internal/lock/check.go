@@ -23,8 +23,8 @@ func (t *Table) Check() error {
 			grown++
 		}
 	}
-	if grown != t.grownClaims {
-		return fmt.Errorf("%d claims have grown, %d are counted", grown, t.grownClaims)
+	if grown != t.extendedClaims {
+		return fmt.Errorf("%d claims have grown, %d are counted", grown, t.extendedClaims)
 	}
 	if waiters != t.waiters {
 		return fmt.Errorf("%d claims wait, %d are counted", waiters, t.waiters)

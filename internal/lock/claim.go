@@ -39,8 +39,8 @@ type part struct {
 	index int32
 }
 
-// elder reports whether c is older than the other claim. Of two equal ages, the smaller id is older.
-func (c *claim) elder(than *claim) bool {
+// older reports whether c is older than the other claim. Of two equal ages, the smaller id is older.
+func (c *claim) older(than *claim) bool {
 	if c.ageMs != than.ageMs {
 		return c.ageMs < than.ageMs
 	}
@@ -189,8 +189,8 @@ func (c *claim) after(s *slot) *slot {
 	return &c.slots[s.nextOfService]
 }
 
-// eachAt calls f for each slot of the service that holds a node or waits at one.
-func (c *claim) eachAt(service string, f func(s *slot)) {
+// eachAtService calls f for each slot of the service that holds a node or waits at one.
+func (c *claim) eachAtService(service string, f func(s *slot)) {
 	if head, ok := c.find(service); ok {
 		for s := &c.slots[head]; s != nil; {
 			next := c.after(s)

@@ -29,7 +29,7 @@ type Wait struct {
 func (t *Table) NextCycle() []Wait {
 	for n := len(t.newWaiters); n > 0; n = len(t.newWaiters) {
 		c := t.claims[t.newWaiters[n-1]]
-		if c != nil && !c.granted() && t.grownClaims > 0 && c.waitedFor() {
+		if c != nil && !c.granted() && t.extendedClaims > 0 && c.isWaitedFor() {
 			if cycle := t.cycle(c); cycle != nil {
 				return cycle
 			}
@@ -39,9 +39,9 @@ func (t *Table) NextCycle() []Wait {
 	return nil
 }
 
-// waitedFor reports whether another claim may be waiting for c, which is itself waiting. If not, no cycle goes
+// isWaitedFor reports whether another claim may be waiting for c, which is itself waiting. If not, no cycle goes
 // through c. For most claims the search ends here.
-func (c *claim) waitedFor() bool {
+func (c *claim) isWaitedFor() bool {
 	if c.outstanding().next != nil {
 		return true
 	}
@@ -59,16 +59,16 @@ func (c *claim) waitedFor() bool {
 // search is a breadth-first search of the wait-for graph. It visits a slot once for each mode that is waited
 // for at the slot's node, regardless of the number of waiters.
 type search struct {
-	from    *claim
-	cameBy  map[*claim]*claim
-	next    []*claim
-	holders map[*node]uint8 // modes for which the node's holders have been visited
-	ahead   map[*slot]uint8 // modes for which this waiter and all ahead of it have been visited
+	from       *claim
+	reachedVia map[*claim]*claim
+	next       []*claim
+	holders    map[*node]uint8 // modes for which the node's holders have been visited
+	ahead      map[*slot]uint8 // modes for which this waiter and all ahead of it have been visited
 }
 
 // cycle returns a shortest path from a waiting claim back to itself, or nil.
 func (t *Table) cycle(from *claim) []Wait {
-	s := search{from: from, cameBy: map[*claim]*claim{from: nil}, next: []*claim{from}, holders: map[*node]uint8{}, ahead: map[*slot]uint8{}}
+	s := search{from: from, reachedVia: map[*claim]*claim{from: nil}, next: []*claim{from}, holders: map[*node]uint8{}, ahead: map[*slot]uint8{}}
 	for len(s.next) > 0 {
 		c := s.next[0]
 		s.next = s.next[1:]
@@ -108,8 +108,8 @@ func (s *search) reach(by, c *claim) (back bool) {
 	if c == s.from {
 		return true
 	}
-	if _, seen := s.cameBy[c]; !seen && !c.granted() {
-		s.cameBy[c] = by
+	if _, seen := s.reachedVia[c]; !seen && !c.granted() {
+		s.reachedVia[c] = by
 		s.next = append(s.next, c)
 	}
 	return false
@@ -119,7 +119,7 @@ func (s *search) reach(by, c *claim) (back bool) {
 func (s *search) way(last *claim) []Wait {
 	var cycle []Wait
 	behind := s.from
-	for c := last; c != nil; c = s.cameBy[c] {
+	for c := last; c != nil; c = s.reachedVia[c] {
 		w := c.outstanding()
 		cycle = append(cycle, Wait{Owner: c.owner, Key: w.key, Mode: w.mode, For: behind.owner})
 		behind = c
@@ -154,7 +154,7 @@ func (t *Table) SkipCycle() { t.newWaiters = t.newWaiters[:len(t.newWaiters)-1] 
 func (t *Table) Victim(cycle []Wait) txnid.ID {
 	youngest := t.claims[cycle[0].Owner]
 	for _, w := range cycle[1:] {
-		if c := t.claims[w.Owner]; youngest.elder(c) {
+		if c := t.claims[w.Owner]; youngest.older(c) {
 			youngest = c
 		}
 	}

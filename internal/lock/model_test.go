@@ -64,7 +64,7 @@ func newModel() *model {
 	return &model{holders: map[string][]*modelSlot{}, queues: map[string][]*modelSlot{}, claims: map[txnid.ID]*modelClaim{}}
 }
 
-func (a *modelClaim) elder(b *modelClaim) bool {
+func (a *modelClaim) older(b *modelClaim) bool {
 	return a.at < b.at || a.at == b.at && a.owner.Less(b.owner)
 }
 
@@ -133,12 +133,12 @@ func (m *model) run(c *modelClaim) {
 		q := m.queues[need.Key]
 		at := 0
 		if converts {
-			for at < len(q) && q[at].converts && !c.elder(q[at].c) {
+			for at < len(q) && q[at].converts && !c.older(q[at].c) {
 				at++
 			}
 		} else {
 			free := func(w Mode) bool { return together[need.Mode][w] && together[w][need.Mode] }
-			for at = len(q); at > 0 && !q[at-1].converts && c.elder(q[at-1].c) && (m.wound || free(q[at-1].mode) || q[at-1].overtaken < 8); {
+			for at = len(q); at > 0 && !q[at-1].converts && c.older(q[at-1].c) && (m.wound || free(q[at-1].mode) || q[at-1].overtaken < 8); {
 				at--
 				if !m.wound && !free(q[at].mode) {
 					q[at].overtaken++
@@ -319,7 +319,7 @@ func (m *model) settleCycles(t *rapid.T, table *Table, o *overtaking) (found int
 			if !ok || need.Key != w.Key || need.Mode != w.Mode || !slices.Contains(behind, w.For) || w.For != cycle[(i+1)%len(cycle)].Owner {
 				t.Fatalf("%v is no cycle of\n%s", cycle, table)
 			}
-			if c := m.claims[w.Owner]; youngest.elder(c) {
+			if c := m.claims[w.Owner]; youngest.older(c) {
 				youngest = c
 			}
 		}
@@ -357,15 +357,15 @@ func (m *model) settleWounds(t *rapid.T, table *Table, o *overtaking, may func(t
 		cycles += m.settleCycles(t, table, o)
 		w, ok := table.NextWound(may)
 		if !ok {
-			if len(table.looks) > 0 {
-				t.Fatalf("%d looks are left", len(table.looks))
+			if len(table.woundChecks) > 0 {
+				t.Fatalf("%d looks are left", len(table.woundChecks))
 			}
 			break
 		}
 		found++
 		need, behind, waits := table.Waiting(w.Owner, 1<<30)
-		elder, younger := m.claims[w.Owner], m.claims[w.For]
-		if !waits || need.Key != w.Key || need.Mode != w.Mode || !slices.Contains(behind, w.For) || !elder.elder(younger) || !may(w.For) {
+		older, younger := m.claims[w.Owner], m.claims[w.For]
+		if !waits || need.Key != w.Key || need.Mode != w.Mode || !slices.Contains(behind, w.For) || !older.older(younger) || !may(w.For) {
 			t.Fatalf("%v is no wait of an elder in\n%s", w, table)
 		}
 		if younger.steps > 0 {
@@ -397,7 +397,7 @@ func (m *model) settleWounds(t *rapid.T, table *Table, o *overtaking, may func(t
 	for _, c := range m.claims { // order does not matter: each is checked
 		_, behind, _ := table.Waiting(c.owner, 1<<30)
 		for _, b := range behind {
-			if m.wound && c.elder(m.claims[b]) && may(b) {
+			if m.wound && c.older(m.claims[b]) && may(b) {
 				t.Fatalf("%s waits for %s, which is younger and may give way\n%s", c.owner, b, table)
 			}
 		}
@@ -482,7 +482,7 @@ func (o *overtaking) watch(t *rapid.T, table *Table) {
 				if arrive(w) >= arrive(h) || together[w.mode][h.mode] {
 					continue
 				}
-				if !h.claim.elder(w.claim) {
+				if !h.claim.older(w.claim) {
 					t.Fatalf("%s was granted %q past its elder %s\n%s", h.claim.owner, key, w.claim.owner, table)
 				}
 				if o.passed[name(w)]++; o.passed[name(w)] > 8 && !o.free {

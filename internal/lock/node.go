@@ -84,8 +84,8 @@ type node struct {
 	// holding and waiting count the modes in holders and queue, respectively.
 	holders, queue   list
 	holding, waiting tally
-	// disorder is set if the queue may not be in age order; see noteDisorder. It is not part of a snapshot.
-	disorder bool
+	// inversions is set if the queue may not be in age order; see noteInversion. It is not part of a snapshot.
+	inversions bool
 }
 
 // held returns the set of modes held by owners other than the owner of s.
@@ -141,12 +141,12 @@ func (n *node) empty() bool { return n.holders.head == nil && n.queue.head == ni
 // overtaking in the waiters that are overtaken. Conversions go ahead of all other requests, oldest first, since
 // those requests wait for the node's holders anyway.
 func (n *node) place(s *slot, wound bool) (after *slot, ahead uint8) {
-	beforeOthers := s.converts
+	aheadOfOthers := s.converts
 	if mutant.On("lock-conversion-queues-up") {
-		beforeOthers = false
+		aheadOfOthers = false
 	}
-	if beforeOthers {
-		for next := n.queue.head; next != nil && next.converts && !s.claim.elder(next.claim); next = next.next {
+	if aheadOfOthers {
+		for next := n.queue.head; next != nil && next.converts && !s.claim.older(next.claim); next = next.next {
 			after = next
 			ahead |= next.mode.bit()
 		}

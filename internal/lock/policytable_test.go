@@ -63,11 +63,11 @@ func (r realTable) loser() (owner txnid.ID, needless, ok bool) {
 
 // plain is a table without cunning, with a choice of policies.
 type plain struct {
-	policy  policy
-	nodes   map[string]*plainNode
-	claims  map[txnid.ID]*plainClaim
-	blocked []*plainClaim
-	looks   []plainLook
+	policy      policy
+	nodes       map[string]*plainNode
+	claims      map[txnid.ID]*plainClaim
+	blocked     []*plainClaim
+	woundChecks []plainLook
 }
 
 // plainLook is a claim that began to wait, or that converted its lock of a key.
@@ -98,7 +98,7 @@ func newPlain(p policy) *plain {
 	return &plain{policy: p, nodes: map[string]*plainNode{}, claims: map[txnid.ID]*plainClaim{}}
 }
 
-func (c *plainClaim) elder(than *plainClaim) bool {
+func (c *plainClaim) older(than *plainClaim) bool {
 	return c.at < than.at || c.at == than.at && c.owner.Less(than.owner)
 }
 
@@ -136,12 +136,12 @@ func (t *plain) advance(c *plainClaim) bool {
 		}
 		n.queue = slices.Insert(n.queue, at, s)
 		if converts {
-			t.looks = append(t.looks, plainLook{c, need.Key})
+			t.woundChecks = append(t.woundChecks, plainLook{c, need.Key})
 		}
 		if len(n.inTheWay(s)) > 0 {
 			c.wants = s
 			t.blocked = append(t.blocked, c)
-			t.looks = append(t.looks, plainLook{c, ""})
+			t.woundChecks = append(t.woundChecks, plainLook{c, ""})
 			return false
 		}
 		n.grant(s, need.Key)
@@ -152,10 +152,10 @@ func (t *plain) advance(c *plainClaim) bool {
 func (t *plain) passes(s, w *plainSlot) bool {
 	switch {
 	case s.converts && w.converts:
-		return s.c.elder(w.c)
+		return s.c.older(w.c)
 	case s.converts != w.converts:
 		return s.converts
-	case t.policy == fifo || !s.c.elder(w.c):
+	case t.policy == fifo || !s.c.older(w.c):
 		return false
 	}
 	return t.policy == woundWait || w.overtaken < maxOvertakes || mutual(s.mode, w.mode)
@@ -192,7 +192,7 @@ func (n *plainNode) grant(s *plainSlot, key string) {
 	s.c.held[key] = s.mode
 }
 
-func (t *plain) handOn(key string) (woken []txnid.ID) {
+func (t *plain) grantWaiters(key string) (woken []txnid.ID) {
 	n := t.nodes[key]
 	for i := 0; i < len(n.queue); {
 		s := n.queue[i]
@@ -226,7 +226,7 @@ func (t *plain) leave(owner txnid.ID) (woken []txnid.ID) {
 	}
 	c.wants = nil
 	for _, key := range keys {
-		woken = append(woken, t.handOn(key)...)
+		woken = append(woken, t.grantWaiters(key)...)
 	}
 	return woken
 }
@@ -240,7 +240,7 @@ func (t *plain) giveUp(owner txnid.ID) []txnid.ID {
 	key := c.todo[0].Key
 	t.nodes[key].remove(c, false)
 	c.wants, c.todo = nil, nil
-	return t.handOn(key)
+	return t.grantWaiters(key)
 }
 
 func (t *plain) seal(owner txnid.ID) { t.claims[owner].firm = true }
@@ -268,10 +268,10 @@ func byAge(a, b *plainClaim) int {
 // wounded is somebody who keeps an elder waiting. Conversions are looked at first, and
 // then the eldest.
 func (t *plain) wounded() (owner txnid.ID, ok bool) {
-	for len(t.looks) > 0 {
+	for len(t.woundChecks) > 0 {
 		i := 0
-		for j, l := range t.looks {
-			if first := t.looks[i]; (l.key == "") != (first.key == "") {
+		for j, l := range t.woundChecks {
+			if first := t.woundChecks[i]; (l.key == "") != (first.key == "") {
 				if l.key != "" {
 					i = j
 				}
@@ -279,10 +279,10 @@ func (t *plain) wounded() (owner txnid.ID, ok bool) {
 				i = j
 			}
 		}
-		if owner, ok = t.wound(t.looks[i]); ok {
+		if owner, ok = t.wound(t.woundChecks[i]); ok {
 			return owner, true
 		}
-		t.looks = slices.Delete(t.looks, i, i+1)
+		t.woundChecks = slices.Delete(t.woundChecks, i, i+1)
 	}
 	return owner, false
 }
@@ -292,13 +292,13 @@ func (t *plain) wound(l plainLook) (owner txnid.ID, ok bool) {
 	case t.claims[l.c.owner] != l.c:
 	case l.key != "":
 		for _, s := range t.nodes[l.key].queue {
-			if s.c.elder(l.c) && !l.c.firm && slices.Contains(t.nodes[l.key].inTheWay(s), l.c) {
+			if s.c.older(l.c) && !l.c.firm && slices.Contains(t.nodes[l.key].inTheWay(s), l.c) {
 				return l.c.owner, true
 			}
 		}
 	case l.c.wants != nil:
 		for _, b := range t.nodes[l.c.todo[0].Key].inTheWay(l.c.wants) {
-			if l.c.elder(b) && !b.firm {
+			if l.c.older(b) && !b.firm {
 				return b.owner, true
 			}
 		}
@@ -308,19 +308,19 @@ func (t *plain) wound(l plainLook) (owner txnid.ID, ok bool) {
 
 // cycle is a shortest one through a claim that waits.
 func (t *plain) cycle(from *plainClaim) []*plainClaim {
-	cameBy := map[*plainClaim]*plainClaim{from: nil}
+	reachedVia := map[*plainClaim]*plainClaim{from: nil}
 	for next := []*plainClaim{from}; len(next) > 0; next = next[1:] {
 		c := next[0]
 		for _, b := range t.nodes[c.todo[0].Key].inTheWay(c.wants) {
 			if b == from {
 				var cycle []*plainClaim
-				for ; c != nil; c = cameBy[c] {
+				for ; c != nil; c = reachedVia[c] {
 					cycle = append(cycle, c)
 				}
 				return cycle
 			}
-			if _, seen := cameBy[b]; !seen && b.wants != nil {
-				cameBy[b] = c
+			if _, seen := reachedVia[b]; !seen && b.wants != nil {
+				reachedVia[b] = c
 				next = append(next, b)
 			}
 		}

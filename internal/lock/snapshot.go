@@ -194,7 +194,7 @@ func (r *reader) table() *Table {
 				return t
 			}
 			c.grow(p) // grown.held is still empty; node.hold fills it below
-			t.grownClaims++
+			t.extendedClaims++
 		}
 		for j := range c.parts() {
 			for p, k := c.partAt(j), 0; k < len(p.slots); k++ {

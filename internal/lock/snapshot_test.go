@@ -254,7 +254,7 @@ func TestCheckBites(t *testing.T) {
 	}
 	// The same for claims that grew; 2 waits to convert a/x.
 	for name, spoil := range map[string]func(*Table){
-		"count of the grown":     func(tb *Table) { tb.grownClaims-- },
+		"count of the grown":     func(tb *Table) { tb.extendedClaims-- },
 		"known nodes":            func(tb *Table) { delete(tb.claims[one].grown.held, "c/1") },
 		"known node of another":  func(tb *Table) { tb.claims[one].grown.held["c/1"] = tb.claims[one].grown.held["c"] },
 		"no conversion":          func(tb *Table) { tb.nodes["a/x"].queue.head.converts = false },

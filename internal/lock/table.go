@@ -18,26 +18,26 @@ type Table struct {
 	nodes map[string]*node
 	// claims has at most one claim per owner, and every slot in nodes belongs to one of them.
 	claims map[txnid.ID]*claim
-	// waiters is the number of claims that are waiting, and grownClaims the number that have been extended.
+	// waiters is the number of claims that are waiting, and extendedClaims the number that have been extended.
 	// There can be no cycle while either is zero.
-	waiters, grownClaims int
+	waiters, extendedClaims int
 
 	// The remaining fields are not part of a snapshot.
 
-	// newWaiters are the claims that began to wait while grownClaims > 0, and that NextCycle has yet to
+	// newWaiters are the claims that began to wait while extendedClaims > 0, and that NextCycle has yet to
 	// examine.
 	newWaiters []txnid.ID
 	// woundWait is set by WoundWait, which the caller must call again after Restore.
 	woundWait bool
-	// looks are the places, not yet examined by NextWound, where an older claim may wait for a younger one.
-	looks looks
+	// woundChecks are the places, not yet examined by NextWound, where an older claim may wait for a younger one.
+	woundChecks woundChecks
 }
 
 // mayOvertake reports whether the request s may queue ahead of the waiter w. Only an older claim overtakes, and
 // never a conversion. Without wound-wait, an incompatible request may do so only until w has been overtaken
 // maxOvertakes times.
 func (s *slot) mayOvertake(w *slot, wound bool) bool {
-	if w.converts || !s.claim.elder(w.claim) {
+	if w.converts || !s.claim.older(w.claim) {
 		return false
 	}
 	if wound || w.overtaken < maxOvertakes || mutual(s.mode, w.mode) {
@@ -90,7 +90,7 @@ func (t *Table) Extend(owner txnid.ID, ageMs uint64, set []Need) (granted bool) 
 		panic(fmt.Sprintf("lock: extension of %s: %v", owner, err))
 	}
 	if c.grown == nil {
-		t.grownClaims++
+		t.extendedClaims++
 	}
 	c.grow(&p)
 	return t.advance(c)
@@ -121,12 +121,12 @@ func (t *Table) request(c *claim, s *slot) (granted bool) {
 	}
 	s.node = n
 	after, ahead := n.place(s, t.woundWait)
-	maybeBeforeElders := s.converts && t.woundWait
+	mayPrecedeOlder := s.converts && t.woundWait
 	if mutant.On("lock-wound-misses-conversions") {
-		maybeBeforeElders = false
+		mayPrecedeOlder = false
 	}
-	if maybeBeforeElders {
-		t.looks.add(look{claim: c, key: s.key})
+	if mayPrecedeOlder {
+		t.woundChecks.add(woundCheck{claim: c, key: s.key})
 	}
 	if mutant.On("lock-holder-only-wait") {
 		ahead = 0
@@ -137,11 +137,11 @@ func (t *Table) request(c *claim, s *slot) (granted bool) {
 	}
 	n.enqueue(after, s)
 	t.waiters++
-	if t.grownClaims > 0 {
+	if t.extendedClaims > 0 {
 		t.newWaiters = append(t.newWaiters, c.owner)
 	}
 	if t.woundWait {
-		t.looks.add(look{claim: c})
+		t.woundChecks.add(woundCheck{claim: c})
 	}
 	return false
 }
@@ -161,12 +161,12 @@ func (t *Table) Release(owner txnid.ID, service string, woken []txnid.ID) []txni
 	// be free.
 	if c.grown != nil {
 		var freed []*node
-		c.eachAt(service, func(s *slot) {
+		c.eachAtService(service, func(s *slot) {
 			s.node.unhold(s)
 			freed = append(freed, s.node)
 			s.node = nil
 		})
-		return t.handAllOn(freed, woken)
+		return t.grantAllWaiters(freed, woken)
 	}
 	head, ok := c.find(service)
 	if !ok {
@@ -180,18 +180,18 @@ func (t *Table) Release(owner txnid.ID, service string, woken []txnid.ID) []txni
 	for s := &c.slots[head]; s != nil; s = c.after(s) {
 		if n := s.node; n != nil {
 			s.node = nil
-			woken = t.handOn(n, woken)
+			woken = t.grantWaiters(n, woken)
 		}
 	}
 	return woken
 }
 
-// handAllOn hands off the nodes that an extended claim has released. It goes in key order, not request order,
+// grantAllWaiters hands off the nodes that an extended claim has released. It goes in key order, not request order,
 // because a restored table does not know which step requested which node.
-func (t *Table) handAllOn(freed []*node, woken []txnid.ID) []txnid.ID {
+func (t *Table) grantAllWaiters(freed []*node, woken []txnid.ID) []txnid.ID {
 	slices.SortFunc(freed, func(a, b *node) int { return cmp.Compare(a.key, b.key) })
 	for _, n := range slices.Compact(freed) {
-		woken = t.handOn(n, woken)
+		woken = t.grantWaiters(n, woken)
 	}
 	return woken
 }
@@ -209,7 +209,7 @@ func (t *Table) Abandon(owner txnid.ID, woken []txnid.ID) []txnid.ID {
 	s.node, s.converts = nil, false
 	t.waiters--
 	p.slots = p.slots[:p.next]
-	return t.handOn(n, woken)
+	return t.grantWaiters(n, woken)
 }
 
 // Drop removes the owner's claim, if any, releasing its locks and its place in a queue. It appends to woken as
@@ -221,7 +221,7 @@ func (t *Table) Drop(owner txnid.ID, woken []txnid.ID) []txnid.ID {
 	}
 	delete(t.claims, owner)
 	if c.grown != nil {
-		t.grownClaims--
+		t.extendedClaims--
 	}
 	for i := range c.parts() {
 		p := c.partAt(i)
@@ -243,19 +243,19 @@ func (t *Table) Drop(owner txnid.ID, woken []txnid.ID) []txnid.ID {
 			switch n := p.slots[j].node; {
 			case n == nil:
 			case c.grown == nil:
-				woken = t.handOn(n, woken)
+				woken = t.grantWaiters(n, woken)
 			default:
 				freed = append(freed, n)
 			}
 		}
 	}
-	return t.handAllOn(freed, woken)
+	return t.grantAllWaiters(freed, woken)
 }
 
-// handOn hands a node off to its waiters. Starting at the head of the queue, it grants every request that is
+// grantWaiters hands a node off to its waiters. Starting at the head of the queue, it grants every request that is
 // compatible with the holders and with the waiters that remain ahead. It stops as soon as no remaining mode
 // could be granted, so with only S and X it examines at most one waiter more than it grants.
-func (t *Table) handOn(n *node, woken []txnid.ID) []txnid.ID {
+func (t *Table) grantWaiters(n *node, woken []txnid.ID) []txnid.ID {
 	if n.queue.head == nil {
 		if n.holders.head == nil {
 			delete(t.nodes, n.key)
@@ -322,7 +322,7 @@ func (t *Table) Contended(owner txnid.ID, service string) (contended bool) {
 	if c == nil {
 		return false
 	}
-	c.eachAt(service, func(s *slot) {
+	c.eachAtService(service, func(s *slot) {
 		contended = contended || s.node.queue.head != nil && (c.granted() || s != c.outstanding())
 	})
 	return contended
@@ -334,7 +334,7 @@ func (t *Table) Holds(owner txnid.ID, key string) (holds bool) {
 	if c == nil || at == nil {
 		return false
 	}
-	c.eachAt(Service(key), func(s *slot) {
+	c.eachAtService(Service(key), func(s *slot) {
 		holds = holds || s.node == at && (c.granted() || s != c.outstanding())
 	})
 	return holds
@@ -353,7 +353,7 @@ func (t *Table) Elders(key string, owner txnid.ID, ageMs uint64) (n int) {
 	if at := t.nodes[key]; at != nil {
 		c := &claim{owner: owner, ageMs: ageMs}
 		for s := at.queue.head; s != nil; s = s.next {
-			if s.claim.elder(c) {
+			if s.claim.older(c) {
 				n++
 			}
 		}

@@ -28,13 +28,13 @@ func (s *Shard) proceed(r *run) {
 	for i := range t.Branches {
 		b, rec := &r.branches[i], &t.Branches[i]
 		switch {
-		case rec.Act == nil && !b.saidYes():
+		case rec.Act == nil && !b.votedYes():
 			complete = false
 			c.Voted = c.Voted && len(rec.After) > 0
 			if b.idle() && order.HasTurn(i, r.isReady) {
 				s.call(r, i, PhasePrepare)
 			}
-		case rec.Act == nil || rec.Act.Kind != txn.Undoable || rec.Act.Progress == txn.Done || b.answered:
+		case rec.Act == nil || rec.Act.Kind != txn.Undoable || rec.Act.Progress == txn.Done || b.responded:
 		case rec.Act.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
 			s.abortRefused(r, i, string(rec.Act.Result))
 			return
@@ -72,7 +72,7 @@ func (r *run) isReady(i uint32) bool {
 	if a := r.t.Branches[i].Act; a != nil {
 		return a.Progress == txn.Done
 	}
-	return r.branches[i].saidYes()
+	return r.branches[i].votedYes()
 }
 
 // started handles the record that allows an action to be called.
@@ -81,14 +81,14 @@ func (s *Shard) started(e *txn.Effect) {
 	switch {
 	case r == nil:
 	case r.t.Status == txn.Active:
-		s.actNow(r, int(e.Branch))
+		s.callImmediateAction(r, int(e.Branch))
 	default:
 		s.proceed(r)
 	}
 }
 
-// actNow calls an action of an active transaction, that is, before its commit is requested.
-func (s *Shard) actNow(r *run, i int) {
+// callImmediateAction calls an action of an active transaction, that is, before its commit is requested.
+func (s *Shard) callImmediateAction(r *run, i int) {
 	switch a := r.t.Branches[i].Act; {
 	case r.deciding:
 	case a.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
@@ -125,7 +125,7 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 	default:
 		s.takeResult(r, i, ev, &c)
 	}
-	b.answered, b.stuckAtUs, b.doubtUntilUs = true, 0, 0
+	b.responded, b.stuckAtUs, b.doubtUntilUs = true, 0, 0
 	s.command(txn.AppendActed(s.openEntry(), &c))
 	switch {
 	case r.deciding || r.t.Status.Decided():
@@ -168,24 +168,24 @@ func (s *Shard) takeResult(r *run, i int, ev *CallDone, c *txn.Acted) {
 	}
 }
 
-// answerRecorded continues a transaction once an action's ACTED or DOUBT record is applied.
-func (s *Shard) answerRecorded(e *txn.Effect) {
+// responseRecorded continues a transaction once an action's ACTED or DOUBT record is applied.
+func (s *Shard) responseRecorded(e *txn.Effect) {
 	r := s.runs[e.ID]
 	switch {
 	case r == nil:
 	case r.t.Status.Decided():
 		s.undo(r)
 	case r.t.Branches[e.Branch].Act.Kind == txn.Check:
-		s.checked(r)
+		s.advanceCheck(r)
 	default:
-		s.answerWaiters(r)
+		s.respondToWaiters(r)
 		s.proceed(r)
 	}
 }
 
-// triedEnough reports whether an action of an undecided transaction has used all its attempts without a
+// attemptsExhausted reports whether an action of an undecided transaction has used all its attempts without a
 // definite response. If so, it aborts the transaction.
-func (s *Shard) triedEnough(r *run, i int) bool {
+func (s *Shard) attemptsExhausted(r *run, i int) bool {
 	b, a := &r.branches[i], r.t.Branches[i].Act
 	if a == nil || b.phase != PhaseDo || a.Attempts == 0 || b.failures < a.Attempts || r.t.Status.Decided() {
 		return false
@@ -220,16 +220,16 @@ func (s *Shard) limitPrepared(r *run) {
 func (s *Shard) preparedTooLong(r *run) {
 	c := txn.AbortCmd{Reason: reason.PreparedTooLong}
 	c.Message = "databases were prepared for " + strconv.FormatInt(s.cfg.MaxPreparedUs/1000, 10) + " ms, the limit while actions run"
-	r.blameSilent(&c, c.Message+"; ")
+	r.blameUnresponsive(&c, c.Message+"; ")
 	s.proposeAbort(r, c)
 }
 
 // ---- check-back
 
-// askCheck starts the check of a transaction whose client is idle, and reports whether the transaction
+// startCheck starts the check of a transaction whose client is idle, and reports whether the transaction
 // has a check. If it does, neither idleness nor a timeout may abort it, because the client's own local
 // transaction may have committed.
-func (s *Shard) askCheck(r *run) bool {
+func (s *Shard) startCheck(r *run) bool {
 	i := r.t.CheckBranch()
 	if i < 0 || mutant.On("silence-aborts-checked") {
 		return false
@@ -245,9 +245,9 @@ func (s *Shard) askCheck(r *run) bool {
 	return true
 }
 
-// checked acts on the recorded state of the transaction's check, if it has one. It calls a started check,
+// advanceCheck acts on the recorded state of the transaction's check, if it has one. It calls a started check,
 // aborts after a refusal, and requests the commit after a success.
-func (s *Shard) checked(r *run) {
+func (s *Shard) advanceCheck(r *run) {
 	i := r.t.CheckBranch()
 	if i < 0 || r.t.Status != txn.Active || r.deciding {
 		return
@@ -255,9 +255,9 @@ func (s *Shard) checked(r *run) {
 	switch r.t.Branches[i].Act.Progress {
 	case txn.Idle, txn.Doubted: // a check is never doubted
 	case txn.Started, txn.Refused:
-		s.actNow(r, i)
+		s.callImmediateAction(r, i)
 	case txn.Done:
-		if !r.t.StepPending && len(s.requests.steps[r.t.ID]) == 0 && len(r.heldSteps) == 0 { // otherwise nextHeld calls checked again
+		if !r.t.StepPending && len(s.requests.steps[r.t.ID]) == 0 && len(r.heldSteps) == 0 { // otherwise nextHeld calls advanceCheck again
 			s.requests.steps[r.t.ID] = append(s.requests.steps[r.t.ID], waiter{kind: waitSeal})
 			s.command(txn.AppendSeal(s.openEntry(), r.t.ID))
 		}
@@ -268,10 +268,10 @@ func (s *Shard) checked(r *run) {
 func (s *Shard) resumeActions(r *run) {
 	for i := range r.t.Branches {
 		if a := r.t.Branches[i].Act; a != nil && a.Now {
-			s.actNow(r, i)
+			s.callImmediateAction(r, i)
 		}
 	}
-	s.checked(r)
+	s.advanceCheck(r)
 }
 
 // acting returns the index of the first action that runs with its step and still lacks a response, or -1.

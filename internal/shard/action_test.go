@@ -215,11 +215,11 @@ func TestActionsGiveWayOnlyWhileTheyWait(t *testing.T) {
 		p.askElsewhere(1, "a/k")
 		p.succeed(0, txn.AppendLocked(nil, txn.Locked{ID: testID(1), Shard: 1, Request: 1, Token: 1}))
 		p.do("enlist t1 2 undoable=a now; answer t1 0 done")
-		wish := &Message{Kind: MessageGiveWay, From: 1, ID: testID(1), Request: 1, Service: "a", Key: "a/k", Mode: "X"}
-		p.step(wish)
+		woundRequest := &Message{Kind: MessageGiveWay, From: 1, ID: testID(1), Request: 1, Service: "a", Key: "a/k", Mode: "X"}
+		p.step(woundRequest)
 		p.lacks("ABORT")
 		p.askElsewhere(3, "a/l")
-		p.step(wish)
+		p.step(woundRequest)
 		p.shows("ABORT t1")
 	})
 	t.Run("here, for a lock at another shard", func(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 // IDTimeMs returns the time, in Unix ms, that new ids should carry.
 func (s *Shard) IDTimeMs() uint64 { return s.st.IDTimeMs(s.now.WallMs) }
 
-// untimely returns an error if an id has expired or is too far in the future to begin a transaction.
-func (s *Shard) untimely(id txnid.ID) *reason.Error {
+// checkIDTime returns an error if an id has expired or is too far in the future to begin a transaction.
+func (s *Shard) checkIDTime(id txnid.ID) *reason.Error {
 	if s.st.Expired(id) {
-		return refusal(reason.IDExpired, "")
+		return rejection(reason.IDExpired, "")
 	}
 	// Use the later of wall time and log time, because this leader's clock may be slow.
 	if now := s.st.LogMsAt(s.now.WallMs); id.UnixMs() > now+s.cfg.MaxIDAheadMs {
@@ -29,8 +29,8 @@ func (s *Shard) untimely(id txnid.ID) *reason.Error {
 // TimeDetail is the key in an error's details for the time, in Unix ms, that new ids should carry.
 const TimeDetail = "coordinator_time_ms"
 
-// tellTime adds this shard's time and number to an error that rejects an id for its timestamp.
-func (s *Shard) tellTime(err *reason.Error) {
+// addCoordinatorTime adds this shard's time and number to an error that rejects an id for its timestamp.
+func (s *Shard) addCoordinatorTime(err *reason.Error) {
 	if err.Code != reason.IDExpired && err.Code != reason.IDFromFuture {
 		return
 	}

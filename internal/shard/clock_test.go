@@ -137,8 +137,8 @@ func TestLeaderWhoseClockIsSlow(t *testing.T) {
 	if err == nil || err.Code != reason.IDFromFuture {
 		t.Fatalf("an id that is an hour ahead: %v", err)
 	}
-	told, _ := strconv.ParseUint(err.Details[TimeDetail], 10, 64)
-	if _, err := c.end(told); err != nil {
+	reported, _ := strconv.ParseUint(err.Details[TimeDetail], 10, 64)
+	if _, err := c.end(reported); err != nil {
 		t.Errorf("an id of the time that was told: %v", err)
 	}
 }

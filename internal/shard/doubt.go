@@ -41,7 +41,7 @@ func (s *Shard) refusedInDoubt(r *run, i int, ev *CallDone) bool {
 		s.abortRefused(r, i, ev.Reason)
 	}
 	if a.Tombstone { // its undo is safe whether or not the do has taken effect
-		s.owesNothing(r, i)
+		s.stopAwaiting(r, i)
 		s.undo(r)
 		return true
 	}

@@ -39,12 +39,12 @@ func (s *Shard) drainOthers(name string) {
 	}
 	for shard := uint32(1); shard < s.cfg.Shards; shard++ {
 		if !done[shard] {
-			s.need(Message{Kind: MessageDrain, To: shard, Service: name, Generation: v.Generation})
+			s.sendRequest(Message{Kind: MessageDrain, To: shard, Service: name, Generation: v.Generation})
 		}
 	}
 	if len(done) < int(s.cfg.Shards)-1 || s.st.LockInUse(name) {
 		s.sweepService(name)
-		s.again(resend{kind: resendDrain, service: name})
+		s.scheduleResend(resend{kind: resendDrain, service: name})
 	}
 }
 
@@ -88,9 +88,9 @@ func (s *Shard) stillOpen(name string) int {
 	return 1
 }
 
-// lookAtDrains removes the draining services that are no longer in use. It is called when a transaction or a
+// checkDrains removes the draining services that are no longer in use. It is called when a transaction or a
 // message ends, or when a lock is released.
-func (s *Shard) lookAtDrains() {
+func (s *Shard) checkDrains() {
 	if len(s.drains.services) == 0 {
 		return
 	}
@@ -104,13 +104,13 @@ func (s *Shard) drainedElsewhere(name string) bool {
 	return s.cfg.Shards <= 1 || len(s.drains.elsewhere[name]) == int(s.cfg.Shards)-1
 }
 
-func (s *Shard) drainAsked(m *Message) {
+func (s *Shard) handleDrain(m *Message) {
 	if s.st.DrainedHere(m.Service, m.Generation) {
 		s.sweepService(m.Service)
 		s.send(Message{Kind: MessageDrained, To: m.From, Service: m.Service, Generation: m.Generation, Open: s.stillOpen(m.Service)})
 		return
 	}
-	if _, under := s.drains.proposed[m.Service]; !under {
+	if _, exists := s.drains.proposed[m.Service]; !exists {
 		s.drains.proposed[m.Service] = struct{}{}
 		s.command(txn.AppendDrainHere(s.openEntry(), m.Service, m.Generation))
 	}
@@ -118,7 +118,7 @@ func (s *Shard) drainAsked(m *Message) {
 
 func (s *Shard) drainedHere(e *txn.Effect) {
 	delete(s.drains.proposed, e.Name)
-	s.proposals.hurryLazy()
+	s.proposals.flushLazy()
 	s.send(Message{Kind: MessageDrained, Service: e.Name, Generation: e.Token, Open: s.stillOpen(e.Name)})
 }
 
@@ -131,15 +131,15 @@ func (s *Shard) drained(m *Message) {
 	s.removeIfDrained(m.Service)
 }
 
-// takesNoLocks returns an error if locks may not be taken for one of the registrations. A drain counts as soon
+// checkLocksAllowed returns an error if locks may not be taken for one of the registrations. A drain counts as soon
 // as this leader has proposed it, because inUse must not miss a lock whose record is still in flight.
-func (s *Shard) takesNoLocks(of []Registration) *reason.Error {
+func (s *Shard) checkLocksAllowed(of []Registration) *reason.Error {
 	if mutant.On("locks-of-any-registration") {
 		return nil
 	}
 	for _, v := range of {
 		why := s.st.Admits(v.Service, v.Generation)
-		if _, under := s.drains.proposed[v.Service]; under && why == "" {
+		if _, exists := s.drains.proposed[v.Service]; exists && why == "" {
 			why = reason.ServiceDraining
 		}
 		for _, w := range s.requests.services[v.Service] {
@@ -148,7 +148,7 @@ func (s *Shard) takesNoLocks(of []Registration) *reason.Error {
 			}
 		}
 		if why != "" {
-			return refusal(why, v.Service)
+			return rejection(why, v.Service)
 		}
 	}
 	return nil

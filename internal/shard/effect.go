@@ -31,7 +31,7 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectBeginRepeated:
 		s.attachAll(e.Txn)
 	case txn.EffectBeginRefused:
-		s.refuseAll(e)
+		s.rejectAll(e)
 	case txn.EffectBlocked:
 		s.blocked(e.ID)
 	case txn.EffectGranted:
@@ -46,13 +46,13 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectAcked:
 		s.releaseReady(e.Txn)
 		if r := s.runs[e.ID]; r != nil && r.acts && r.t.Abort != nil {
-			s.letEndedGo(r, int(e.Branch))
+			s.dropIfEnded(r, int(e.Branch))
 			s.undo(r)
 		}
 	case txn.EffectStarted:
 		s.started(e)
 	case txn.EffectActed:
-		s.answerRecorded(e)
+		s.responseRecorded(e)
 	case txn.EffectDelivered:
 		s.delivered(e)
 	case txn.EffectHazard:
@@ -71,10 +71,10 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectServicePut:
 		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
 		s.notice(Notice{Kind: NoticeService, Service: e.Name, Text: "registered"})
-		s.remindAnew(e.Name)
+		s.restartReminders(e.Name)
 		s.wakeService(e.Name, 8*s.cfg.RecoveryWakeups)
 	case txn.EffectServiceRefused:
-		s.serviceDone(e.Name, Reply{Err: refusal(e.Reason, e.Name)})
+		s.serviceDone(e.Name, Reply{Err: rejection(e.Reason, e.Name)})
 	case txn.EffectServiceDraining:
 		s.draining(e)
 	case txn.EffectServiceRemoved:
@@ -86,20 +86,20 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectStepGranted:
 		s.stepGranted(e.Txn)
 	case txn.EffectStepRefused, txn.EffectSealRefused:
-		s.stepRefused(e)
+		s.stepRejected(e)
 	case txn.EffectSealed:
-		s.commitAsked(e.Txn)
+		s.commitRequested(e.Txn)
 	case txn.EffectDeadlock:
 		s.deadlock(e)
 	case txn.EffectWounded:
-		if _, told := s.foreign.cycles[e.ID]; told { // already reported as the victim of a deadlock
+		if _, reported := s.foreign.cycles[e.ID]; reported { // already reported as the victim of a deadlock
 			delete(s.foreign.cycles, e.ID)
 			break
 		}
-		s.lookLater(e.ID) // a transaction that queues again is a waiter, too
+		s.scheduleInquiry(e.ID) // a transaction that queues again is a waiter, too
 		text := txn.DescribeWound(e.Cycle[0])
 		if r := s.runs[e.ID]; r != nil {
-			s.gaveWay(r, &wish{wait: e.Cycle[0], text: text, here: true, atMs: s.st.NowMs(), waiting: e.Waiting})
+			s.reportYield(r, &woundRequest{wait: e.Cycle[0], text: text, here: true, atMs: s.st.NowMs(), waiting: e.Waiting})
 		} else {
 			s.wounded(e.ID, text, e.Waiting)
 		}
@@ -107,13 +107,13 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.foreign.cycles[e.ID] = txn.DescribeCycle(e.Cycle)
 		s.deadlock(e)
 	case txn.EffectAskAgain:
-		s.ask(e.ID, e.Shard, e.Txn.ForeignAt(e.Shard).Request)
+		s.requestLocks(e.ID, e.Shard, e.Txn.ForeignAt(e.Shard).Request)
 	case txn.EffectClaimGranted, txn.EffectClaimBlocked, txn.EffectClaimRepeated:
 		s.claimed(e)
 	case txn.EffectReleased:
 		s.released(e)
 	case txn.EffectGiveWay:
-		s.giveWay(e.ID)
+		s.requestYield(e.ID)
 	case txn.EffectDrainedHere:
 		s.drainedHere(e)
 	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced, txn.EffectReplicas, txn.EffectAudited, txn.EffectHoldReleased:
@@ -132,7 +132,7 @@ func (s *Shard) began(t *txn.Txn) {
 		s.startIdle(r)
 	}
 	s.notice(Notice{Kind: NoticeBegan, ID: t.ID})
-	s.askAll(t)
+	s.requestAllLocks(t)
 	s.attachAll(t)
 }
 
@@ -160,7 +160,7 @@ func (s *Shard) finishAll(r *run) {
 	for i := range r.branches {
 		switch {
 		case r.t.Branches[i].Fate != txn.FateFinishing:
-			s.owesNothing(r, i)
+			s.stopAwaiting(r, i)
 		case r.t.Branches[i].Act == nil:
 			r.branches[i].failures = 0
 			s.call(r, i, r.finish())
@@ -186,10 +186,10 @@ func (s *Shard) finishLater(r *run) {
 		if r.t.Branches[i].Fate != txn.FateFinishing || r.t.Branches[i].Act != nil {
 			continue
 		}
-		b, p := &r.branches[i], s.owes(r, i)
+		b, p := &r.branches[i], s.awaitResponse(r, i)
 		b.phase = r.finish()
-		if p.repeats < maxRetries/2 {
-			s.callAgain(r, i)
+		if p.retries < maxRetries/2 {
+			s.retryCall(r, i)
 		} else {
 			s.pause(r, i, s.spread(r, i, max(s.cfg.FinishBackoffUs, p.pace())))
 		}
@@ -212,7 +212,7 @@ func (s *Shard) decided(t *txn.Txn) {
 	}
 	s.notice(n)
 	s.attachAll(t)
-	s.answerWaiters(r)
+	s.respondToWaiters(r)
 	s.dropHeld(r)
 	s.releaseReady(t)
 	s.finishAll(r)
@@ -221,11 +221,11 @@ func (s *Shard) decided(t *txn.Txn) {
 // decisionIgnored handles a decision that the log ignored because it came second or too late. Below
 // txn.LevelRevoke, the timeout of a one-phase transaction can race with its lock grant in the log, and then
 // the vote decides. A yes that arrived meanwhile counts; a branch that responded otherwise is called again.
-// An abort for a wound is never proposed after a SEAL; see askedToGiveWay.
+// An abort for a wound is never proposed after a SEAL; see handleYieldRequest.
 func (s *Shard) decisionIgnored(e *txn.Effect) {
 	delete(s.unrecorded, e.ID)
 	if e.Txn == nil {
-		s.refuseAll(e)
+		s.rejectAll(e)
 		return
 	}
 	s.attachAll(e.Txn)
@@ -238,12 +238,12 @@ func (s *Shard) decisionIgnored(e *txn.Effect) {
 		r.branches[i].ackedFate = 0
 	}
 	if e.Txn.Status == txn.Preparing {
-		s.goOn(r)
+		s.continuePreparing(r)
 	}
 }
 
-// goOn makes the calls or the proposal that a preparing transaction still needs to reach its decision.
-func (s *Shard) goOn(r *run) {
+// continuePreparing makes the calls or the proposal that a preparing transaction still needs to reach its decision.
+func (s *Shard) continuePreparing(r *run) {
 	if r.acts {
 		s.proceed(r)
 		return
@@ -253,11 +253,11 @@ func (s *Shard) goOn(r *run) {
 		return
 	}
 	if r.t.Revoked != nil {
-		s.askRevoked(r)
+		s.rollBackRevoked(r)
 		return
 	}
 	for i := range r.branches {
-		if b := &r.branches[i]; !b.calling && b.retryAtUs == 0 && !b.saidYes() {
+		if b := &r.branches[i]; !b.calling && b.retryAtUs == 0 && !b.votedYes() {
 			s.call(r, i, PhasePrepare)
 		}
 	}
@@ -266,25 +266,25 @@ func (s *Shard) goOn(r *run) {
 func (s *Shard) ended(t *txn.Txn) {
 	r := s.runs[t.ID]
 	s.notice(Notice{Kind: NoticeEnded, ID: t.ID, Committed: t.Abort == nil, DurUs: s.now.MonoUs - r.decidedUs})
-	s.answerWaiters(r)
+	s.respondToWaiters(r)
 	s.releaseReady(t)
 	s.kept.keep(t.ID, r, s.cfg.MaxResultBytes)
 	for i := range r.branches {
-		s.owesNothing(r, i)
+		s.stopAwaiting(r, i)
 	}
 	delete(s.runs, t.ID)
 	if r.acts {
-		s.post(t)
+		s.queueMessages(t)
 	}
-	s.lookAtDrains()
+	s.checkDrains()
 	s.forget(false)
 }
 
 // blocked handles a transaction that starts waiting for a lock on this shard.
 func (s *Shard) blocked(id txnid.ID) {
-	s.lookLater(id)
+	s.scheduleInquiry(id)
 	// The key may be held by a branch whose ACK is still among the lazy commands.
-	s.proposals.hurryLazy()
+	s.proposals.flushLazy()
 	s.notice(Notice{Kind: NoticeBlocked, ID: id})
 	if len(s.blockedSinceMs) > 1024+2*s.st.LockWaiters() {
 		for other := range s.blockedSinceMs { // order does not matter: the entries are independent
@@ -309,7 +309,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	}
 	b.attempt = max(b.attempt, s.thisTerm.attemptFloor) + 1
 	s.thisTerm.lastAttempt = max(s.thisTerm.lastAttempt, b.attempt)
-	s.owes(r, i)
+	s.awaitResponse(r, i)
 	b.unpause()
 	b.calling, b.notBeforeUs = true, 0
 	c := Call{
@@ -342,9 +342,9 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 // callDone handles the outcome of a call to a participant.
 func (s *Shard) callDone(ev *CallDone) {
 	if s.leading && ev.Term == s.term {
-		s.heardOf(ev)
+		s.recordResponse(ev)
 	}
-	if s.saidAfterwards(ev) {
+	if s.lateResponse(ev) {
 		return
 	}
 	r := s.runs[ev.ID]
@@ -379,7 +379,7 @@ func (s *Shard) callDone(ev *CallDone) {
 	if mutant.On("one-phase-guesses-no") && ev.Answer == Indefinite && r.t.OnePhase {
 		ev = &CallDone{ID: ev.ID, Branch: ev.Branch, Phase: ev.Phase, Answer: VoteNo}
 	}
-	if s.doubts(b, ev) {
+	if s.distrustsUnknown(b, ev) {
 		s.retryLater(r, int(ev.Branch), "responded to rollback with "+ev.Answer.String())
 		return
 	}
@@ -391,7 +391,7 @@ func (s *Shard) callDone(ev *CallDone) {
 		return
 	}
 	b.failures, b.lastError = 0, ""
-	s.owesNothing(r, int(ev.Branch))
+	s.stopAwaiting(r, int(ev.Branch))
 	switch ev.Phase {
 	case PhaseExecute:
 		s.executed(r, int(ev.Branch), ev)
@@ -407,7 +407,7 @@ func (s *Shard) callDone(ev *CallDone) {
 func (s *Shard) voted(r *run, i int, ev *CallDone) {
 	b := &r.branches[i]
 	yes := ev.Answer == VoteYes || ev.Answer == VoteReadOnly
-	if r.t.Status != txn.Preparing || b.saidYes() || r.deciding && !yes {
+	if r.t.Status != txn.Preparing || b.votedYes() || r.deciding && !yes {
 		return // too late to count; the branch will receive the decision
 	}
 	switch ev.Answer {
@@ -460,8 +460,8 @@ func (s *Shard) proposeCommit(r *run) {
 		committed = r.t.OnePhase
 	}
 	if committed {
-		r.saidCommitted = true
-		s.answerWaiters(r)
+		r.reportedCommitted = true
+		s.respondToWaiters(r)
 	}
 	if mutant.On("commit-sent-before-applied") && !r.t.OnePhase {
 		for i := range r.branches {
@@ -481,7 +481,7 @@ func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
 		t := *r.t
 		t.Status, t.Abort = txn.Aborting, &txn.Abort{Reason: c.Reason}
 		for _, w := range r.waiters {
-			s.answer(w.token, &View{Txn: t, Branches: make([]BranchView, len(t.Branches))})
+			s.respond(w.token, &View{Txn: t, Branches: make([]BranchView, len(t.Branches))})
 		}
 		r.waiters = nil
 	}
@@ -492,7 +492,7 @@ func (s *Shard) acknowledged(r *run, i int, ev *CallDone) {
 		return // the action was settled
 	}
 	if r.t.Status == txn.Preparing {
-		s.answeredRevoked(r, ev)
+		s.revokedResponse(r, ev)
 		return
 	}
 	ack := txn.Ack{ID: r.t.ID, Branch: uint32(i), Fate: txn.FateDone}
@@ -514,18 +514,18 @@ func (s *Shard) acknowledged(r *run, i int, ev *CallDone) {
 	service := r.t.Branches[i].Service
 	r.branches[i].ackedFate = ack.Fate
 	s.lazyAck(ack)
-	last := r.owing == 0 && (!r.acts || r.allAcked())
+	last := r.awaited == 0 && (!r.acts || r.allAcked())
 	if mutant.On("completed-at-first-ack") {
 		last = true
 	}
 	if last && r.asDecided() {
 		r.acknowledgedMs = max(r.t.DecidedMs, s.now.WallMs)
 		s.relistEnded(r, true)
-		s.answerWaiters(r)
+		s.respondToWaiters(r)
 	}
 	v := s.st.Service(service)
 	if last && len(r.waiters) > 0 || len(r.t.Foreign) > 0 || ack.Fate.Hazard() || s.st.Contended(r.t.ID, service) || v != nil && v.Draining || r.acts {
-		s.proposals.hurryLazy()
+		s.proposals.flushLazy()
 	}
 }
 

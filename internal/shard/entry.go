@@ -48,8 +48,8 @@ type proposals struct {
 	proposed, applied uint64
 }
 
-// hurryLazy makes the lazy commands, if any, due immediately, because something waits for one of them.
-func (p *proposals) hurryLazy() { p.lazyUrgent = p.lazyUrgent || len(p.lazy.entry) > 0 }
+// flushLazy makes the lazy commands, if any, due immediately, because something waits for one of them.
+func (p *proposals) flushLazy() { p.lazyUrgent = p.lazyUrgent || len(p.lazy.entry) > 0 }
 
 // openEntry returns the entry under construction. The caller appends one command and passes the result to
 // command.
@@ -57,8 +57,8 @@ func (s *Shard) openEntry() []byte {
 	open := &s.proposals.open
 	if len(open.entry) == 0 {
 		size := 4096
-		if flying := s.proposals.inFlight; len(flying) > 0 { // under load, entries have similar sizes
-			size = max(size, min(len(flying[0])*5/4, 64<<10))
+		if inFlight := s.proposals.inFlight; len(inFlight) > 0 { // under load, entries have similar sizes
+			size = max(size, min(len(inFlight[0])*5/4, 64<<10))
 		}
 		open.entry = make([]byte, txn.HeaderBytes, size)
 	}

@@ -34,13 +34,13 @@ type foreign struct {
 
 	// claimProposed has, for transactions of other homes, the number of the request whose CLAIM is in flight.
 	claimProposed map[txnid.ID]uint32
-	// looking has the transactions that wait for locks here and have a resendLook scheduled, which inquires
+	// inquiring has the transactions that wait for locks here and have a resendInquiry scheduled, which inquires
 	// about the transactions that block them.
-	looking map[txnid.ID]struct{}
-	// askedToGiveWay has the wounded claims whose homes were asked to make them yield, and when each request
+	inquiring map[txnid.ID]struct{}
+	// handleYieldRequest has the wounded claims whose homes were asked to make them yield, and when each request
 	// is resent. cycles describes the cycle for each claim that is the youngest in a cycle on this shard.
-	askedToGiveWay map[txnid.ID]int64
-	cycles         map[txnid.ID]string
+	yieldRequests map[txnid.ID]int64
+	cycles        map[txnid.ID]string
 	// watches has every claim of another home. sweeps schedules the periodic inquiries about them, which are
 	// made even without waiters. It has one queue for each round of backoff, in order of time.
 	watches map[txnid.ID]watch
@@ -58,10 +58,10 @@ type release struct {
 type resendKind uint8
 
 const (
-	resendAsk resendKind = iota + 1
+	resendLockRequest resendKind = iota + 1
 	resendRelease
-	resendGiveWay
-	resendLook
+	resendYieldRequest
+	resendInquiry
 	resendDrain
 )
 
@@ -77,8 +77,8 @@ type resend struct {
 
 // part is the leader's volatile state for a transaction's locks at another shard.
 type part struct {
-	// askAgainUs is when the latest request is resent, unless it is granted or superseded first.
-	askAgainUs int64
+	// resendAtUs is when the latest request is resent, unless it is granted or superseded first.
+	resendAtUs int64
 	// lockedProposed and yieldProposed are the latest requests for which LOCKED and YIELD were proposed. They
 	// keep either record from being proposed twice.
 	lockedProposed, yieldProposed uint32
@@ -91,7 +91,7 @@ type part struct {
 func newForeign(shards uint32) foreign {
 	return foreign{
 		links: make([]link, shards), linksDueUs: math.MaxInt64, watches: map[txnid.ID]watch{},
-		releases: map[release]int64{}, claimProposed: map[txnid.ID]uint32{}, looking: map[txnid.ID]struct{}{}, askedToGiveWay: map[txnid.ID]int64{}, cycles: map[txnid.ID]string{},
+		releases: map[release]int64{}, claimProposed: map[txnid.ID]uint32{}, inquiring: map[txnid.ID]struct{}{}, yieldRequests: map[txnid.ID]int64{}, cycles: map[txnid.ID]string{},
 	}
 }
 
@@ -100,8 +100,8 @@ func (s *Shard) send(m Message) {
 	s.out.Messages = append(s.out.Messages, m)
 }
 
-// again schedules a resend and returns its time.
-func (s *Shard) again(r resend) int64 {
+// scheduleResend schedules a resend and returns its time.
+func (s *Shard) scheduleResend(r resend) int64 {
 	r.atUs = s.now.MonoUs + s.cfg.ResendUs
 	s.foreign.resends = append(s.foreign.resends, r)
 	return r.atUs
@@ -113,37 +113,37 @@ func (s *Shard) fireResends() {
 		r := s.foreign.resends[0]
 		s.foreign.resends = s.foreign.resends[1:]
 		switch r.kind { //nolint:exhaustive // the other kinds have only one sender
-		case resendAsk:
-			if run := s.runs[r.id]; run == nil || run.part(r.shard).askAgainUs != r.atUs {
+		case resendLockRequest:
+			if run := s.runs[r.id]; run == nil || run.part(r.shard).resendAtUs != r.atUs {
 				continue // it has been sent again since
 			}
 		case resendRelease:
 			if s.foreign.releases[r.release] != r.atUs {
 				continue
 			}
-		case resendGiveWay:
-			if s.foreign.askedToGiveWay[r.id] != r.atUs {
+		case resendYieldRequest:
+			if s.foreign.yieldRequests[r.id] != r.atUs {
 				continue
 			}
 		}
-		s.sayAgain(r)
+		s.resendNow(r)
 	}
 	s.fireSweeps()
 	s.fireLinks()
 }
 
-func (s *Shard) sayAgain(r resend) {
+func (s *Shard) resendNow(r resend) {
 	switch r.kind {
-	case resendAsk:
-		s.ask(r.id, r.shard, r.request)
+	case resendLockRequest:
+		s.requestLocks(r.id, r.shard, r.request)
 	case resendRelease:
 		if _, still := s.foreign.releases[r.release]; still {
 			s.sendRelease(r.release)
 		}
-	case resendGiveWay:
-		s.giveWay(r.id)
-	case resendLook:
-		s.look(r.id)
+	case resendYieldRequest:
+		s.requestYield(r.id)
+	case resendInquiry:
+		s.inquireAboutBlockers(r.id)
 	case resendDrain:
 		s.drainOthers(r.service)
 	}
@@ -170,11 +170,11 @@ func (s *Shard) resumeForeign(live []txnid.ID) {
 	for _, id := range live {
 		t := s.st.Get(id)
 		for i := range t.Foreign {
-			s.askLater(t, t.Foreign[i].Shard)
+			s.queueLockRequest(t, t.Foreign[i].Shard)
 		}
 		s.releaseReady(t)
 		if _, _, waits := s.st.Waiting(id, 0); waits {
-			s.lookLater(id)
+			s.scheduleInquiry(id)
 		}
 	}
 	claims := s.st.ForeignClaims()
@@ -182,10 +182,10 @@ func (s *Shard) resumeForeign(live []txnid.ID) {
 	for _, id := range claims {
 		c := s.st.ForeignClaim(id)
 		if c.AskedToGiveWay {
-			s.giveWay(id)
+			s.requestYield(id)
 		}
 		if !c.Granted {
-			s.lookLater(id)
+			s.scheduleInquiry(id)
 		}
 	}
 	for _, v := range s.st.Services() {
@@ -207,10 +207,10 @@ func (s *Shard) message(m *Message) {
 	if m.From >= s.cfg.Shards {
 		return
 	}
-	s.heard(m.From)
+	s.markReachable(m.From)
 	switch m.Kind {
 	case MessageAsk:
-		s.asked(m)
+		s.handleLockRequest(m)
 	case MessageGranted:
 		s.partGranted(m)
 	case MessageBlocked:
@@ -222,7 +222,7 @@ func (s *Shard) message(m *Message) {
 			s.proposeAbort(r, txn.AbortCmd{Reason: reason.TooManyWaiters, Message: m.Text, Service: m.Service})
 		}
 	case MessageRelease:
-		s.releaseAsked(m)
+		s.handleRelease(m)
 	case MessageReleased:
 		r := release{m.ID, m.From, m.Service, m.Waiting}
 		if _, owed := s.foreign.releases[r]; owed {
@@ -230,11 +230,11 @@ func (s *Shard) message(m *Message) {
 			s.foreign.links[m.From].releases--
 		}
 	case MessageGiveWay:
-		s.askedToGiveWay(m)
+		s.handleYieldRequest(m)
 	case MessageInquire:
-		s.inquired(m)
+		s.handleInquiry(m)
 	case MessageDrain:
-		s.drainAsked(m)
+		s.handleDrain(m)
 	case MessageDrained:
 		s.drained(m)
 	}
@@ -245,14 +245,14 @@ const maxBehind = 8
 
 // ---- the home's side
 
-// askAll requests every part of a transaction that is not granted yet.
-func (s *Shard) askAll(t *txn.Txn) {
+// requestAllLocks requests every part of a transaction that is not granted yet.
+func (s *Shard) requestAllLocks(t *txn.Txn) {
 	for i := range t.Foreign {
-		s.ask(t.ID, t.Foreign[i].Shard, t.Foreign[i].Request)
+		s.requestLocks(t.ID, t.Foreign[i].Shard, t.Foreign[i].Request)
 	}
 }
 
-func (s *Shard) ask(id txnid.ID, shard, request uint32) {
+func (s *Shard) requestLocks(id txnid.ID, shard, request uint32) {
 	t := s.st.Get(id)
 	if t == nil || t.Status != txn.Active {
 		return
@@ -261,8 +261,8 @@ func (s *Shard) ask(id txnid.ID, shard, request uint32) {
 	if f.Granted || f.Request != request {
 		return
 	}
-	if s.need(Message{Kind: MessageAsk, To: shard, ID: id, Request: request, AgeMs: t.AgeMs, Whole: !t.Interactive, Needs: f.Needs}) {
-		s.runs[id].part(shard).askAgainUs = s.again(resend{kind: resendAsk, id: id, shard: shard, request: request})
+	if s.sendRequest(Message{Kind: MessageAsk, To: shard, ID: id, Request: request, AgeMs: t.AgeMs, Whole: !t.Interactive, Needs: f.Needs}) {
+		s.runs[id].part(shard).resendAtUs = s.scheduleResend(resend{kind: resendLockRequest, id: id, shard: shard, request: request})
 	}
 }
 
@@ -314,7 +314,7 @@ func (s *Shard) partGranted(m *Message) {
 	p := s.partOf(m)
 	if p == nil {
 		if t := s.st.Get(m.ID); t == nil || t.Status.Ended() {
-			s.inquired(m) // a claim that outlived its transaction
+			s.handleInquiry(m) // a claim that outlived its transaction
 		}
 		return
 	}
@@ -326,32 +326,32 @@ func (s *Shard) partGranted(m *Message) {
 	s.command(txn.AppendLocked(s.openEntry(), txn.Locked{ID: m.ID, Shard: m.From, Request: m.Request, Token: m.Token}))
 }
 
-// askedToGiveWay handles a wound: an older transaction waits at another shard for a lock that this
+// handleYieldRequest handles a wound: an older transaction waits at another shard for a lock that this
 // transaction holds there.
-func (s *Shard) askedToGiveWay(m *Message) {
+func (s *Shard) handleYieldRequest(m *Message) {
 	t := s.st.Get(m.ID)
 	if t == nil || t.Status.Ended() {
-		s.inquired(m)
+		s.handleInquiry(m)
 		return
 	}
 	r := s.runs[m.ID]
 	f := t.ForeignAt(m.From)
 	switch {
 	case t.Status != txn.Active || r.deciding || f == nil:
-	case s.commitIsAsked(t.ID): // the SEAL would precede any ABORT in the log
+	case s.commitProposed(t.ID): // the SEAL would precede any ABORT in the log
 	case t.Interactive && m.Waiting:
 		s.proposeAbort(r, txn.AbortCmd{Reason: reason.Deadlock, Message: m.Text})
 	case !t.GivesWay(): // the request is resent, and the transaction may be waiting by then
 	case t.Interactive: // regardless of any later lock requests
 		c := txn.AbortCmd{Reason: reason.Wounded, Message: m.Text, Service: m.Service}
-		if cycle := s.gaveWay(r, &wish{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: t.WaitsForLocks()}); cycle != nil {
+		if cycle := s.reportYield(r, &woundRequest{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: t.WaitsForLocks()}); cycle != nil {
 			c.Reason, c.Message = reason.Deadlock, txn.DescribeCycle(cycle)
 		}
 		s.proposeAbort(r, c)
 	case f.Request == m.Request:
 		if p := r.part(m.From); p.yieldProposed != m.Request {
 			p.yieldProposed = m.Request
-			s.gaveWay(r, &wish{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: true})
+			s.reportYield(r, &woundRequest{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: true})
 			s.command(txn.AppendYield(s.openEntry(), txn.Yield{ID: m.ID, Shard: m.From, Request: m.Request}))
 		}
 	}
@@ -398,7 +398,7 @@ func (s *Shard) releaseReady(t *txn.Txn) {
 
 func (s *Shard) release(r release) {
 	l := &s.foreign.links[r.shard]
-	if _, under := s.foreign.releases[r]; under || l.away && l.releases >= maxOwedReleases {
+	if _, exists := s.foreign.releases[r]; exists || l.unreachable && l.releases >= maxPendingReleases {
 		return
 	}
 	l.releases++
@@ -407,14 +407,14 @@ func (s *Shard) release(r release) {
 
 func (s *Shard) sendRelease(r release) {
 	s.foreign.releases[r] = 0
-	if s.need(Message{Kind: MessageRelease, To: r.shard, ID: r.id, Service: r.service, Waiting: r.waiting, Token: s.st.Grants()}) {
-		s.foreign.releases[r] = s.again(resend{kind: resendRelease, release: r})
+	if s.sendRequest(Message{Kind: MessageRelease, To: r.shard, ID: r.id, Service: r.service, Waiting: r.waiting, Token: s.st.Grants()}) {
+		s.foreign.releases[r] = s.scheduleResend(resend{kind: resendRelease, release: r})
 	}
 }
 
-// inquired handles a lock shard's inquiry about a transaction. The shard sends one if the transaction blocks
+// handleInquiry handles a lock shard's inquiry about a transaction. The shard sends one if the transaction blocks
 // a waiter there, or has held its locks for a long time.
-func (s *Shard) inquired(m *Message) {
+func (s *Shard) handleInquiry(m *Message) {
 	t := s.st.Get(m.ID)
 	switch {
 	case t == nil && s.st.Expired(m.ID):
@@ -428,14 +428,14 @@ func (s *Shard) inquired(m *Message) {
 	}
 }
 
-// confirmOver handles an inquiry about an id that has no record. The locks may be released only if the id can
+// releaseUnknown handles an inquiry about an id that has no record. The locks may be released only if the id can
 // never begin, so unless it has expired, ABORT(id) is recorded first.
-func (s *Shard) confirmOver(id txnid.ID, shard uint32) {
+func (s *Shard) releaseUnknown(id txnid.ID, shard uint32) {
 	if s.st.Expired(id) {
 		s.release(release{id: id, shard: shard})
 		return
 	}
-	if _, under := s.unrecorded[id]; !under {
+	if _, exists := s.unrecorded[id]; !exists {
 		s.unrecorded[id] = origin{}
 		s.command(txn.AppendAbort(s.openEntry(), txn.AbortCmd{ID: id, Reason: reason.ClientRollback, Message: "only the transaction's locks were found"}))
 	}
@@ -443,10 +443,10 @@ func (s *Shard) confirmOver(id txnid.ID, shard uint32) {
 
 // ---- the lock shard's side
 
-func (s *Shard) asked(m *Message) {
+func (s *Shard) handleLockRequest(m *Message) {
 	c := s.st.ForeignClaim(m.ID)
 	if c != nil && (c.Releasing || m.Request <= c.Request) {
-		s.tellClaim(m.ID, m.Request)
+		s.reportClaim(m.ID, m.Request)
 		return
 	}
 	if s.foreign.claimProposed[m.ID] >= m.Request || s.proposals.bytes >= s.cfg.MaxPendingBytes {
@@ -462,8 +462,8 @@ func (s *Shard) asked(m *Message) {
 	s.command(txn.AppendClaim(s.openEntry(), &txn.ClaimCmd{ID: m.ID, AgeMs: m.AgeMs, Request: m.Request, Whole: m.Whole, Needs: m.Needs}))
 }
 
-// tellClaim reports the state of a claim's latest request to its home.
-func (s *Shard) tellClaim(id txnid.ID, request uint32) {
+// reportClaim reports the state of a claim's latest request to its home.
+func (s *Shard) reportClaim(id txnid.ID, request uint32) {
 	c := s.st.ForeignClaim(id)
 	if c == nil || c.Releasing || c.Request != request {
 		return
@@ -484,21 +484,21 @@ func (s *Shard) claimed(e *txn.Effect) {
 		delete(s.foreign.claimProposed, e.ID)
 	}
 	s.watched(e.ID)
-	s.tellClaim(e.ID, e.Request)
+	s.reportClaim(e.ID, e.Request)
 	if e.Kind == txn.EffectClaimBlocked {
 		s.blocked(e.ID)
 	}
 }
 
-func (s *Shard) giveWay(id txnid.ID) {
-	delete(s.foreign.askedToGiveWay, id)
+func (s *Shard) requestYield(id txnid.ID) {
+	delete(s.foreign.yieldRequests, id)
 	c := s.st.ForeignClaim(id)
 	if c == nil || !c.AskedToGiveWay || c.Releasing {
 		delete(s.foreign.cycles, id)
 		return
 	}
-	if s.foreign.links[id.Shard(s.cfg.Shards)].away {
-		return // takeUp sends the request when the shard is back
+	if s.foreign.links[id.Shard(s.cfg.Shards)].unreachable {
+		return // refillBacklog sends the request when the shard is back
 	}
 	if w, ok := s.st.WoundOf(id); ok {
 		m := Message{
@@ -515,17 +515,17 @@ func (s *Shard) giveWay(id txnid.ID) {
 	if mutant.On("foreign-give-way-once") {
 		return
 	}
-	s.foreign.askedToGiveWay[id] = s.again(resend{kind: resendGiveWay, id: id})
+	s.foreign.yieldRequests[id] = s.scheduleResend(resend{kind: resendYieldRequest, id: id})
 }
 
-func (s *Shard) releaseAsked(m *Message) {
-	_, coming := s.foreign.claimProposed[m.ID]
-	if s.st.ForeignClaim(m.ID) == nil && !coming {
+func (s *Shard) handleRelease(m *Message) {
+	_, proposed := s.foreign.claimProposed[m.ID]
+	if s.st.ForeignClaim(m.ID) == nil && !proposed {
 		s.send(Message{Kind: MessageReleased, To: m.From, ID: m.ID, Service: m.Service, Waiting: m.Waiting})
 		return
 	}
 	c := txn.Release{ID: m.ID, Service: m.Service, Waiting: m.Waiting, Token: m.Token}
-	if s.st.LockWaiters() > 0 || coming {
+	if s.st.LockWaiters() > 0 || proposed {
 		s.command(txn.AppendRelease(s.openEntry(), c))
 		return
 	}
@@ -537,6 +537,6 @@ func (s *Shard) released(e *txn.Effect) {
 	if s.st.ForeignClaim(e.ID) == nil {
 		delete(s.foreign.watches, e.ID)
 	}
-	s.lookAtDrains()
+	s.checkDrains()
 	s.send(Message{Kind: MessageReleased, To: e.ID.Shard(s.cfg.Shards), ID: e.ID, Service: e.Name, Waiting: e.Waiting})
 }

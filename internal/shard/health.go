@@ -21,20 +21,20 @@ type Health struct {
 	MessageError      string // the latest error of that action
 }
 
-// nextOf limits how many branches in backoff Health examines to find the next retry. It starts with those that
+// maxRetriesExamined limits how many branches in backoff Health examines to find the next retry. It starts with those that
 // have waited the longest.
-const nextOf = 100
+const maxRetriesExamined = 100
 
 // Health returns the health of a service.
 func (s *Shard) Health(service string) Health {
 	p := cmp.Or(s.participants.byService[service], &participant{})
 	h := Health{
-		AnsweredMs: s.wallMs(p.answeredUs), Failures: p.failures, FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
-		Asked: p.owing - p.paused, Paused: p.paused, InDoubt: p.inDoubt.count, InDoubtMs: p.inDoubt.oldestMs(), Stuck: p.stuck,
+		AnsweredMs: s.wallMs(p.respondedUs), Failures: p.failures, FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
+		Asked: p.awaited - p.paused, Paused: p.paused, InDoubt: p.inDoubt.count, InDoubtMs: p.inDoubt.oldestMs(), Stuck: p.stuck,
 	}
 	s.addFailingMessages(&h, service)
 	next := int64(0)
-	for _, w := range p.queue[:min(len(p.queue), nextOf)] {
+	for _, w := range p.queue[:min(len(p.queue), maxRetriesExamined)] {
 		if r := s.runs[w.id]; r != nil && r.branches[w.branch].retryAtUs != 0 && (next == 0 || r.branches[w.branch].retryAtUs < next) {
 			next = r.branches[w.branch].retryAtUs
 		}
@@ -43,16 +43,16 @@ func (s *Shard) Health(service string) Health {
 	return h
 }
 
-// heardOf updates a service's state from the outcome of a call, even if the response is too late for its
+// recordResponse updates a service's state from the outcome of a call, even if the response is too late for its
 // branch.
-func (s *Shard) heardOf(ev *CallDone) {
+func (s *Shard) recordResponse(ev *CallDone) {
 	service := ""
 	if t := s.st.Get(ev.ID); t != nil && int(ev.Branch) < len(t.Branches) {
 		service = t.Branches[ev.Branch].Service
 	}
-	s.wokenAnswered(service, ev)
+	s.wokenCallDone(service, ev)
 	if ev.Answer != Indefinite {
-		s.answeredBy(service)
+		s.markResponsive(service)
 	}
 }
 
@@ -71,7 +71,7 @@ func (s *Shard) probed(ev *Probed) {
 		s.participant(ev.Service).failed(s.now.MonoUs, ev.Error)
 	default:
 		s.participant(ev.Service)
-		s.answeredBy(ev.Service)
+		s.markResponsive(ev.Service)
 	}
 }
 

@@ -53,7 +53,7 @@ func (s *Shard) stoppedByHold(ev Event) bool {
 	}
 	err := reason.New(reason.ClusterHeld, "an operator must run: assent cluster release", "the cluster was restored with --hold and has not been released")
 	err.RetryAfterMs = 5000
-	s.refuse(token, err)
+	s.reject(token, err)
 	return true
 }
 

@@ -28,7 +28,7 @@ type sweep struct {
 
 // watched starts the periodic inquiries about a claim, unless they are already scheduled.
 func (s *Shard) watched(id txnid.ID) {
-	if _, under := s.foreign.watches[id]; !under && s.st.ForeignClaim(id) != nil {
+	if _, exists := s.foreign.watches[id]; !exists && s.st.ForeignClaim(id) != nil {
 		s.sweepAt(id, 0, watch{inquiredUs: math.MinInt64 / 2}, s.now.MonoUs+s.cfg.SweepUs)
 	}
 }
@@ -66,7 +66,7 @@ func (s *Shard) fireSweeps() {
 		for len(*queue) > 0 && (*queue)[0].atUs <= s.now.MonoUs {
 			next := (*queue)[0]
 			*queue = (*queue)[1:]
-			if w, under := s.foreign.watches[next.id]; under && w.sweepUs == next.atUs {
+			if w, exists := s.foreign.watches[next.id]; exists && w.sweepUs == next.atUs {
 				s.inquire(next.id, s.cfg.ResendUs)
 				following := min(round+1, sweepRounds-1)
 				s.sweepAt(next.id, following, s.foreign.watches[next.id], s.now.MonoUs+s.cfg.SweepUs<<following)
@@ -93,11 +93,11 @@ func (s *Shard) sweepService(name string) {
 }
 
 // inquire asks a claim's home whether the transaction has ended, and reports whether it sent the inquiry. It
-// sends none within momentUs of the previous one, since one inquiry serves all waiters.
-func (s *Shard) inquire(id txnid.ID, momentUs int64) bool {
-	w, under := s.foreign.watches[id]
+// sends none within minIntervalUs of the previous one, since one inquiry serves all waiters.
+func (s *Shard) inquire(id txnid.ID, minIntervalUs int64) bool {
+	w, exists := s.foreign.watches[id]
 	home := id.Shard(s.cfg.Shards)
-	if !under || s.now.MonoUs-w.inquiredUs < momentUs || s.foreign.links[home].away {
+	if !exists || s.now.MonoUs-w.inquiredUs < minIntervalUs || s.foreign.links[home].unreachable {
 		return false
 	}
 	if mutant.On("foreign-never-inquires") {
@@ -109,17 +109,17 @@ func (s *Shard) inquire(id txnid.ID, momentUs int64) bool {
 	return true
 }
 
-// lookLater schedules inquiries about the transactions of other homes that block a waiter.
-func (s *Shard) lookLater(id txnid.ID) {
-	if _, under := s.foreign.looking[id]; under || s.cfg.Shards <= 1 {
+// scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter.
+func (s *Shard) scheduleInquiry(id txnid.ID) {
+	if _, exists := s.foreign.inquiring[id]; exists || s.cfg.Shards <= 1 {
 		return
 	}
-	s.foreign.looking[id] = struct{}{}
-	s.again(resend{kind: resendLook, id: id})
+	s.foreign.inquiring[id] = struct{}{}
+	s.scheduleResend(resend{kind: resendInquiry, id: id})
 }
 
-func (s *Shard) look(id txnid.ID) {
-	delete(s.foreign.looking, id)
+func (s *Shard) inquireAboutBlockers(id txnid.ID) {
+	delete(s.foreign.inquiring, id)
 	_, behind, waits := s.st.Waiting(id, maxBehind)
 	if !waits {
 		return
@@ -127,5 +127,5 @@ func (s *Shard) look(id txnid.ID) {
 	for _, b := range behind {
 		s.inquire(b, s.cfg.ResendUs)
 	}
-	s.lookLater(id)
+	s.scheduleInquiry(id)
 }

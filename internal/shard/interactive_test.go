@@ -201,13 +201,13 @@ func TestClaimingIsForgotten(t *testing.T) {
 // Nobody is made to give way to an elder that waits no more.
 func TestNobodyGivesWayToWhoIsGone(t *testing.T) {
 	d := leads(t, 2)
-	elder, younger := homedID(0, 2, 1), homedID(1, 2, 2)
+	older, younger := homedID(0, 2, 1), homedID(1, 2, 2)
 	d.step(&Message{Kind: MessageAsk, From: 1, ID: younger, Request: 1, AgeMs: 1_750_000_000_500, Needs: exclusive("s/a")})
 	d.all()
-	b := txn.Begin{ID: elder, TimeoutMs: 1000, Branches: []txn.BeginBranch{{Service: "s", Generation: 1, Ops: [][]byte{[]byte(`1`)}}}, Locks: exclusive("s/a")}
-	d.step(&Submit{Token: 1, ID: elder, Begin: txn.AppendBegin(nil, &b), Locks: b.Locks, Wait: WaitDecided})
+	b := txn.Begin{ID: older, TimeoutMs: 1000, Branches: []txn.BeginBranch{{Service: "s", Generation: 1, Ops: [][]byte{[]byte(`1`)}}}, Locks: exclusive("s/a")}
+	d.step(&Submit{Token: 1, ID: older, Begin: txn.AppendBegin(nil, &b), Locks: b.Locks, Wait: WaitDecided})
 	d.all()
-	d.step(&Rollback{Token: 2, ID: elder})
+	d.step(&Rollback{Token: 2, ID: older})
 	d.all()
 	for range 5 {
 		d.nowUs += 250_000
@@ -391,34 +391,34 @@ func TestAnswerOfAnEarlierLeadershipInTheSameTerm(t *testing.T) {
 // whoever began to wait does: the holder's release may be lost with its sender.
 func TestRestartedWaiterInquires(t *testing.T) {
 	d := leads(t, 2)
-	id, elder := homedID(0, 2, 2), homedID(1, 2, 1)
+	id, older := homedID(0, 2, 2), homedID(1, 2, 1)
 	b := txn.Begin{
 		ID: id, TimeoutMs: 600_000, Branches: []txn.BeginBranch{{Service: "s", Generation: 1, Ops: [][]byte{[]byte(`1`)}}}, Locks: exclusive("s/a"),
 		Foreign: []txn.LockPart{{Shard: 1, Needs: exclusive("s/b")}},
 	}
 	d.step(&Submit{Token: 1, ID: id, Begin: txn.AppendBegin(nil, &b), Locks: b.Locks, Wait: WaitDecided})
 	d.all() // it has s/a, and waits for s/b at shard 1
-	d.step(&Message{Kind: MessageAsk, From: 1, ID: elder, Request: 1, AgeMs: 1, Needs: exclusive("s/a")})
+	d.step(&Message{Kind: MessageAsk, From: 1, ID: older, Request: 1, AgeMs: 1, Needs: exclusive("s/a")})
 	d.all()
-	if c := d.s.State().ForeignClaim(elder); c == nil || !c.Granted {
+	if c := d.s.State().ForeignClaim(older); c == nil || !c.Granted {
 		t.Fatalf("the elder has it not: %+v", c)
 	}
 	if _, _, waits := d.s.State().Waiting(id, 1); !waits {
 		t.Fatal("it does not wait")
 	}
 	// The elder ends, and its home's leader dies with the release.
-	inquired := 0
+	handleInquiry := 0
 	for range 10 {
 		d.nowUs += 250_000
 		d.s.Step(d.time(), &Tick{})
 		for _, m := range d.s.Ready().Messages {
-			if m.Kind == MessageInquire && m.ID == elder {
-				inquired++
+			if m.Kind == MessageInquire && m.ID == older {
+				handleInquiry++
 			}
 		}
 		d.act()
 	}
-	if inquired == 0 {
+	if handleInquiry == 0 {
 		t.Error("in 2.5 s nobody asks what has become of the holder")
 	}
 }
@@ -478,13 +478,13 @@ func TestResultsOfManySteps(t *testing.T) {
 func TestRestartAtAFullQueue(t *testing.T) {
 	d := leads(t, 2)
 	d.s.cfg.MaxKeyWaiters = 1
-	younger, elder := homedID(1, 2, 2), homedID(1, 2, 1)
+	younger, older := homedID(1, 2, 2), homedID(1, 2, 1)
 	ask := func(id txnid.ID, request uint32, age uint64) {
 		d.step(&Message{Kind: MessageAsk, From: 1, ID: id, Request: request, AgeMs: age, Whole: true, Needs: exclusive("s/a")})
 		d.all()
 	}
 	ask(younger, 1, 2)
-	ask(elder, 1, 1) // waits, and the younger one is asked to give way
+	ask(older, 1, 1) // waits, and the younger one is asked to give way
 	if c := d.s.State().ForeignClaim(younger); c == nil || !c.Granted || !c.AskedToGiveWay {
 		t.Fatalf("%+v", c)
 	}
@@ -497,7 +497,7 @@ func TestRestartAtAFullQueue(t *testing.T) {
 	}
 	d.act()
 	d.all()
-	if c := d.s.State().ForeignClaim(elder); !c.Granted {
+	if c := d.s.State().ForeignClaim(older); !c.Granted {
 		t.Error("what the younger one gave back is still held")
 	}
 }
@@ -545,8 +545,8 @@ func TestElderAtAFullQueue(t *testing.T) {
 	t.Run("at home", func(t *testing.T) {
 		d := leads(t, 1)
 		d.s.cfg.MaxKeyWaiters = 1
-		elder, holder, waiter, youngest := homedID(0, 1, 1), homedID(0, 1, 2), homedID(0, 1, 3), homedID(0, 1, 4)
-		for i, id := range []txnid.ID{elder, holder, waiter, youngest} {
+		older, holder, waiter, youngest := homedID(0, 1, 1), homedID(0, 1, 2), homedID(0, 1, 3), homedID(0, 1, 4)
+		for i, id := range []txnid.ID{older, holder, waiter, youngest} {
 			d.open(Token(i+1), id, 600_000)
 		}
 		d.enlist(5, &txn.Enlist{ID: holder, Step: 1, Locks: exclusive("s/a")})
@@ -556,7 +556,7 @@ func TestElderAtAFullQueue(t *testing.T) {
 		if r := d.answered(7); r == nil || r.Err == nil || r.Err.Code != reason.TooManyWaiters {
 			t.Errorf("who is younger than those in the queue: %+v", r)
 		}
-		d.enlist(8, &txn.Enlist{ID: elder, Step: 1, Locks: exclusive("s/a")})
+		d.enlist(8, &txn.Enlist{ID: older, Step: 1, Locks: exclusive("s/a")})
 		d.all()
 		if r := d.answered(8); r == nil || r.Err != nil {
 			t.Errorf("the eldest: %+v", r)

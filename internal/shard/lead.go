@@ -202,7 +202,7 @@ func (s *Shard) resume() {
 					r.branches[i].maybeReached = !mutant.On("one-phase-earlier-leader-forgotten")
 				}
 			}
-			s.goOn(r)
+			s.continuePreparing(r)
 		case txn.Committing, txn.Aborting:
 			if mutant.On("failover-forgets-decided") {
 				continue
@@ -217,7 +217,7 @@ func (s *Shard) resume() {
 		return
 	}
 	for _, id := range s.st.Posted() {
-		s.post(s.st.Get(id))
+		s.queueMessages(s.st.Get(id))
 	}
 	s.resumeForeign(live)
 	s.resumeReminders("")

@@ -29,8 +29,8 @@ func (s *Shard) raiseLevel(level uint32) {
 	}
 }
 
-// tooNew returns an error if a command needs a higher level than the log has reached.
-func (s *Shard) tooNew(command []byte) *reason.Error {
+// checkLevel returns an error if a command needs a higher level than the log has reached.
+func (s *Shard) checkLevel(command []byte) *reason.Error {
 	needs := txn.CommandLevel(command)
 	if needs <= s.st.Level() {
 		return nil

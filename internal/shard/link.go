@@ -14,11 +14,11 @@ import (
 // requests that are still needed are sent in small batches.
 
 const (
-	// awayAfter is the number of resend intervals without a message after which a shard is away.
-	awayAfter = 5
-	// maxOwedReleases limits the releases that are remembered for a shard that is away. The shard discovers
+	// unreachableAfter is the number of resend intervals without a message after which a shard is away.
+	unreachableAfter = 5
+	// maxPendingReleases limits the releases that are remembered for a shard that is away. The shard discovers
 	// the rest by inquiring, as it does those of a leader that crashed.
-	maxOwedReleases = 10_000
+	maxPendingReleases = 10_000
 	// A shard that is back receives backlogBatch requests every backlogPauseUs.
 	backlogBatch   = 256
 	backlogPauseUs = 10_000
@@ -26,21 +26,21 @@ const (
 
 // link is the leader's volatile state for another shard.
 type link struct {
-	sinceUs  int64    // time of the first request since the shard's last message; 0 if there is none
-	away     bool     // the shard receives only probes; backlog is empty while this is set
-	releases int      // number of entries for this shard in foreign.releases
-	backlog  []resend // requests still to be sent since the shard came back
-	dueUs    int64    // time of the next probe or backlog batch; 0 if neither is due
+	sinceUs     int64    // time of the first request since the shard's last message; 0 if there is none
+	unreachable bool     // the shard receives only probes; backlog is empty while this is set
+	releases    int      // number of entries for this shard in foreign.releases
+	backlog     []resend // requests still to be sent since the shard came back
+	dueUs       int64    // time of the next probe or backlog batch; 0 if neither is due
 }
 
-// need sends a message that requires a response, unless its shard is away. It reports whether it sent it.
-func (s *Shard) need(m Message) bool {
+// sendRequest sends a message that requires a response, unless its shard is away. It reports whether it sent it.
+func (s *Shard) sendRequest(m Message) bool {
 	l := &s.foreign.links[m.To]
-	if !l.away && l.sinceUs != 0 && s.now.MonoUs-l.sinceUs >= awayAfter*s.cfg.ResendUs {
-		l.away, l.backlog = true, nil
-		s.attend(l, s.now.MonoUs)
+	if !l.unreachable && l.sinceUs != 0 && s.now.MonoUs-l.sinceUs >= unreachableAfter*s.cfg.ResendUs {
+		l.unreachable, l.backlog = true, nil
+		s.scheduleLink(l, s.now.MonoUs)
 	}
-	if l.away {
+	if l.unreachable {
 		return false
 	}
 	if l.sinceUs == 0 {
@@ -50,31 +50,31 @@ func (s *Shard) need(m Message) bool {
 	return true
 }
 
-// heard records that a message has arrived from a shard.
-func (s *Shard) heard(shard uint32) {
+// markReachable records that a message has arrived from a shard.
+func (s *Shard) markReachable(shard uint32) {
 	l := &s.foreign.links[shard]
 	l.sinceUs = 0
-	if l.away {
-		l.away = false
-		s.takeUp(shard)
+	if l.unreachable {
+		l.unreachable = false
+		s.refillBacklog(shard)
 	}
 }
 
-// attend schedules the link's next probe or backlog batch.
-func (s *Shard) attend(l *link, atUs int64) {
+// scheduleLink schedules the link's next probe or backlog batch.
+func (s *Shard) scheduleLink(l *link, atUs int64) {
 	l.dueUs = atUs
 	s.foreign.linksDueUs = min(s.foreign.linksDueUs, atUs)
 }
 
-// later adds a request to a link's backlog.
-func (s *Shard) later(shard uint32, r resend) {
+// addToBacklog adds a request to a link's backlog.
+func (s *Shard) addToBacklog(shard uint32, r resend) {
 	l := &s.foreign.links[shard]
 	l.backlog = append(l.backlog, r)
-	s.attend(l, s.now.MonoUs)
+	s.scheduleLink(l, s.now.MonoUs)
 }
 
-// takeUp fills the backlog of a shard that is back with every request that is still needed.
-func (s *Shard) takeUp(shard uint32) {
+// refillBacklog fills the backlog of a shard that is back with every request that is still needed.
+func (s *Shard) refillBacklog(shard uint32) {
 	var releases []release
 	for r := range s.foreign.releases { // order does not matter: they are sorted
 		if r.shard == shard {
@@ -83,22 +83,22 @@ func (s *Shard) takeUp(shard uint32) {
 	}
 	slices.SortFunc(releases, release.compare)
 	for _, r := range releases {
-		s.later(shard, resend{kind: resendRelease, release: r})
+		s.addToBacklog(shard, resend{kind: resendRelease, release: r})
 	}
 	for _, id := range s.st.LiveIDs() {
-		s.askLater(s.st.Get(id), shard)
+		s.queueLockRequest(s.st.Get(id), shard)
 	}
 	for _, id := range s.st.ForeignClaims() {
 		if id.Shard(s.cfg.Shards) == shard && s.st.ForeignClaim(id).AskedToGiveWay {
-			s.later(shard, resend{kind: resendGiveWay, id: id})
+			s.addToBacklog(shard, resend{kind: resendYieldRequest, id: id})
 		}
 	}
 }
 
-// askLater adds the transaction's outstanding lock request at a shard, if any, to that shard's backlog.
-func (s *Shard) askLater(t *txn.Txn, shard uint32) {
+// queueLockRequest adds the transaction's outstanding lock request at a shard, if any, to that shard's backlog.
+func (s *Shard) queueLockRequest(t *txn.Txn, shard uint32) {
 	if f := t.ForeignAt(shard); f != nil && !f.Granted && t.Status == txn.Active {
-		s.later(shard, resend{kind: resendAsk, id: t.ID, shard: shard, request: f.Request})
+		s.addToBacklog(shard, resend{kind: resendLockRequest, id: t.ID, shard: shard, request: f.Request})
 	}
 }
 
@@ -118,19 +118,19 @@ func (s *Shard) fireLinks() {
 			continue
 		}
 		l.dueUs = 0
-		if l.away {
+		if l.unreachable {
 			// The probe is an empty release, which every version confirms immediately.
 			s.send(Message{Kind: MessageRelease, To: uint32(i), Token: s.st.Grants()})
-			s.attend(l, s.now.MonoUs+s.cfg.ResendUs)
+			s.scheduleLink(l, s.now.MonoUs+s.cfg.ResendUs)
 			continue
 		}
 		batch := l.backlog[:min(len(l.backlog), backlogBatch)]
 		l.backlog = l.backlog[len(batch):]
 		for _, r := range batch {
-			s.sayAgain(r)
+			s.resendNow(r)
 		}
 		if len(l.backlog) > 0 {
-			s.attend(l, s.now.MonoUs+backlogPauseUs)
+			s.scheduleLink(l, s.now.MonoUs+backlogPauseUs)
 		} else {
 			l.backlog = nil
 		}

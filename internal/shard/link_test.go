@@ -43,7 +43,7 @@ func TestShardAway(t *testing.T) {
 	if late := d.allSaid(); late > 2*early || late > 100 {
 		t.Errorf("%d messages in the fifth second, %d in the last", early, late)
 	}
-	if owed := len(d.s.foreign.releases); owed > maxOwedReleases {
+	if owed := len(d.s.foreign.releases); owed > maxPendingReleases {
 		t.Errorf("%d releases are remembered", owed)
 	}
 	// It is back, and takes 20 ms to answer.
@@ -108,7 +108,7 @@ func (d *steady) others(live, seconds int, happened func() bool) int {
 	return -1
 }
 
-func (d *steady) inquired(id txnid.ID) (n int) {
+func (d *steady) handleInquiry(id txnid.ID) (n int) {
 	for i := range d.messages {
 		if m := &d.messages[i]; m.Kind == MessageInquire && m.ID == id {
 			n++
@@ -136,7 +136,7 @@ func TestLostReleaseIsFound(t *testing.T) {
 			d.hear(Message{Kind: MessageDrained, Service: "s", Generation: generation})
 			d.keep = true
 			after := d.others(live, 20, func() bool {
-				if d.inquired(lost) > 0 {
+				if d.handleInquiry(lost) > 0 {
 					d.hear(Message{Kind: MessageRelease, ID: lost}) // so its home answers
 				}
 				d.messages = nil
@@ -193,7 +193,7 @@ func TestManyWaitersInquireOnce(t *testing.T) {
 		}
 		d.keep = true
 		d.pass(1_000)
-		if n := d.inquired(holder); n < 4 || n > 5 {
+		if n := d.handleInquiry(holder); n < 4 || n > 5 {
 			t.Errorf("%d wait: their holder is asked about %d times in a second", waiters, n)
 		}
 		if n := d.said[MessageInquire]; n > 5*(maxBehind+1) {
@@ -213,7 +213,7 @@ func TestGiveWayAfterShortSilences(t *testing.T) {
 	claim(2, epochMs)
 	for range 10 {
 		d.submit(d.id(1<<20+int(d.nowUs), 0, 2), exclusiveAt(1, "s/k"), "s")
-		for !d.s.foreign.links[1].away {
+		for !d.s.foreign.links[1].unreachable {
 			d.pass(20)
 		}
 		d.hear(Message{Kind: MessageReleased})

@@ -47,9 +47,9 @@ func (s *Shard) relist(e *txn.Effect) {
 }
 
 // relistEnded lists a transaction as ended before its ACKs are applied or, if told is false, reverts that.
-func (s *Shard) relistEnded(r *run, told bool) {
+func (s *Shard) relistEnded(r *run, reported bool) {
 	l := listed(r.t)
-	if l.Unrecorded = told; told {
+	if l.Unrecorded = reported; reported {
 		l.Status = r.end()
 	}
 	s.out.Listed = append(s.out.Listed, l)

@@ -45,7 +45,7 @@ func (*Place) event()        {}
 
 func (s *Shard) putMember(ev *PutMember) {
 	if !ev.Member.Valid() { // checked here to keep oversized records out of the log
-		s.refuse(ev.Token, memberRefusal(&txn.Effect{Reason: reason.InvalidMember, Name: ev.Member.ID}, 0))
+		s.reject(ev.Token, memberRejection(&txn.Effect{Reason: reason.InvalidMember, Name: ev.Member.ID}, 0))
 		return
 	}
 	a := s.audit(txn.Audit{Deed: ev.Deed, Subject: ev.Member.ID})
@@ -54,7 +54,7 @@ func (s *Shard) putMember(ev *PutMember) {
 
 func (s *Shard) removeMember(ev *RemoveMember) {
 	if s.st.Member(ev.ID) == nil && len(ev.ID) > txn.MaxMemberIDBytes {
-		s.refuse(ev.Token, memberRefusal(&txn.Effect{Reason: reason.UnknownMember, Name: ev.ID}, 0))
+		s.reject(ev.Token, memberRejection(&txn.Effect{Reason: reason.UnknownMember, Name: ev.ID}, 0))
 		return
 	}
 	s.proposeMember(ev.Token, txn.AppendRemoveMember(nil, ev.ID))
@@ -64,7 +64,7 @@ func (s *Shard) place(ev *Place) {
 	tooLong := func(id string) bool { return len(id) > txn.MaxMemberIDBytes }
 	for _, id := range ev.Voters {
 		if len(ev.Voters) > txn.MaxVoters || tooLong(id) {
-			s.refuse(ev.Token, memberRefusal(&txn.Effect{Reason: reason.InvalidPlacement, Shard: ev.Shard}, 0))
+			s.reject(ev.Token, memberRejection(&txn.Effect{Reason: reason.InvalidPlacement, Shard: ev.Shard}, 0))
 			return
 		}
 	}
@@ -82,12 +82,12 @@ func (s *Shard) proposeMember(token Token, command []byte) {
 	if !s.admit(token) {
 		return
 	}
-	err := s.tooNew(command)
+	err := s.checkLevel(command)
 	if s.cfg.Shard != 0 {
 		err = reason.New(reason.Internal, "send the request to shard 0", "shard %d does not store the membership", s.cfg.Shard)
 	}
 	if err != nil {
-		s.refuse(token, err)
+		s.reject(token, err)
 		return
 	}
 	s.requests.members = append(s.requests.members, token)
@@ -115,13 +115,13 @@ func (s *Shard) memberDone(e *txn.Effect) {
 	}
 	s.requests.waiting--
 	if e.Kind == txn.EffectMemberRefused {
-		s.refuse(token, memberRefusal(e, s.st.Level()))
+		s.reject(token, memberRejection(e, s.st.Level()))
 		return
 	}
 	s.reply(Reply{Token: token})
 }
 
-func memberRefusal(e *txn.Effect, level uint32) *reason.Error {
+func memberRejection(e *txn.Effect, level uint32) *reason.Error {
 	switch e.Reason {
 	case reason.InvalidMember:
 		return reason.New(e.Reason, "", "member %.100q: an id and a name are required, of at most %d and %d bytes; addresses may have at most %d",
@@ -140,5 +140,5 @@ func memberRefusal(e *txn.Effect, level uint32) *reason.Error {
 		}
 		return reason.New(e.Reason, "", "shard %d: an existing shard and 1 to %d distinct members are required", e.Shard, txn.MaxVoters)
 	}
-	return refusal(e.Reason, e.Name)
+	return rejection(e.Reason, e.Name)
 }

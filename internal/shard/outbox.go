@@ -34,9 +34,9 @@ func newOutbox() outbox {
 	return outbox{messages: map[ref]*pending{}, queues: map[string][]*sendQueue{}, failing: map[string]*list.List{}}
 }
 
-// post queues those messages of an ended transaction that wait for nothing but their delay. It skips
+// queueMessages queues those messages of an ended transaction that wait for nothing but their delay. It skips
 // messages that the outbox already has, so it is safe to call repeatedly.
-func (s *Shard) post(t *txn.Txn) {
+func (s *Shard) queueMessages(t *txn.Txn) {
 	if !t.Status.Ended() || !t.Posted() || t.Held() || s.st.Held() {
 		return
 	}
@@ -107,7 +107,7 @@ func (s *Shard) delivery(ev *CallDone) {
 		s.deliver(q)
 		return
 	}
-	s.participant(q.service).answeredUs = s.now.MonoUs
+	s.participant(q.service).respondedUs = s.now.MonoUs
 	s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
 	s.deliver(q)
 	if again := s.outbox.queue(queueName{q.service, q.action, retries}); again != nil && again.unreachable > 0 {
@@ -149,8 +149,8 @@ func (s *Shard) delivered(e *txn.Effect) {
 		s.outbox.forget(m, b.Service)
 	}
 	s.notice(n)
-	s.post(e.Txn)
-	s.lookAtDrains()
+	s.queueMessages(e.Txn)
+	s.checkDrains()
 	s.forget(false)
 }
 
@@ -164,8 +164,8 @@ func (s *Shard) withdraw(m *pending) {
 	}
 }
 
-// viewPosted adds the volatile state of a transaction's messages to v.
-func (s *Shard) viewPosted(v *View) {
+// viewMessages adds the volatile state of a transaction's messages to v.
+func (s *Shard) viewMessages(v *View) {
 	for i := range v.Branches {
 		m := s.outbox.messages[ref{v.Txn.ID, i}]
 		if m == nil {
@@ -187,14 +187,14 @@ func (s *Shard) addFailingMessages(h *Health, service string) {
 	}
 }
 
-// settlePosted handles an operator's settlement of a message whose transaction has ended.
-func (s *Shard) settlePosted(ev *Settle, t *txn.Txn) {
+// settleMessage handles an operator's settlement of a message whose transaction has ended.
+func (s *Shard) settleMessage(ev *Settle, t *txn.Txn) {
 	at := ref{ev.ID, int(ev.Branch)}
 	switch {
 	case !ev.Force && !s.stalled(t, at):
-		s.reply(Reply{Token: ev.Token, Err: answersStill(t.Branches[ev.Branch].Service), View: s.view(t, false)})
+		s.reply(Reply{Token: ev.Token, Err: stillResponsive(t.Branches[ev.Branch].Service), View: s.view(t, false)})
 	case ev.DryRun:
-		s.answer(ev.Token, s.view(t, false))
+		s.respond(ev.Token, s.view(t, false))
 	default:
 		s.cancelMessage(at)
 		s.wait(ev.ID, waiter{token: ev.Token, kind: waitSettle, settles: ev})
@@ -221,9 +221,9 @@ func (s *Shard) stalled(t *txn.Txn, at ref) bool {
 	return m != nil && m.failures > 0 || slices.ContainsFunc(s.outbox.queues[b.Service], func(q *sendQueue) bool { return q.action == b.Act.Name && q.paced })
 }
 
-// wakePosted ends the backoff of a service's queues, and of one message in each retry queue, because the
+// wakeMessages ends the backoff of a service's queues, and of one message in each retry queue, because the
 // service is reported to be back. It still honors Retry-After.
-func (s *Shard) wakePosted(service string) {
+func (s *Shard) wakeMessages(service string) {
 	for _, q := range slices.Clone(s.outbox.queues[service]) { // deliver removes empty queues from the slice
 		if q.pausedUs = 0; q.kind != firstAttempts && q.waiting.Len() > 0 {
 			m := q.waiting.items[0]

@@ -51,8 +51,8 @@ func (s *Shard) originOf(id txnid.ID) origin {
 }
 
 func (s *Shard) as(ev *As) {
-	if err := s.keepsOut(ev); err != nil {
-		s.refuse(ev.Token, err)
+	if err := s.rejectsCaller(ev); err != nil {
+		s.reject(ev.Token, err)
 		return
 	}
 	s.caller = ev.Caller
@@ -60,8 +60,8 @@ func (s *Shard) as(ev *As) {
 	s.caller = Caller{}
 }
 
-// keepsOut returns an error if the caller may not make the request.
-func (s *Shard) keepsOut(ev *As) *reason.Error {
+// rejectsCaller returns an error if the caller may not make the request.
+func (s *Shard) rejectsCaller(ev *As) *reason.Error {
 	c := &ev.Caller
 	if len(c.Name) > txn.MaxNameBytes { // a truncated name could match another identity
 		return reason.New(reason.PermissionDenied, "give the identity a shorter name", "the caller's name has %d bytes; at most %d are allowed", len(c.Name), txn.MaxNameBytes)
@@ -97,9 +97,9 @@ func (s *Shard) keepsOut(ev *As) *reason.Error {
 	return nil
 }
 
-// checkAnswer replaces a reply with NOT_OWNER if another owner has begun the transaction since the request was
+// checkReplyOwner replaces a reply with NOT_OWNER if another owner has begun the transaction since the request was
 // accepted.
-func (s *Shard) checkAnswer(r *Reply) {
+func (s *Shard) checkReplyOwner(r *Reply) {
 	name, ok := s.unchecked[r.Token]
 	if !ok {
 		return

@@ -15,13 +15,13 @@ import (
 //     further retries, up to a limit, so the load on a recovering participant ramps up gradually.
 
 const (
-	// Up to silentShare * MaxOpenTransactions transactions may wait for participants. One participant may
+	// Up to unresponsiveShare * MaxOpenTransactions transactions may wait for participants. One participant may
 	// owe as many responses as there are free places left, so on its own it can take half of them, and the
 	// other half remains for the rest.
-	silentShare = 2
-	// A responsive participant may always owe MaxOpenTransactions / leastShare responses, to leave room for
+	unresponsiveShare = 2
+	// A responsive participant may always owe MaxOpenTransactions / minShare responses, to leave room for
 	// its normal calls in flight.
-	leastShare = 128
+	minShare = 128
 	// MaxStored times MaxOpenTransactions is the hard limit on open transactions, including those that wait
 	// for participants.
 	MaxStored = 10
@@ -30,7 +30,7 @@ const (
 	// With jitter, that averages at most one retry every three quarters of retryPaceUs.
 	retryPaceUs = 7_000
 	// maxRetries limits the concurrent retries to one participant. Half of the slots are reserved for retries
-	// that a response triggers, because those that a timer triggers may hang. Calls for which inTime holds
+	// that a response triggers, because those that a timer triggers may hang. Calls for which beforeDeadline holds
 	// do not wait for a slot: there are no more of them than of first attempts.
 	maxRetries = 64
 	// urgentRetries is how many retries of an undecided action are exempt from maxRetries.
@@ -40,31 +40,31 @@ const (
 // participants holds the leader's state for the services that it has called.
 type participants struct {
 	byService map[string]*participant
-	// tidyAt is the size of byService at which services that owe nothing are next removed.
-	tidyAt int
-	// owing is the number of runs whose owing is positive.
-	owing int
+	// pruneAt is the size of byService at which services that owe nothing are next removed.
+	pruneAt int
+	// awaited is the number of runs whose owing is positive.
+	awaited int
 }
 
 // participant is the leader's volatile state for a service that it has called.
 type participant struct {
-	// owing is the number of branches whose owesTo points here, and paused is how many of them are in
+	// awaited is the number of branches whose awaiting points here, and paused is how many of them are in
 	// backoff; paused <= owing.
-	owing, paused int
+	awaited, paused int
 	// inDoubt counts those of the branches whose transaction is decided, and stuck those that are stuck.
 	inDoubt inDoubt
 	stuck   int
-	// repeats is the number of retries in flight, excluding those for which inTime holds. It equals the
+	// retries is the number of retries in flight, excluding those for which beforeDeadline holds. It equals the
 	// number of branches whose repeats is set.
-	repeats int
+	retries int
 	// queue has the branches in backoff, longest waiting first, each at most once. It may include branches
 	// whose backoff has ended, and omits those that nextWaiting skipped because of their notBeforeUs.
 	queue []ref
-	// heardUs is the later of the last definite response and the time when owing last rose from 0.
-	heardUs int64
+	// activeUs is the later of the last definite response and the time when owing last rose from 0.
+	activeUs int64
 
-	// answeredUs is the time of the latest definite response, or 0 if there was none.
-	answeredUs int64
+	// respondedUs is the time of the latest definite response, or 0 if there was none.
+	respondedUs int64
 	// failures is the number of calls that have failed since then. failingUs and failedUs are when the first
 	// and the latest of them failed, and lastError describes the latest.
 	failures            int
@@ -81,14 +81,14 @@ type ref struct {
 func (s *Shard) participant(service string) *participant {
 	p := s.participants.byService[service]
 	if p == nil {
-		if len(s.participants.byService) >= s.participants.tidyAt { // services come and go, so bound the map
+		if len(s.participants.byService) >= s.participants.pruneAt { // services come and go, so bound the map
 			for name, other := range s.participants.byService { // order does not matter: the entries are independent
-				if other.owing == 0 {
-					s.tidy(other) // clears queued; none of its branches is in backoff
+				if other.awaited == 0 {
+					s.pruneQueue(other) // clears queued; none of its branches is in backoff
 					delete(s.participants.byService, name)
 				}
 			}
-			s.participants.tidyAt = 1024 + 2*len(s.participants.byService)
+			s.participants.pruneAt = 1024 + 2*len(s.participants.byService)
 		}
 		p = &participant{}
 		s.participants.byService[service] = p
@@ -96,55 +96,55 @@ func (s *Shard) participant(service string) *participant {
 	return p
 }
 
-// owes records that a branch awaits a response, and returns its participant. It is idempotent.
-func (s *Shard) owes(r *run, i int) *participant {
+// awaitResponse records that a branch awaits a response, and returns its participant. It is idempotent.
+func (s *Shard) awaitResponse(r *run, i int) *participant {
 	b := &r.branches[i]
-	if b.owesTo == nil {
+	if b.awaiting == nil {
 		p := s.participant(r.t.Branches[i].Service)
-		if p.owing == 0 {
-			p.heardUs = s.now.MonoUs
+		if p.awaited == 0 {
+			p.activeUs = s.now.MonoUs
 		}
-		p.owing++
+		p.awaited++
 		if b.stuck {
 			p.stuck++
 		}
-		b.owesTo = p
-		if r.owing++; r.owing == 1 {
-			s.participants.owing++
+		b.awaiting = p
+		if r.awaited++; r.awaited == 1 {
+			s.participants.awaited++
 		}
 	}
 	if b.inDoubtMs == 0 && r.t.Status.Decided() {
 		b.inDoubtMs = max(r.t.DecidedMs, 1)
-		b.owesTo.inDoubt.add(b.inDoubtMs, 1)
+		b.awaiting.inDoubt.add(b.inDoubtMs, 1)
 	}
-	return b.owesTo
+	return b.awaiting
 }
 
-// owesNothing records that a branch has its response or no longer needs one. It is idempotent.
-func (s *Shard) owesNothing(r *run, i int) {
+// stopAwaiting records that a branch has its response or no longer needs one. It is idempotent.
+func (s *Shard) stopAwaiting(r *run, i int) {
 	b := &r.branches[i]
-	if b.owesTo == nil {
+	if b.awaiting == nil {
 		return
 	}
 	b.unpause()
 	b.returned()
 	if b.inDoubtMs != 0 {
-		b.owesTo.inDoubt.add(b.inDoubtMs, -1)
+		b.awaiting.inDoubt.add(b.inDoubtMs, -1)
 		b.inDoubtMs = 0
 	}
 	if b.stuck {
-		b.owesTo.stuck--
+		b.awaiting.stuck--
 	}
-	b.owesTo.owing--
-	b.owesTo = nil
-	if r.owing--; r.owing == 0 {
-		s.participants.owing--
+	b.awaiting.awaited--
+	b.awaiting = nil
+	if r.awaited--; r.awaited == 0 {
+		s.participants.awaited--
 	}
 }
 
 // pause puts a branch into backoff, so that its call is retried after us microseconds.
 func (s *Shard) pause(r *run, i int, us int64) {
-	p, b := s.owes(r, i), &r.branches[i]
+	p, b := s.awaitResponse(r, i), &r.branches[i]
 	if b.retryAtUs == 0 {
 		p.paused++
 	}
@@ -155,13 +155,13 @@ func (s *Shard) pause(r *run, i int, us int64) {
 	}
 	b.queued = true
 	if len(p.queue) >= 1024 && len(p.queue) >= 2*p.paused {
-		s.tidy(p)
+		s.pruneQueue(p)
 	}
 	p.queue = append(p.queue, ref{r.t.ID, i})
 }
 
-// tidy removes the branches that are no longer in backoff from the participant's queue.
-func (s *Shard) tidy(p *participant) {
+// pruneQueue removes the branches that are no longer in backoff from the participant's queue.
+func (s *Shard) pruneQueue(p *participant) {
 	var still []ref
 	for _, w := range p.queue {
 		r := s.runs[w.id]
@@ -180,15 +180,15 @@ func (s *Shard) tidy(p *participant) {
 func (b *branchRun) unpause() {
 	if b.retryAtUs != 0 {
 		b.retryAtUs = 0
-		b.owesTo.paused--
+		b.awaiting.paused--
 	}
 }
 
 // returned frees the retry slot of the branch's call, if it has one.
 func (b *branchRun) returned() {
-	if b.repeats {
-		b.repeats = false
-		b.owesTo.repeats--
+	if b.retrying {
+		b.retrying = false
+		b.awaiting.retries--
 	}
 }
 
@@ -200,9 +200,9 @@ func (s *Shard) spread(r *run, i int, us int64) int64 {
 	return us/2 + int64(spread(r.t.ID, uint32(i), r.branches[i].attempt)%uint64(us/2+1))
 }
 
-// inTime reports whether a branch's call is an execute or a prepare that the transaction's timeout bounds.
+// beforeDeadline reports whether a branch's call is an execute or a prepare that the transaction's timeout bounds.
 // After the timeout, a one-phase prepare may have to be retried indefinitely, like a commit.
-func (s *Shard) inTime(r *run, i int) bool {
+func (s *Shard) beforeDeadline(r *run, i int) bool {
 	phase := r.branches[i].phase
 	return phase == PhaseExecute || phase == PhasePrepare && s.now.MonoUs < r.deadlineUs
 }
@@ -213,18 +213,18 @@ func (s *Shard) retryInTurn(r *run, i int) {
 	// The first retries of an undecided action do not wait for those of other transactions. Later ones do,
 	// since a saga may be open for weeks.
 	b := &r.branches[i]
-	urgent := s.inTime(r, i) || b.phase == PhaseDo && !r.t.Status.Decided() && b.failures <= urgentRetries
-	if p := b.owesTo; p.repeats >= maxRetries/2 && !urgent {
+	urgent := s.beforeDeadline(r, i) || b.phase == PhaseDo && !r.t.Status.Decided() && b.failures <= urgentRetries
+	if p := b.awaiting; p.retries >= maxRetries/2 && !urgent {
 		s.pause(r, i, s.spread(r, i, max(s.cfg.FinishBackoffUs, p.pace())))
 		return
 	}
 	s.retryNow(r, i)
 }
 
-// answeredBy records a definite response from a service, and retries a few of its branches in backoff.
-func (s *Shard) answeredBy(service string) {
+// markResponsive records a definite response from a service, and retries a few of its branches in backoff.
+func (s *Shard) markResponsive(service string) {
 	if p := s.participants.byService[service]; p != nil {
-		p.heardUs, p.answeredUs = s.now.MonoUs, s.now.MonoUs
+		p.activeUs, p.respondedUs = s.now.MonoUs, s.now.MonoUs
 		p.failures, p.failingUs, p.lastError = 0, 0, ""
 		s.wakeWaiting(p, s.cfg.RecoveryWakeups)
 	}
@@ -244,11 +244,11 @@ func (s *Shard) wakeService(service string, n int) {
 	if p := s.participants.byService[service]; p != nil {
 		s.wakeWaiting(p, n)
 	}
-	s.wakePosted(service)
+	s.wakeMessages(service)
 }
 
 func (s *Shard) wakeWaiting(p *participant, n int) {
-	for ; n > 0 && p.repeats < maxRetries; n-- {
+	for ; n > 0 && p.retries < maxRetries; n-- {
 		r, i := s.nextWaiting(p)
 		if r == nil {
 			return
@@ -277,7 +277,7 @@ func (s *Shard) nextWaiting(p *participant) (*run, int) {
 
 // full returns an error if there is no room for a new transaction.
 func (s *Shard) full() *reason.Error {
-	open, limit := s.st.Live()-s.participants.owing, s.cfg.MaxOpenTransactions
+	open, limit := s.st.Live()-s.participants.awaited, s.cfg.MaxOpenTransactions
 	if s.st.Live()+len(s.unrecorded) >= MaxStored*limit {
 		open = s.st.Live()
 	} else if open+len(s.unrecorded) < limit {
@@ -288,23 +288,23 @@ func (s *Shard) full() *reason.Error {
 	return err
 }
 
-// owesTooMuch returns an error if a command has work for a participant that owes more responses than its
+// backlogFull returns an error if a command has work for a participant that owes more responses than its
 // share.
-func (s *Shard) owesTooMuch(command []byte) *reason.Error {
-	free := silentShare*s.cfg.MaxOpenTransactions - s.participants.owing
-	if s.participants.owing < free {
+func (s *Shard) backlogFull(command []byte) *reason.Error {
+	free := unresponsiveShare*s.cfg.MaxOpenTransactions - s.participants.awaited
+	if s.participants.awaited < free {
 		return nil // no single participant can owe more than all together
 	}
 	for _, service := range txn.CommandServices(command) {
 		p := s.participants.byService[service]
-		if p == nil || p.owing < max(free, 1) {
+		if p == nil || p.awaited < max(free, 1) {
 			continue
 		}
-		if s.now.MonoUs-p.heardUs < s.cfg.MaxFinishBackoffUs && p.owing < s.cfg.MaxOpenTransactions/leastShare {
+		if s.now.MonoUs-p.activeUs < s.cfg.MaxFinishBackoffUs && p.awaited < s.cfg.MaxOpenTransactions/minShare {
 			continue
 		}
 		err := reason.New(reason.Overloaded, "make sure that the service responds: calls are retried until it does, and new work is then accepted; transactions that do not use it are not affected",
-			"service %q has yet to respond for %d transactions", service, p.owing)
+			"service %q has yet to respond for %d transactions", service, p.awaited)
 		err.Details = map[string]string{"service": service}
 		err.RetryAfterMs = 1000
 		return err
@@ -312,9 +312,9 @@ func (s *Shard) owesTooMuch(command []byte) *reason.Error {
 	return nil
 }
 
-// keepsTooMuch returns an error if a command has undoable actions or checks for a service whose earlier
+// undoStorageFull returns an error if a command has undoable actions or checks for a service whose earlier
 // ones keep too many bytes. Those bytes cannot be dropped while the service is down, because undos need them.
-func (s *Shard) keepsTooMuch(command []byte) *reason.Error {
+func (s *Shard) undoStorageFull(command []byte) *reason.Error {
 	if s.st.UndoBytes() < s.cfg.MaxUndoBytes {
 		return nil // avoid decoding the command
 	}
@@ -330,12 +330,12 @@ func (s *Shard) keepsTooMuch(command []byte) *reason.Error {
 	return nil
 }
 
-// noRoomFor returns an error if a service of a BEGIN, OPEN or ENLIST command cannot accept new work.
-func (s *Shard) noRoomFor(command []byte) *reason.Error {
-	if err := s.owesTooMuch(command); err != nil {
+// checkCapacity returns an error if a service of a BEGIN, OPEN or ENLIST command cannot accept new work.
+func (s *Shard) checkCapacity(command []byte) *reason.Error {
+	if err := s.backlogFull(command); err != nil {
 		return err
 	}
-	if err := s.keepsTooMuch(command); err != nil {
+	if err := s.undoStorageFull(command); err != nil {
 		return err
 	}
 	return s.fullOutbox(command)

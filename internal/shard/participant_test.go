@@ -18,7 +18,7 @@ func TestSilentParticipant(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			d := newSteady(t, 1)
 			d.s.cfg.MaxOpenTransactions = 2_000 // reached after 20 s
-			most := silentShare * d.s.cfg.MaxOpenTransactions
+			most := unresponsiveShare * d.s.cfg.MaxOpenTransactions
 			var taken txnid.ID
 			refused, asked := 0, 0
 			for n := range 10_000 {
@@ -93,8 +93,8 @@ func TestSilentParticipant(t *testing.T) {
 				}
 				d.pass(10)
 			}
-			if d.s.Health("silent").InDoubt != 0 || d.s.participants.owing != 0 || d.s.participants.byService["silent"].owing != 0 || d.s.participants.byService["silent"].paused != 0 || d.s.participants.byService["silent"].repeats != 0 {
-				t.Errorf("nothing is open, and counted: %d, %+v", d.s.participants.owing, d.s.participants.byService["silent"])
+			if d.s.Health("silent").InDoubt != 0 || d.s.participants.awaited != 0 || d.s.participants.byService["silent"].awaited != 0 || d.s.participants.byService["silent"].paused != 0 || d.s.participants.byService["silent"].retries != 0 {
+				t.Errorf("nothing is open, and counted: %d, %+v", d.s.participants.awaited, d.s.participants.byService["silent"])
 			}
 		})
 	}
@@ -128,7 +128,7 @@ func TestManySilentParticipants(t *testing.T) {
 		}
 		d.nowUs += 900_000
 	}
-	if live := d.s.State().Live(); live > silentShare*1_000+100 {
+	if live := d.s.State().Live(); live > unresponsiveShare*1_000+100 {
 		t.Errorf("%d transactions are open", live)
 	}
 }

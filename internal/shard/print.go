@@ -44,7 +44,7 @@ func (s *Shard) String() string {
 			if br.starting && r.t.Branches[i].Act.Progress == txn.Idle {
 				b.WriteString(" starting")
 			}
-			if br.answered && r.t.Branches[i].Act.Progress == txn.Started {
+			if br.responded && r.t.Branches[i].Act.Progress == txn.Started {
 				b.WriteString(" answered")
 			}
 			if br.doubtUntilUs != 0 {

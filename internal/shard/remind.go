@@ -37,9 +37,9 @@ func (s *Shard) remindLater(t *txn.Txn, branch uint32) {
 	}
 }
 
-// remindAnew restarts all reminders for a service. After a registration, the service may have different data
+// restartReminders restarts all reminders for a service. After a registration, the service may have different data
 // from that which received the earlier reminders.
-func (s *Shard) remindAnew(service string) {
+func (s *Shard) restartReminders(service string) {
 	if !s.leading {
 		return
 	}

@@ -13,20 +13,20 @@ import (
 )
 
 func (s *Shard) reply(r Reply) {
-	s.checkAnswer(&r)
+	s.checkReplyOwner(&r)
 	s.out.Replies = append(s.out.Replies, r)
 }
 
-func (s *Shard) answer(token Token, v *View) { s.reply(Reply{Token: token, View: v}) }
+func (s *Shard) respond(token Token, v *View) { s.reply(Reply{Token: token, View: v}) }
 
-func (s *Shard) refuse(token Token, err *reason.Error) {
-	s.tellTime(err)
+func (s *Shard) reject(token Token, err *reason.Error) {
+	s.addCoordinatorTime(err)
 	s.notice(Notice{Kind: NoticeRefused, Reason: err.Code})
 	s.reply(Reply{Token: token, Err: err})
 }
 
-// refusal builds the error for a command that the replicated state machine rejected.
-func refusal(code reason.Code, subject string) *reason.Error {
+// rejection builds the error for a command that the replicated state machine rejected.
+func rejection(code reason.Code, subject string) *reason.Error {
 	switch code {
 	case reason.IDExpired:
 		return reason.New(code, "use a new id for new work; it is no longer known whether the old id was executed",
@@ -67,11 +67,11 @@ func (s *Shard) admitEnd(token Token) bool { return s.admitUpTo(token, 2*s.cfg.M
 func (s *Shard) admitUpTo(token Token, limit int) bool {
 	switch {
 	case !s.leading:
-		s.refuse(token, NotLeader(s.cfg.Shard))
+		s.reject(token, NotLeader(s.cfg.Shard))
 	case s.requests.waiting >= limit:
 		err := reason.New(reason.Overloaded, "slow down, or raise --max-waiting-requests", "%d requests are waiting for a response", s.requests.waiting)
 		err.RetryAfterMs = 200
-		s.refuse(token, err)
+		s.reject(token, err)
 	default:
 		return true
 	}
@@ -92,12 +92,12 @@ func (s *Shard) submit(ev *Submit) {
 		s.attachFresh(t, w)
 		return
 	}
-	if _, under := s.unrecorded[ev.ID]; under {
+	if _, exists := s.unrecorded[ev.ID]; exists {
 		w.repeated = true
 		s.read(barrier{token: ev.Token, id: ev.ID, waiter: w})
 		return
 	}
-	err := s.untimely(ev.ID)
+	err := s.checkIDTime(ev.ID)
 	switch {
 	case err != nil:
 	case s.caller.Name != "" && s.st.Level() < txn.LevelOwners: // the transaction would have no owner
@@ -107,20 +107,20 @@ func (s *Shard) submit(ev *Submit) {
 		err.RetryAfterMs = 1000
 	default:
 		if err = s.full(); err == nil {
-			err = s.tooNew(ev.Begin)
+			err = s.checkLevel(ev.Begin)
 		}
 		if err == nil {
-			err = s.noRoomFor(ev.Begin)
+			err = s.checkCapacity(ev.Begin)
 		}
 		if err == nil {
 			err = s.fullQueue(ev.ID, ev.Locks)
 		}
 		if err == nil {
-			err = s.notRetried(ev.RetryOf)
+			err = s.checkRetryOf(ev.RetryOf)
 		}
 	}
 	if err != nil {
-		s.refuse(ev.Token, err)
+		s.reject(ev.Token, err)
 		return
 	}
 	s.unrecorded[ev.ID] = origin{begun: true, owner: s.caller.Name}
@@ -132,9 +132,9 @@ func (s *Shard) submit(ev *Submit) {
 	s.command(append(entry, ev.Begin...))
 }
 
-// notRetried returns an error if the transaction that retry_of names cannot be retried. Retrying a committed
+// checkRetryOf returns an error if the transaction that retry_of names cannot be retried. Retrying a committed
 // one would do its work twice. It checks only facts that never change, because this leader may be deposed.
-func (s *Shard) notRetried(id txnid.ID) *reason.Error {
+func (s *Shard) checkRetryOf(id txnid.ID) *reason.Error {
 	switch t := s.st.Get(id); {
 	case !id.IsZero() && s.originOf(id).excludes(s.caller.Name):
 		return notOwner(id).About("retry_of")
@@ -187,8 +187,8 @@ func (s *Shard) overfull(id txnid.ID, ageMs uint64, locks []lock.Need) (key stri
 
 // UnderWay reports whether the first record of an id is proposed but not yet applied.
 func (s *Shard) UnderWay(id txnid.ID) bool {
-	_, under := s.unrecorded[id]
-	return under
+	_, exists := s.unrecorded[id]
+	return exists
 }
 
 // StepUnderWay reports whether a step of a transaction is proposed but not yet applied, or is held back.
@@ -215,10 +215,10 @@ func (s *Shard) rollback(ev *Rollback) {
 			s.endEarly(r, abort)
 		}
 		s.attach(t, w)
-	case s.untimely(ev.ID) != nil:
-		s.refuse(ev.Token, s.untimely(ev.ID))
+	case s.checkIDTime(ev.ID) != nil:
+		s.reject(ev.Token, s.checkIDTime(ev.ID))
 	case mutant.On("rollback-without-record"):
-		s.answer(ev.Token, &View{Txn: txn.Txn{ID: ev.ID, NeverBegun: true, Status: txn.Aborted, Abort: &txn.Abort{Reason: reason.ClientRollback}}})
+		s.respond(ev.Token, &View{Txn: txn.Txn{ID: ev.ID, NeverBegun: true, Status: txn.Aborted, Abort: &txn.Abort{Reason: reason.ClientRollback}}})
 	default:
 		// A BEGIN may be in flight. The record that is applied first wins.
 		if !s.UnderWay(ev.ID) {
@@ -234,12 +234,12 @@ func (s *Shard) get(ev *Get) {
 		return
 	}
 	if t := s.st.Get(ev.ID); t != nil && t.Status.Decided() {
-		s.answer(ev.Token, s.view(t, false))
+		s.respond(ev.Token, s.view(t, false))
 		return
 	}
 	// "Not found" and "not decided" are reported only after a round through the log.
 	if mutant.On("not-found-from-memory") && s.st.Get(ev.ID) == nil {
-		s.refuse(ev.Token, refusal(reason.NotFound, ""))
+		s.reject(ev.Token, rejection(reason.NotFound, ""))
 		return
 	}
 	s.read(barrier{token: ev.Token, id: ev.ID})
@@ -277,30 +277,30 @@ func (s *Shard) passBarriers() {
 		t := s.st.Get(b.id)
 		switch {
 		case b.inquirer > 0 && t == nil:
-			s.confirmOver(b.id, b.inquirer-1)
+			s.releaseUnknown(b.id, b.inquirer-1)
 		case b.inquirer > 0:
-			s.inquired(&Message{ID: b.id, From: b.inquirer - 1})
+			s.handleInquiry(&Message{ID: b.id, From: b.inquirer - 1})
 		case t != nil && b.waiter.kind != 0:
 			s.attach(t, b.waiter)
 		case t != nil:
 			s.attach(t, waiter{token: b.token, kind: waitGet})
 		case s.st.Expired(b.id):
-			s.refuse(b.token, refusal(reason.IDExpired, ""))
+			s.reject(b.token, rejection(reason.IDExpired, ""))
 		case b.waiter.kind != 0 && b.waiter.kind != waitSettle: // the original request is in flight or was rejected
-			if _, under := s.unrecorded[b.id]; under {
+			if _, exists := s.unrecorded[b.id]; exists {
 				s.wait(b.id, b.waiter)
 				break
 			}
 			err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "the earlier request that this one duplicates was rejected")
 			err.Details = map[string]string{"id": b.id.String()}
 			err.RetryAfterMs = 100
-			s.refuse(b.token, err)
+			s.reject(b.token, err)
 		default:
 			hint := "the request may never have been received: retry it with the same id, and it is executed only once"
 			if b.waiter.kind == waitSettle {
 				hint = "check the id against the list of transactions, which is complete"
 			}
-			s.refuse(b.token, reason.New(reason.NotFound, hint, "transaction %s not found", b.id))
+			s.reject(b.token, reason.New(reason.NotFound, hint, "transaction %s not found", b.id))
 		}
 	}
 	s.requests.barriers = s.requests.barriers[n:]
@@ -312,15 +312,15 @@ func (s *Shard) resolve(ev *Resolve) {
 	}
 	t := s.st.Get(ev.ID)
 	if t == nil || !t.Marked() {
-		s.refuse(ev.Token, refusal(reason.NotAHazard, ""))
+		s.reject(ev.Token, rejection(reason.NotAHazard, ""))
 		return
 	}
 	if r := s.runs[ev.ID]; r != nil && r.acknowledgedMs == 0 { // otherwise its ACKs precede the RESOLVE in the log
-		s.refuse(ev.Token, reason.New(reason.NotAHazard, "bring back the participants that have not responded, or settle their branches; then resolve the transaction", "transaction %s has not ended", t.ID))
+		s.reject(ev.Token, reason.New(reason.NotAHazard, "bring back the participants that have not responded, or settle their branches; then resolve the transaction", "transaction %s has not ended", t.ID))
 		return
 	}
 	if t.Posted() && t.Held() && ev.Posted == 0 {
-		s.refuse(ev.Token, reason.New(reason.AfterCommitUndecided, `set "after_commit": "run" if the committed changes stand, or "drop" if they were reverted`,
+		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided, `set "after_commit": "run" if the committed changes stand, or "drop" if they were reverted`,
 			"transaction %s has after-commit actions, which are on hold because of the hazard", t.ID))
 		return
 	}
@@ -336,13 +336,13 @@ func (s *Shard) resolve(ev *Resolve) {
 
 func (s *Shard) resolved(e *txn.Effect) {
 	if e.Txn == nil {
-		s.refuseAll(e)
+		s.rejectAll(e)
 		return
 	}
 	s.notice(Notice{Kind: NoticeResolved, ID: e.ID})
 	t := cmp.Or(s.st.Get(e.ID), e.Txn) // the same record may since have dropped messages
 	s.attachAll(t)
-	s.post(t)
+	s.queueMessages(t)
 }
 
 // view returns a copy of a transaction's state for a client.
@@ -352,7 +352,7 @@ func (s *Shard) view(t *txn.Txn, repeated bool) *View {
 	r := s.runs[t.ID]
 	if r == nil {
 		s.kept.show(t.ID, v.Branches)
-		s.viewPosted(v)
+		s.viewMessages(v)
 		return v
 	}
 	for i := range v.Branches {
@@ -366,7 +366,7 @@ func (s *Shard) view(t *txn.Txn, repeated bool) *View {
 		}
 	}
 	r.ahead(&v.Txn)
-	if r.saidCommitted && !t.Status.Decided() {
+	if r.reportedCommitted && !t.Status.Decided() {
 		v.Txn.Status, v.Txn.Revoked = txn.Committed, nil
 		v.Txn.Branches[0].Fate = txn.FateDone
 	}

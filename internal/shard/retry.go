@@ -28,12 +28,12 @@ func (s *Shard) notBeforeUs(ev *CallDone) int64 {
 // used all its attempts. The backoff doubles up to a limit, and is longer if many branches wait for the same
 // participant.
 func (s *Shard) retryLater(r *run, i int, why string) {
-	if s.letEndedGo(r, i) {
+	if s.dropIfEnded(r, i) {
 		return
 	}
 	b := &r.branches[i]
 	first, most := s.cfg.FinishBackoffUs, s.cfg.MaxFinishBackoffUs
-	if s.inTime(r, i) {
+	if s.beforeDeadline(r, i) {
 		first, most = s.cfg.PrepareBackoffUs, s.cfg.MaxPrepareBackoffUs
 	}
 	pause := most
@@ -45,11 +45,11 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 	if mutant.On("phase-two-gives-up") && b.failures > 3 && (b.phase == PhaseCommit || b.phase == PhaseRollback) {
 		return
 	}
-	if s.triedEnough(r, i) || r.t.Status.Decided() && (s.endedUnsent(r, i) || s.endedInDoubt(r, i)) {
-		s.owesNothing(r, i)
+	if s.attemptsExhausted(r, i) || r.t.Status.Decided() && (s.endedUnsent(r, i) || s.endedInDoubt(r, i)) {
+		s.stopAwaiting(r, i)
 		return
 	}
-	p := s.owes(r, i)
+	p := s.awaitResponse(r, i)
 	p.failed(s.now.MonoUs, why)
 	pause = max(s.spread(r, i, max(pause, p.pace())), b.notBeforeUs-s.now.MonoUs)
 	if b.doubtUntilUs > s.now.MonoUs { // the last attempt is made when the time is up, if Retry-After allows it
@@ -64,36 +64,36 @@ func (s *Shard) retryNow(r *run, i int) {
 	b := &r.branches[i]
 	b.unpause()
 	switch {
-	case b.calling || b.ackedFate != 0, s.letEndedGo(r, i):
+	case b.calling || b.ackedFate != 0, s.dropIfEnded(r, i):
 	case r.t.Branches[i].Act != nil:
 		switch decided := r.t.Status.Decided(); {
 		case decided && b.phase == PhaseDo && r.t.Branches[i].Act.Tombstone: // the undo need not wait for the do
-			s.owesNothing(r, i)
+			s.stopAwaiting(r, i)
 			s.undo(r)
 		case decided && b.notBeforeUs > s.now.MonoUs && s.endedInDoubt(r, i):
 		case decided || !r.deciding:
-			s.callAgain(r, i)
+			s.retryCall(r, i)
 		}
 	case r.t.Status == txn.Preparing: // a prepare, or the rollback of a revoked transaction
 		if !r.deciding {
-			s.callAgain(r, i)
+			s.retryCall(r, i)
 		}
 	case r.t.Status == txn.Active && b.phase == PhaseExecute:
 		if !r.deciding {
-			s.callAgain(r, i)
+			s.retryCall(r, i)
 		}
 	case r.t.Branches[i].Fate == txn.FateFinishing && b.phase != PhasePrepare && b.phase != PhaseExecute:
-		s.callAgain(r, i)
+		s.retryCall(r, i)
 	}
 }
 
-// callAgain repeats a branch's latest call. Unless inTime holds, the call counts towards the participant's
+// retryCall repeats a branch's latest call. Unless beforeDeadline holds, the call counts towards the participant's
 // limit of concurrent retries.
-func (s *Shard) callAgain(r *run, i int) {
+func (s *Shard) retryCall(r *run, i int) {
 	b := &r.branches[i]
 	s.call(r, i, b.phase)
-	if !b.repeats && !s.inTime(r, i) {
-		b.repeats = true
-		b.owesTo.repeats++
+	if !b.retrying && !s.beforeDeadline(r, i) {
+		b.retrying = true
+		b.awaiting.retries++
 	}
 }

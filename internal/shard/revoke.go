@@ -40,13 +40,13 @@ func (s *Shard) revoked(t *txn.Txn) {
 	s.attachAll(t)
 	if r := s.runs[t.ID]; t.Status == txn.Preparing { // a later record of the same entry may have decided it
 		r.deciding = false
-		s.goOn(r)
+		s.continuePreparing(r)
 	}
 }
 
-// askRevoked sends a rollback to the participant of a revoked transaction. If no prepare can have reached
+// rollBackRevoked sends a rollback to the participant of a revoked transaction. If no prepare can have reached
 // the participant, it aborts without a call.
-func (s *Shard) askRevoked(r *run) {
+func (s *Shard) rollBackRevoked(r *run) {
 	b := &r.branches[0]
 	switch {
 	case r.unreached():
@@ -71,8 +71,8 @@ func (s *Shard) preparedLate(r *run, ev *CallDone) {
 	}
 }
 
-// answeredRevoked handles the response to the rollback of a revoked transaction, which decides the outcome.
-func (s *Shard) answeredRevoked(r *run, ev *CallDone) {
+// revokedResponse handles the response to the rollback of a revoked transaction, which decides the outcome.
+func (s *Shard) revokedResponse(r *run, ev *CallDone) {
 	switch {
 	case r.deciding:
 	case ev.Answer == Acknowledged, ev.Answer == SaysUnknown:
@@ -86,12 +86,12 @@ func (s *Shard) answeredRevoked(r *run, ev *CallDone) {
 	}
 }
 
-// doubts reports whether an "unknown" response to a rollback must be repeated for longer before it counts.
+// distrustsUnknown reports whether an "unknown" response to a rollback must be repeated for longer before it counts.
 // A participant may keep a tombstone and still report the branch as unknown. That would be safe to accept
 // immediately, because the tombstone refuses any prepare in flight. The delay exposes a participant that
 // breaks its promise and keeps no tombstone: it responds "unknown" while a prepare is still in flight, and
 // "committed" once that has arrived. Nothing else relies on the delay.
-func (s *Shard) doubts(b *branchRun, ev *CallDone) bool {
+func (s *Shard) distrustsUnknown(b *branchRun, ev *CallDone) bool {
 	if ev.Phase != PhaseRollback || ev.Answer != SaysUnknown {
 		b.unknownSinceUs = 0
 		return false

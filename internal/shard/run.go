@@ -15,17 +15,17 @@ type run struct {
 
 	// votes is the number of branches that have voted yes or read_only. COMMIT is proposed when all have.
 	votes int
-	// owing is the number of branches whose owesTo is set.
-	owing int
+	// awaited is the number of branches whose awaiting is set.
+	awaited int
 	// deciding is set when this leader proposes a decision or a revocation, and keeps it from proposing a
 	// competing one. It is cleared if the transaction is still undecided once that record is applied; see
 	// decisionIgnored and revoked.
 	deciding bool
 	// settling is the operator's settlement that was proposed to decide a revoked transaction, or nil.
 	settling *Settle
-	// saidCommitted is true once the participant of a one-phase transaction has reported that it committed.
+	// reportedCommitted is true once the participant of a one-phase transaction has reported that it committed.
 	// That outcome is final, so clients see it even before COMMIT is applied.
-	saidCommitted bool
+	reportedCommitted bool
 	// acknowledgedMs is when the last branch acknowledged the decision. It is 0 while an acknowledgement is
 	// missing, or if a branch is a hazard. Once it is set, clients see the transaction as ended, even before
 	// the ACK records are applied.
@@ -53,9 +53,9 @@ type run struct {
 
 	// The fields below are used only by interactive transactions.
 
-	// clientHeardUs is when the client last sent a request or was waiting for a response. The transaction
+	// clientActiveUs is when the client last sent a request or was waiting for a response. The transaction
 	// aborts if the client stays idle for too long, which is next checked at idleCheckUs.
-	clientHeardUs, idleCheckUs int64
+	clientActiveUs, idleCheckUs int64
 	// heldSteps wait, in order of arrival, until the preceding step holds its locks. They have not been
 	// proposed. There are at most maxHeldSteps, and each is counted in requests.waiting.
 	heldSteps []*Enlist
@@ -66,14 +66,14 @@ type run struct {
 // branchRun is the leader's volatile state for a branch.
 type branchRun struct {
 	// phase is the phase of the latest call, and calling is true while that call is in flight. repeats is
-	// true if the call is a retry that is counted in owesTo.repeats.
-	phase            Phase
-	calling, repeats bool
+	// true if the call is a retry that is counted in awaiting.repeats.
+	phase             Phase
+	calling, retrying bool
 	// attempt is the number of the latest call. It increases across phases and across the leaderships of one
 	// term, so responses to earlier calls can be recognized and ignored.
 	attempt uint32
 	// retryAtUs is when the call is retried, or 0 if the branch is not in backoff. If it is set, calling is
-	// false and owesTo is not nil.
+	// false and awaiting is not nil.
 	retryAtUs int64
 	// queued is true while the branch is in its participant's queue. The entry may outlast the backoff, and
 	// is then dropped when it reaches the front.
@@ -87,10 +87,10 @@ type branchRun struct {
 	// notBeforeUs is the earliest time for a retry, from Retry-After or from the backoff of a doubted
 	// action. Other responses of the service do not bring the retry forward, but an operator can.
 	notBeforeUs int64
-	// owesTo is the participant while it owes this branch a response, both during calls and during backoff.
+	// awaiting is the participant while it owes this branch a response, both during calls and during backoff.
 	// Otherwise it is nil.
-	owesTo *participant
-	// inDoubtMs is the time of the decision while the branch is counted in owesTo.inDoubt, and otherwise 0.
+	awaiting *participant
+	// inDoubtMs is the time of the decision while the branch is counted in awaiting.inDoubt, and otherwise 0.
 	inDoubtMs uint64
 
 	// results came with the response to prepare, which is vote. For an action, they hold the result of do.
@@ -107,15 +107,15 @@ type branchRun struct {
 	maybeReached   bool
 	awaitedPrepare uint32
 	// unknownSinceUs is when the participant began to respond "unknown" to rollbacks, or 0 if its latest
-	// response was different. See doubts.
+	// response was different. See distrustsUnknown.
 	unknownSinceUs int64
 
 	// The fields below track the operations of an interactive transaction that are executed immediately.
 
-	// executedOps is the number of operations that this leader knows to be executed, and askedOps is the end
-	// of the latest execute call; executedOps <= askedOps. inheritedOps is the number that had been granted
+	// executedOps is the number of operations that this leader knows to be executed, and requestedOps is the end
+	// of the latest execute call; executedOps <= requestedOps. inheritedOps is the number that had been granted
 	// when this leader took over. An earlier leader may have had those executed.
-	executedOps, askedOps, inheritedOps int
+	executedOps, requestedOps, inheritedOps int
 	// executedDigest and executedResults cover exactly the first executedOps operations.
 	executedDigest  [32]byte
 	executedResults [][]byte
@@ -126,7 +126,7 @@ type branchRun struct {
 
 	// starting is set when this leader proposes the action's START, and answered when it proposes its ACTED.
 	// Neither is ever cleared.
-	starting, answered bool
+	starting, responded bool
 	// settling is set when this leader proposes an operator's settlement of the branch.
 	settling bool
 	// stuckAtUs is when the action of an aborted transaction becomes stuck unless its call succeeds first,
@@ -139,7 +139,7 @@ type branchRun struct {
 	doubtUntilUs int64
 }
 
-func (b *branchRun) saidYes() bool { return b.vote == VoteYes || b.vote == VoteReadOnly }
+func (b *branchRun) votedYes() bool { return b.vote == VoteYes || b.vote == VoteReadOnly }
 
 func (s *Shard) newRun(t *txn.Txn) *run {
 	r := &run{t: t, branches: make([]branchRun, len(t.Branches)), beganUs: s.now.MonoUs, decidedUs: s.now.MonoUs}

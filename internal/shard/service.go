@@ -16,8 +16,8 @@ func (s *Shard) putService(ev *PutService) {
 		v = &plain
 	}
 	command := txn.AppendPutService(nil, v)
-	if err := s.tooNew(command); err != nil {
-		s.refuse(ev.Token, err)
+	if err := s.checkLevel(command); err != nil {
+		s.reject(ev.Token, err)
 		return
 	}
 	s.waitService(ev.Service.Name, serviceWaiter{token: ev.Token})
@@ -63,7 +63,7 @@ func (s *Shard) draining(e *txn.Effect) {
 	if w := s.serviceDone(e.Name, Reply{}); w.token != 0 {
 		s.requests.removals[e.Name] = append(s.requests.removals[e.Name], w.token)
 	}
-	s.proposals.hurryLazy()
+	s.proposals.flushLazy()
 	s.drainOthers(e.Name)
 	s.removeIfDrained(e.Name)
 }
@@ -75,7 +75,7 @@ func (s *Shard) removeIfDrained(name string) {
 	}
 	s.drains.services[name] = struct{}{}
 	// Call inUse last, because it may scan every open transaction.
-	if _, under := s.drains.removing[name]; under || !s.drainedElsewhere(name) || s.inUse(name) {
+	if _, exists := s.drains.removing[name]; exists || !s.drainedElsewhere(name) || s.inUse(name) {
 		return
 	}
 	s.drains.removing[name] = struct{}{}

@@ -29,17 +29,17 @@ func (s *Shard) settleBranch(ev *Settle) {
 		return
 	}
 	if t.Status.Ended() { // so the branch is a message
-		s.settlePosted(ev, t)
+		s.settleMessage(ev, t)
 		return
 	}
 	r := s.runs[ev.ID]
 	b := &r.branches[ev.Branch]
 	c := txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason}
 	command := txn.AppendSettle(nil, c)
-	err := s.tooNew(command)
+	err := s.checkLevel(command)
 	message := t.Branches[ev.Branch].Fate == txn.FatePosted
 	if err == nil && !ev.Force && !s.st.Held() && (!message || !s.stalled(t, ref{ev.ID, int(ev.Branch)})) {
-		err = s.stillAnswers(r, int(ev.Branch))
+		err = s.isResponsive(r, int(ev.Branch))
 	}
 	if err != nil {
 		s.reply(Reply{Token: ev.Token, Err: err, View: s.view(t, false)})
@@ -50,7 +50,7 @@ func (s *Shard) settleBranch(ev *Settle) {
 	if ev.DryRun {
 		v := s.view(t, false)
 		v.Releases, v.ReleasesOf = ev.releases, ev.releasesOf
-		s.answer(ev.Token, v)
+		s.respond(ev.Token, v)
 		return
 	}
 	s.attach(t, w)
@@ -70,17 +70,17 @@ func (s *Shard) settleBranch(ev *Settle) {
 	s.command(append(s.audited(ev.audit(t)), command...))
 }
 
-// stillAnswers returns an error unless a call to the branch's service, for any branch, has failed since the
+// isResponsive returns an error unless a call to the branch's service, for any branch, has failed since the
 // service last responded. It also returns one if the branch has just acknowledged.
-func (s *Shard) stillAnswers(r *run, branch int) *reason.Error {
+func (s *Shard) isResponsive(r *run, branch int) *reason.Error {
 	service := r.t.Branches[branch].Service
 	if p := s.participants.byService[service]; p != nil && p.failingUs > 0 && r.branches[branch].ackedFate == 0 {
 		return nil
 	}
-	return answersStill(service)
+	return stillResponsive(service)
 }
 
-func answersStill(service string) *reason.Error {
+func stillResponsive(service string) *reason.Error {
 	err := reason.New(reason.StillAnswers, "the service will report the branch's outcome itself; if it never will, retry in a minute, or use force",
 		"no call to service %q has failed since it last responded", service)
 	err.Details = map[string]string{"service": service}
@@ -116,11 +116,11 @@ func (s *Shard) settled(e *txn.Effect) {
 	}
 	if r := s.runs[e.ID]; r != nil {
 		if e.Reason == "" {
-			s.owesNothing(r, int(e.Branch))
+			s.stopAwaiting(r, int(e.Branch))
 		}
-		s.answerWaiters(r)
+		s.respondToWaiters(r)
 	} else {
-		s.answerSettled(e)
+		s.respondSettled(e)
 	}
 }
 
@@ -132,8 +132,8 @@ func hazardKind(b *txn.Branch) string {
 	return "hazard_settled_otherwise" // the participant followed the decision, contradicting the settlement
 }
 
-// answerSettle responds to a Settle if its branch is settled or cannot be, and reports whether it did.
-func (s *Shard) answerSettle(t *txn.Txn, w *waiter) bool {
+// respondToSettle responds to a Settle if its branch is settled or cannot be, and reports whether it did.
+func (s *Shard) respondToSettle(t *txn.Txn, w *waiter) bool {
 	ev := w.settles
 	why, done := t.Settles(ev.Branch, ev.Committed)
 	switch {
@@ -143,7 +143,7 @@ func (s *Shard) answerSettle(t *txn.Txn, w *waiter) bool {
 	case done:
 		v := s.view(t, w.repeated)
 		v.Releases, v.ReleasesOf = ev.releases, ev.releasesOf
-		s.answer(w.token, v)
+		s.respond(w.token, v)
 	default:
 		return false
 	}
@@ -177,17 +177,17 @@ func outcomeName(committed bool) string {
 	return "rolled_back"
 }
 
-// saidAfterwards handles the response to a call whose branch has been settled, or whose settlement is in
+// lateResponse handles the response to a call whose branch has been settled, or whose settlement is in
 // flight, and reports whether ev is such a response. A response that contradicts the settlement is recorded
 // after it.
-func (s *Shard) saidAfterwards(ev *CallDone) bool {
+func (s *Shard) lateResponse(ev *CallDone) bool {
 	t, r := s.st.Get(ev.ID), s.runs[ev.ID]
 	if !s.leading || t == nil || int(ev.Branch) >= len(t.Branches) {
 		return false
 	}
 	b := &t.Branches[ev.Branch]
 	if b.Act != nil {
-		return s.actedAfterwards(t, ev)
+		return s.lateActionResponse(t, ev)
 	}
 	var settledAs, decided bool // true means committed
 	switch {

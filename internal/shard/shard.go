@@ -213,7 +213,7 @@ func (s *Shard) take(ev Event) {
 	case *SetReplicas:
 		s.setReplicas(ev)
 	case *Cancel:
-		if !s.giveUpWake(ev.Token) {
+		if !s.cancelWake(ev.Token) {
 			s.cancel(ev)
 		}
 	case *Wake:
@@ -230,7 +230,7 @@ func (s *Shard) take(ev Event) {
 		s.message(ev)
 	case *ServiceBack:
 		s.wakeService(ev.Name, 8*s.cfg.RecoveryWakeups)
-		s.remindAnew(ev.Name)
+		s.restartReminders(ev.Name)
 	case *Hashed:
 		s.hashed(ev)
 	case *Lead:

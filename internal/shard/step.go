@@ -34,10 +34,10 @@ func (s *Shard) enlist(ev *Enlist) {
 			return
 		}
 		r := s.runs[ev.ID]
-		r.clientHeardUs = s.now.MonoUs
+		r.clientActiveUs = s.now.MonoUs
 		if known := t.FindStep(ev.Step); known != nil {
 			if known.Digest != ev.Digest && known.Digest != ev.Also {
-				s.refuse(ev.Token, stepRefusal(reason.StepConflict, ev.ID, ev.Step, ""))
+				s.reject(ev.Token, stepRejection(reason.StepConflict, ev.ID, ev.Step, ""))
 				return
 			}
 			w.recorded = true
@@ -48,7 +48,7 @@ func (s *Shard) enlist(ev *Enlist) {
 			if len(r.heldSteps) >= maxHeldSteps {
 				err := reason.New(reason.Overloaded, "wait for a step's response before sending the next step", "%d steps of the transaction are waiting", len(r.heldSteps))
 				err.RetryAfterMs = 100
-				s.refuse(ev.Token, err)
+				s.reject(ev.Token, err)
 				return
 			}
 			r.heldSteps = append(r.heldSteps, ev)
@@ -56,18 +56,18 @@ func (s *Shard) enlist(ev *Enlist) {
 			return
 		}
 	}
-	err := s.tooNew(ev.Enlist)
+	err := s.checkLevel(ev.Enlist)
 	if err == nil {
-		err = s.noRoomFor(ev.Enlist)
+		err = s.checkCapacity(ev.Enlist)
 	}
 	if err == nil {
 		err = s.fullQueue(ev.ID, ev.Locks)
 	}
 	if err == nil {
-		err = s.takesNoLocks(ev.LocksOf)
+		err = s.checkLocksAllowed(ev.LocksOf)
 	}
 	if err != nil {
-		s.refuse(ev.Token, err)
+		s.reject(ev.Token, err)
 		return
 	}
 	s.proposeStep(ev)
@@ -92,7 +92,7 @@ func (s *Shard) nextHeld(r *run) {
 		s.requests.waiting--
 		s.enlist(ev)
 	}
-	s.checked(r)
+	s.advanceCheck(r)
 }
 
 // dropHeld responds to the held steps with the transaction's decision.
@@ -130,9 +130,9 @@ func (s *Shard) stepTaken(e *txn.Effect) {
 	if r == nil {
 		return // decided and ended in the same entry; no request can be waiting ahead of the record
 	}
-	r.clientHeardUs = s.now.MonoUs
+	r.clientActiveUs = s.now.MonoUs
 	if e.Kind == txn.EffectStepTaken {
-		s.askAll(r.t)
+		s.requestAllLocks(r.t)
 		s.startLockWait(r)
 	}
 	if ok && w.token != 0 {
@@ -147,13 +147,13 @@ func (s *Shard) stepGranted(t *txn.Txn) {
 	if r == nil {
 		return
 	}
-	s.notice(Notice{Kind: NoticeStep, ID: t.ID, N: len(t.Steps), DurUs: s.now.MonoUs - r.clientHeardUs})
+	s.notice(Notice{Kind: NoticeStep, ID: t.ID, N: len(t.Steps), DurUs: s.now.MonoUs - r.clientActiveUs})
 	s.executeAll(r)
-	s.answerWaiters(r)
+	s.respondToWaiters(r)
 	s.nextHeld(r)
 }
 
-func (s *Shard) stepRefused(e *txn.Effect) {
+func (s *Shard) stepRejected(e *txn.Effect) {
 	w, ok := s.takeStep(e.ID)
 	if ok && w.token != 0 {
 		// A step that arrives after an abort gets the abort as its response. A repeated commit request gets
@@ -161,13 +161,13 @@ func (s *Shard) stepRefused(e *txn.Effect) {
 		if e.Reason == reason.AlreadyDecided && (w.kind == waitSeal || e.Txn.Status.Decided()) {
 			s.attach(e.Txn, w)
 		} else {
-			s.refuse(w.token, stepRefusal(e.Reason, e.ID, w.step, e.Name))
+			s.reject(w.token, stepRejection(e.Reason, e.ID, w.step, e.Name))
 		}
 	}
 	s.nextHeld(s.runs[e.ID])
 }
 
-func stepRefusal(code reason.Code, id txnid.ID, step uint32, service string) *reason.Error {
+func stepRejection(code reason.Code, id txnid.ID, step uint32, service string) *reason.Error {
 	switch code {
 	case reason.NotFound:
 		return reason.New(code, "begin it with POST /v1/transactions:begin", "transaction %s not found", id)
@@ -197,7 +197,7 @@ func stepRefusal(code reason.Code, id txnid.ID, step uint32, service string) *re
 		return reason.New(code, "make every operation an after-commit action, or begin without a check",
 			"transaction %s has a check, so it accepts nothing that runs before the commit", id)
 	}
-	return refusal(code, service)
+	return rejection(code, service)
 }
 
 // sealTxn handles a request to commit.
@@ -209,7 +209,7 @@ func (s *Shard) sealTxn(ev *Seal) {
 	t := s.st.Get(ev.ID)
 	switch {
 	case t != nil && !t.Interactive && !t.NeverBegun:
-		s.refuse(ev.Token, stepRefusal(reason.NotInteractive, ev.ID, 0, ""))
+		s.reject(ev.Token, stepRejection(reason.NotInteractive, ev.ID, 0, ""))
 		return
 	case t != nil && t.Status != txn.Active:
 		w.repeated = true
@@ -217,9 +217,9 @@ func (s *Shard) sealTxn(ev *Seal) {
 		return
 	case t != nil:
 		r := s.runs[ev.ID]
-		r.clientHeardUs = s.now.MonoUs
+		r.clientActiveUs = s.now.MonoUs
 		if t.StepPending || len(r.heldSteps) > 0 || len(s.requests.steps[ev.ID]) > 0 || r.waitsForStep() || r.executing() >= 0 || r.acting() >= 0 {
-			s.refuse(ev.Token, stepRefusal(reason.StepPending, ev.ID, 0, ""))
+			s.reject(ev.Token, stepRejection(reason.StepPending, ev.ID, 0, ""))
 			return
 		}
 	}
@@ -228,8 +228,8 @@ func (s *Shard) sealTxn(ev *Seal) {
 	s.command(txn.AppendSeal(s.openEntry(), ev.ID))
 }
 
-// commitIsAsked reports whether a SEAL for the transaction is proposed but not yet applied.
-func (s *Shard) commitIsAsked(id txnid.ID) bool {
+// commitProposed reports whether a SEAL for the transaction is proposed but not yet applied.
+func (s *Shard) commitProposed(id txnid.ID) bool {
 	return slices.ContainsFunc(s.requests.steps[id], func(w waiter) bool { return w.kind == waitSeal })
 }
 
@@ -254,8 +254,8 @@ func (r *run) executing() int {
 	return -1
 }
 
-// commitAsked handles an applied SEAL.
-func (s *Shard) commitAsked(t *txn.Txn) {
+// commitRequested handles an applied SEAL.
+func (s *Shard) commitRequested(t *txn.Txn) {
 	w, ok := s.takeStep(t.ID)
 	r := s.runs[t.ID]
 	if r == nil {
@@ -273,11 +273,11 @@ func (s *Shard) commitAsked(t *txn.Txn) {
 // heartbeat works like get, and also resets the transaction's idle timeout.
 func (s *Shard) heartbeat(ev *Heartbeat) {
 	if t := s.st.Get(ev.ID); s.leading && t != nil && !t.Interactive && !t.NeverBegun {
-		s.refuse(ev.Token, stepRefusal(reason.NotInteractive, ev.ID, 0, ""))
+		s.reject(ev.Token, stepRejection(reason.NotInteractive, ev.ID, 0, ""))
 		return
 	}
 	if r := s.runs[ev.ID]; r != nil {
-		r.clientHeardUs = s.now.MonoUs
+		r.clientActiveUs = s.now.MonoUs
 	}
 	s.get(&Get{Token: ev.Token, ID: ev.ID})
 }
@@ -317,16 +317,16 @@ func (s *Shard) execute(r *run, i int) {
 	}
 	// An earlier leader's calls may have covered any prefix of the inherited operations. Send those one at a
 	// time, so that each call is either entirely a repetition or entirely new.
-	if b.askedOps = min(granted, b.executedOps+maxExecuteOps); b.executedOps < b.inheritedOps {
-		b.askedOps = b.executedOps + 1
+	if b.requestedOps = min(granted, b.executedOps+maxExecuteOps); b.executedOps < b.inheritedOps {
+		b.requestedOps = b.executedOps + 1
 	}
 	s.call(r, i, PhaseExecute)
 }
 
-// fillExecute fills c with the operations from executedOps up to askedOps. A retry sends the same ones.
+// fillExecute fills c with the operations from executedOps up to requestedOps. A retry sends the same ones.
 func (s *Shard) fillExecute(c *Call, rec *txn.Branch, b *branchRun) {
 	c.First = uint32(b.executedOps)
-	c.Operations = rec.ExecuteOps[b.executedOps:b.askedOps]
+	c.Operations = rec.ExecuteOps[b.executedOps:b.requestedOps]
 	c.Digest = digest(b.executedDigest, b.executedOps, c.Operations)
 	c.Execution = b.execution
 	c.Opened = b.inheritedOps > 0 || b.executedOps > 0
@@ -372,15 +372,15 @@ func (s *Shard) executed(r *run, i int, ev *CallDone) {
 	case ev.Answer == Refused:
 	case r.resultBytes()+size(ev.Results) > maxStepResultBytes:
 		abort.Message = "the transaction's operations returned more than " + strconv.Itoa(maxStepResultBytes) + " bytes"
-	case ev.Answer != Executed || len(ev.Results) != b.askedOps-b.executedOps:
+	case ev.Answer != Executed || len(ev.Results) != b.requestedOps-b.executedOps:
 		s.retryLater(r, i, "responded to execute with "+ev.Answer.String()+" and "+strconv.Itoa(len(ev.Results))+" results")
 		return
 	default:
-		b.executedDigest = digest(b.executedDigest, b.executedOps, rec.ExecuteOps[b.executedOps:b.askedOps])
-		b.executedOps, b.execution = b.askedOps, ev.Execution
+		b.executedDigest = digest(b.executedDigest, b.executedOps, rec.ExecuteOps[b.executedOps:b.requestedOps])
+		b.executedOps, b.execution = b.requestedOps, ev.Execution
 		b.executedResults = append(b.executedResults, ev.Results...)
 		r.executedBytes += size(ev.Results)
-		s.answerWaiters(r)
+		s.respondToWaiters(r)
 		s.execute(r, i)
 		return
 	}
@@ -441,7 +441,7 @@ func digest(d [32]byte, n int, payloads [][]byte) [32]byte {
 // ---- idle clients
 
 func (s *Shard) startIdle(r *run) {
-	r.clientHeardUs = s.now.MonoUs
+	r.clientActiveUs = s.now.MonoUs
 	for i := range r.branches {
 		r.branches[i].inheritedOps = r.t.GrantedOps(i)
 	}
@@ -449,24 +449,24 @@ func (s *Shard) startIdle(r *run) {
 }
 
 func (s *Shard) armIdle(r *run) {
-	r.idleCheckUs = r.clientHeardUs + int64(r.t.IdleMs)*1000
+	r.idleCheckUs = r.clientActiveUs + int64(r.t.IdleMs)*1000
 	s.startTimer(timer{atUs: r.idleCheckUs, id: r.t.ID, branch: idleBranch})
 }
 
-// lookIdle aborts a transaction whose client has been idle for too long, or starts its check. A client that
+// checkIdle aborts a transaction whose client has been idle for too long, or starts its check. A client that
 // waits for a response is not idle.
-func (s *Shard) lookIdle(r *run) {
+func (s *Shard) checkIdle(r *run) {
 	if r.t.Status != txn.Active || r.deciding {
 		return
 	}
 	if len(r.waiters)+len(r.heldSteps) > 0 || len(s.requests.steps[r.t.ID]) > 0 {
-		r.clientHeardUs = s.now.MonoUs
+		r.clientActiveUs = s.now.MonoUs
 	}
-	if s.now.MonoUs < r.clientHeardUs+int64(r.t.IdleMs)*1000 {
+	if s.now.MonoUs < r.clientActiveUs+int64(r.t.IdleMs)*1000 {
 		s.armIdle(r)
 		return
 	}
-	if s.askCheck(r) {
+	if s.startCheck(r) {
 		return
 	}
 	s.proposeAbort(r, txn.AbortCmd{Reason: reason.IdleTimeout, Message: "the client was idle for " + strconv.FormatUint(uint64(r.t.IdleMs), 10) + " ms"})
@@ -479,7 +479,7 @@ func (s *Shard) deadlock(e *txn.Effect) {
 		restarted = c.OneShot
 	}
 	if restarted {
-		s.lookLater(e.ID)
+		s.scheduleInquiry(e.ID)
 	}
 	s.brokeCycle(s.st.NowMs(), e.ID, restarted, e.Cycle)
 }
@@ -493,8 +493,8 @@ func (s *Shard) brokeCycle(atMs uint64, victim txnid.ID, restarted bool, cycle [
 	}
 }
 
-// wish describes a wound: an older transaction's demand that a younger one yield.
-type wish struct {
+// woundRequest describes a wound: an older transaction's demand that a younger one yield.
+type woundRequest struct {
 	wait    lock.Wait
 	text    string
 	here    bool   // the older one waits on this shard, and the younger one's claim has been released
@@ -505,24 +505,24 @@ type wish struct {
 // cycleOfTwo returns the cycle that the older transaction's wait closes if the younger one is known to wait
 // for it in turn, on any shard. Otherwise it returns nil. No shard can see longer cycles that span shards,
 // so their victims learn only of the one wait that wounded them.
-func (s *Shard) cycleOfTwo(r *run, w *wish) []lock.Wait {
-	elder := w.wait.Owner
-	if need, behind, waits := s.st.Waiting(r.t.ID, maxBehind); waits && slices.Contains(behind, elder) && !(w.here && need.Key == w.wait.Key) { // the last term excludes a claim that has just queued again
-		return []lock.Wait{w.wait, {Owner: r.t.ID, Key: need.Key, Mode: need.Mode, For: elder}}
+func (s *Shard) cycleOfTwo(r *run, w *woundRequest) []lock.Wait {
+	older := w.wait.Owner
+	if need, behind, waits := s.st.Waiting(r.t.ID, maxBehind); waits && slices.Contains(behind, older) && !(w.here && need.Key == w.wait.Key) { // the last term excludes a claim that has just queued again
+		return []lock.Wait{w.wait, {Owner: r.t.ID, Key: need.Key, Mode: need.Mode, For: older}}
 	}
 	for _, f := range r.t.Foreign { // in shard order
-		if p := r.parts[f.Shard]; p != nil && p.waitKey != "" && slices.Contains(p.waitsBehind, elder) {
+		if p := r.parts[f.Shard]; p != nil && p.waitKey != "" && slices.Contains(p.waitsBehind, older) {
 			if mode, ok := lock.ParseMode(p.waitMode); ok {
-				return []lock.Wait{w.wait, {Owner: r.t.ID, Key: p.waitKey, Mode: mode, For: elder}}
+				return []lock.Wait{w.wait, {Owner: r.t.ID, Key: p.waitKey, Mode: mode, For: older}}
 			}
 		}
 	}
 	return nil
 }
 
-// gaveWay reports that a transaction yields to an older one. It returns the cycle that the transaction was
+// reportYield reports that a transaction yields to an older one. It returns the cycle that the transaction was
 // in, or nil if none is known.
-func (s *Shard) gaveWay(r *run, w *wish) []lock.Wait {
+func (s *Shard) reportYield(r *run, w *woundRequest) []lock.Wait {
 	cycle := s.cycleOfTwo(r, w)
 	if cycle != nil {
 		s.brokeCycle(w.atMs, r.t.ID, !r.t.Interactive, cycle)

@@ -79,8 +79,8 @@ func (h *timerHeap) pop() timer {
 // timers holds the times at which a leader has work to do without an event.
 type timers struct {
 	heap timerHeap // may include stale timers
-	// tidyAt is the size of heap at which stale timers are next removed.
-	tidyAt int
+	// pruneAt is the size of heap at which stale timers are next removed.
+	pruneAt int
 
 	forgetUs int64 // when retention is next checked
 	verifyUs int64 // when replicas are next compared
@@ -90,7 +90,7 @@ type timers struct {
 // a timer does not depend on how many are live.
 func (s *Shard) startTimer(t timer) {
 	s.timers.heap.push(t)
-	if len(s.timers.heap) < max(s.timers.tidyAt, 4096) {
+	if len(s.timers.heap) < max(s.timers.pruneAt, 4096) {
 		return
 	}
 	var live timerHeap
@@ -100,7 +100,7 @@ func (s *Shard) startTimer(t timer) {
 			live.push(t)
 		}
 	}
-	s.timers.heap, s.timers.tidyAt = live, 2*len(live)
+	s.timers.heap, s.timers.pruneAt = live, 2*len(live)
 }
 
 // awaits reports whether the timer is still current.
@@ -145,7 +145,7 @@ func (s *Shard) fireTimers() {
 			s.noteStuck(r)
 		case t.branch == idleBranch:
 			if r.idleCheckUs == t.atUs {
-				s.lookIdle(r)
+				s.checkIdle(r)
 			}
 		case r.branches[t.branch].retryAtUs == t.atUs:
 			s.retryInTurn(r, t.branch)
@@ -167,7 +167,7 @@ func (s *Shard) fireTimers() {
 // timedOut handles the timeout of an undecided transaction. It never competes with a proposed decision.
 func (s *Shard) timedOut(r *run) {
 	t := r.t
-	if t.Status.Decided() || r.deciding || s.askCheck(r) {
+	if t.Status.Decided() || r.deciding || s.startCheck(r) {
 		return
 	}
 	if t.Status == txn.Active && t.Interactive && !t.StepPending {
@@ -185,19 +185,19 @@ func (s *Shard) timedOut(r *run) {
 		return
 	}
 	c := txn.AbortCmd{Reason: reason.Timeout, Message: "not every participant voted within the transaction's timeout"}
-	r.blameSilent(&c, "")
+	r.blameUnresponsive(&c, "")
 	s.endEarly(r, c)
 }
 
-// blameSilent makes the abort name the first branch whose turn has come but that has not responded.
-func (r *run) blameSilent(c *txn.AbortCmd, prefix string) {
+// blameUnresponsive makes the abort name the first branch whose turn has come but that has not responded.
+func (r *run) blameUnresponsive(c *txn.AbortCmd, prefix string) {
 	order := r.t.Order()
 	for i := range r.branches {
 		switch b, a := &r.branches[i], r.t.Branches[i].Act; {
 		case a == nil && b.vote == Indefinite && order.HasTurn(i, r.isReady):
 			r.blame(c, i, prefix+"no vote from ")
 			return
-		case a != nil && a.Progress == txn.Started && !b.answered:
+		case a != nil && a.Progress == txn.Started && !b.responded:
 			r.blame(c, i, prefix+"no answer from ")
 			return
 		}

@@ -31,7 +31,7 @@ func (s *Shard) undo(r *run) {
 		}
 		switch {
 		case !answered:
-			if idle := b.idle() && !b.answered; idle && b.notBeforeUs > s.now.MonoUs {
+			if idle := b.idle() && !b.responded; idle && b.notBeforeUs > s.now.MonoUs {
 				s.pause(r, i, b.notBeforeUs-s.now.MonoUs)
 			} else if idle {
 				s.call(r, i, PhaseDo)
@@ -93,14 +93,14 @@ func markAhead(marks []bool, i int, ahead func(int) iter.Seq[uint32]) {
 	}
 }
 
-// letEndedGo reports whether a branch is an action that has already ended, and if so stops waiting for the
+// dropIfEnded reports whether a branch is an action that has already ended, and if so stops waiting for the
 // response to its latest call. This happens when its do turns out to be refused, when an operator settles
 // it, or when it is a check that the decision has overtaken.
-func (s *Shard) letEndedGo(r *run, i int) bool {
+func (s *Shard) dropIfEnded(r *run, i int) bool {
 	rec := &r.t.Branches[i]
 	ended := rec.Act != nil && r.t.Status.Decided() && rec.Fate != txn.FateFinishing
 	if ended {
-		s.owesNothing(r, i)
+		s.stopAwaiting(r, i)
 	}
 	return ended
 }
@@ -108,7 +108,7 @@ func (s *Shard) letEndedGo(r *run, i int) bool {
 // awaitEnd starts the timer after which an action is stuck, unless its call succeeds first. A timer is
 // needed because a single call may hang for longer than that.
 func (s *Shard) awaitEnd(r *run, i int) {
-	if b := &r.branches[i]; b.stuckAtUs == 0 && b.owesTo != nil && b.doubtUntilUs == 0 {
+	if b := &r.branches[i]; b.stuckAtUs == 0 && b.awaiting != nil && b.doubtUntilUs == 0 {
 		b.stuckAtUs = s.now.MonoUs + s.cfg.StuckUs
 		s.startTimer(timer{atUs: b.stuckAtUs, id: r.t.ID, branch: stuckBranch})
 	}
@@ -118,20 +118,20 @@ func (s *Shard) awaitEnd(r *run, i int) {
 func (s *Shard) noteStuck(r *run) {
 	for i := range r.branches {
 		b := &r.branches[i]
-		if b.stuck || b.owesTo == nil || b.stuckAtUs == 0 || b.stuckAtUs > s.now.MonoUs {
+		if b.stuck || b.awaiting == nil || b.stuckAtUs == 0 || b.stuckAtUs > s.now.MonoUs {
 			continue
 		}
 		b.stuck = true
-		b.owesTo.stuck++
+		b.awaiting.stuck++
 		s.notice(Notice{Kind: NoticeStuck, ID: r.t.ID, Service: r.t.Branches[i].Service, Text: b.lastError})
 	}
 	s.undo(r)
 }
 
-// actedAfterwards handles the response to a do that was in flight when an operator settled its action, and
+// lateActionResponse handles the response to a do that was in flight when an operator settled its action, and
 // reports whether ev is such a response. An effect that the operator did not find is a hazard, because it
 // will never be undone.
-func (s *Shard) actedAfterwards(t *txn.Txn, ev *CallDone) bool {
+func (s *Shard) lateActionResponse(t *txn.Txn, ev *CallDone) bool {
 	rec, r := &t.Branches[ev.Branch], s.runs[ev.ID]
 	settled := rec.Settled != nil || r != nil && int(ev.Branch) < len(r.branches) && r.branches[ev.Branch].settling
 	if !settled || t.Abort == nil || ev.Phase != PhaseDo || !rec.Act.Unanswered() {

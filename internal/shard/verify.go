@@ -25,7 +25,7 @@ func (s *Shard) verify() {
 	if s.st.Applied()-s.st.LastVerify() < s.cfg.HashCheckEntries {
 		return
 	}
-	if command := txn.AppendVerify(nil); s.tooNew(command) == nil {
+	if command := txn.AppendVerify(nil); s.checkLevel(command) == nil {
 		s.command(append(s.openEntry(), command...))
 	}
 }

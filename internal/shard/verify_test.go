@@ -198,14 +198,14 @@ func TestDivergedLeaderStepsDown(t *testing.T) {
 	r.proposed[0] = txn.AppendHash(r.proposed[0], r.index, [32]byte{1}) // an earlier leader's
 	txn.PutHeader(r.proposed[0], 1, 1_750_000_000_000)
 	r.commit()
-	var told reason.Code
+	var reported reason.Code
 	r.step(0, &Rollback{Token: 7, ID: txnid.New(1_750_000_000_000, [10]byte{8})})
 	r.list[0].Step(r.time(), &Hashed{Index: r.captures[0][0].Index, Hash: r.captures[0][0].State.Hash()})
 	for _, rep := range r.list[0].Ready().Replies {
-		told = rep.Err.Code
+		reported = rep.Err.Code
 	}
-	if r.act(0); r.list[0].Leading() || told != reason.OutcomeUnknown {
-		t.Errorf("leads %t, told %q", r.list[0].Leading(), told)
+	if r.act(0); r.list[0].Leading() || reported != reason.OutcomeUnknown {
+		t.Errorf("leads %t, told %q", r.list[0].Leading(), reported)
 	}
 	if r.commit(); !errors.Is(r.errs[0], txn.ErrDiverged) {
 		t.Errorf("goes on: %v", r.errs[0])

@@ -102,7 +102,7 @@ func (s *Shard) attachAll(t *txn.Txn) {
 	}
 	delete(s.requests.records, id)
 	for _, w := range waiters {
-		if w.kind == waitSettle { // it settles a message; see answerSettled
+		if w.kind == waitSettle { // it settles a message; see respondSettled
 			s.requests.records[id] = append(s.requests.records[id], w)
 			continue
 		}
@@ -115,8 +115,8 @@ func (s *Shard) attachAll(t *txn.Txn) {
 	}
 }
 
-// refuseAll rejects the requests that wait for a record, because the log has rejected their command.
-func (s *Shard) refuseAll(e *txn.Effect) {
+// rejectAll rejects the requests that wait for a record, because the log has rejected their command.
+func (s *Shard) rejectAll(e *txn.Effect) {
 	var others []waiter
 	for _, w := range s.requests.records[e.ID] {
 		if e.Kind == txn.EffectBeginRefused && w.kind != waitSubmit || w.kind == waitSettle {
@@ -124,7 +124,7 @@ func (s *Shard) refuseAll(e *txn.Effect) {
 			continue
 		}
 		s.requests.waiting--
-		s.refuse(w.token, refusal(e.Reason, e.Name))
+		s.reject(w.token, rejection(e.Reason, e.Name))
 	}
 	if s.requests.records[e.ID] = others; len(others) == 0 {
 		delete(s.requests.records, e.ID)
@@ -132,9 +132,9 @@ func (s *Shard) refuseAll(e *txn.Effect) {
 	}
 }
 
-// answerSettled responds to the requests to settle one branch of a transaction that had already ended.
+// respondSettled responds to the requests to settle one branch of a transaction that had already ended.
 // Requests to settle its other branches or to resolve it keep waiting for their own records.
-func (s *Shard) answerSettled(e *txn.Effect) {
+func (s *Shard) respondSettled(e *txn.Effect) {
 	var others []waiter
 	for _, w := range s.requests.records[e.ID] {
 		switch {
@@ -142,7 +142,7 @@ func (s *Shard) answerSettled(e *txn.Effect) {
 			others = append(others, w)
 			continue
 		case e.Txn == nil:
-			s.refuse(w.token, refusal(reason.IDExpired, ""))
+			s.reject(w.token, rejection(reason.IDExpired, ""))
 		default:
 			s.attach(e.Txn, w)
 		}
@@ -157,17 +157,17 @@ func (s *Shard) answerSettled(e *txn.Effect) {
 // waiters.
 func (s *Shard) attach(t *txn.Txn, w waiter) {
 	r := s.runs[t.ID]
-	if s.tryAnswer(t, r, w) {
+	if s.tryRespond(t, r, w) {
 		return
 	}
 	r.waiters = append(r.waiters, w)
 	s.requests.waiting++
 }
 
-func (s *Shard) answerWaiters(r *run) {
+func (s *Shard) respondToWaiters(r *run) {
 	keep := r.waiters[:0]
 	for _, w := range r.waiters {
-		if s.tryAnswer(r.t, r, w) {
+		if s.tryRespond(r.t, r, w) {
 			s.requests.waiting--
 		} else {
 			keep = append(keep, w)
@@ -176,10 +176,10 @@ func (s *Shard) answerWaiters(r *run) {
 	r.waiters = keep
 }
 
-// tryAnswer responds to a request if the condition that it waits for holds, and reports whether it did.
-func (s *Shard) tryAnswer(t *txn.Txn, r *run, w waiter) bool {
-	decided := t.Status.Decided() || r != nil && r.saidCommitted
-	ended := t.Status.Ended() || r != nil && (r.saidCommitted || r.acknowledgedMs > 0)
+// tryRespond responds to a request if the condition that it waits for holds, and reports whether it did.
+func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
+	decided := t.Status.Decided() || r != nil && r.reportedCommitted
+	ended := t.Status.Ended() || r != nil && (r.reportedCommitted || r.acknowledgedMs > 0)
 	switch w.kind {
 	case waitSubmit:
 		if !Asks(t, w.digest, w.work) {
@@ -201,12 +201,12 @@ func (s *Shard) tryAnswer(t *txn.Txn, r *run, w waiter) bool {
 			return false
 		}
 		if r != nil {
-			r.clientHeardUs = s.now.MonoUs
+			r.clientActiveUs = s.now.MonoUs
 		}
 		// An abort is a valid response to any step. A commit is valid only for steps that are known to be part
 		// of it, and the record drops its steps at the decision.
 		if t.Status.Decided() && t.Abort == nil && !w.recorded {
-			err := stepRefusal(reason.AlreadyDecided, t.ID, w.step, "")
+			err := stepRejection(reason.AlreadyDecided, t.ID, w.step, "")
 			s.notice(Notice{Kind: NoticeRefused, Reason: err.Code})
 			s.reply(Reply{Token: w.token, Err: err, View: s.view(t, false)})
 			return true
@@ -215,10 +215,10 @@ func (s *Shard) tryAnswer(t *txn.Txn, r *run, w waiter) bool {
 		if !decided {
 			v.StepResults = stepResults(t, r, w.step)
 		}
-		s.answer(w.token, v)
+		s.respond(w.token, v)
 		return true
 	case waitSettle:
-		return s.answerSettle(t, &w)
+		return s.respondToSettle(t, &w)
 	case waitSeal:
 		if w.mode != WaitNone && !decided || w.mode == WaitCompleted && !ended {
 			return false
@@ -234,7 +234,7 @@ func (s *Shard) tryAnswer(t *txn.Txn, r *run, w waiter) bool {
 			return true
 		}
 	}
-	s.answer(w.token, s.view(t, w.repeated))
+	s.respond(w.token, s.view(t, w.repeated))
 	return true
 }
 
@@ -244,19 +244,19 @@ func (s *Shard) cancel(ev *Cancel) {
 	for i, b := range s.requests.barriers {
 		if b.token == ev.Token && b.inquirer == 0 {
 			s.requests.barriers = append(s.requests.barriers[:i:i], s.requests.barriers[i+1:]...)
-			s.giveUpRead(ev.Token, b.id)
+			s.cancelRead(ev.Token, b.id)
 			return
 		}
 	}
 	if w, ok := take(s.requests.records, ev.ID, ev.Token); ok {
-		s.giveUp(ev.Token, ev.ID, w.kind)
+		s.cancelWaiter(ev.Token, ev.ID, w.kind)
 		return
 	}
 	for i, w := range s.requests.steps[ev.ID] {
 		if w.token == ev.Token {
 			// The queue position belongs to a proposed record, so keep it and clear only the token.
 			s.requests.steps[ev.ID][i].token = 0
-			s.giveUp(ev.Token, ev.ID, w.kind)
+			s.cancelWaiter(ev.Token, ev.ID, w.kind)
 			return
 		}
 	}
@@ -264,15 +264,15 @@ func (s *Shard) cancel(ev *Cancel) {
 		for i, held := range r.heldSteps {
 			if held.Token == ev.Token { // it was never proposed
 				r.heldSteps = append(r.heldSteps[:i:i], r.heldSteps[i+1:]...)
-				s.giveUp(ev.Token, ev.ID, waitStep)
+				s.cancelWaiter(ev.Token, ev.ID, waitStep)
 				return
 			}
 		}
 		for i, w := range r.waiters {
 			if w.token == ev.Token {
 				r.waiters = append(r.waiters[:i:i], r.waiters[i+1:]...)
-				r.clientHeardUs = s.now.MonoUs
-				s.giveUp(ev.Token, ev.ID, w.kind)
+				r.clientActiveUs = s.now.MonoUs
+				s.cancelWaiter(ev.Token, ev.ID, w.kind)
 				return
 			}
 		}
@@ -281,7 +281,7 @@ func (s *Shard) cancel(ev *Cancel) {
 		if token == ev.Token {
 			// The queue position belongs to a proposed record, so keep it and clear only the token.
 			s.requests.members[i] = 0
-			s.giveUp(token, txnid.ID{}, waitSubmit)
+			s.cancelWaiter(token, txnid.ID{}, waitSubmit)
 			return
 		}
 	}
@@ -297,7 +297,7 @@ func (s *Shard) cancel(ev *Cancel) {
 		if w.token == ev.Token {
 			// The queue position belongs to a proposed record, so keep it and clear only the token.
 			s.requests.services[ev.Name][i].token = 0
-			s.giveUp(ev.Token, txnid.ID{}, waitSubmit)
+			s.cancelWaiter(ev.Token, txnid.ID{}, waitSubmit)
 			return
 		}
 	}
@@ -313,11 +313,11 @@ func take(m map[txnid.ID][]waiter, id txnid.ID, token Token) (waiter, bool) {
 	return waiter{}, false
 }
 
-// giveUpRead responds to a canceled read. Its barrier has not passed, so only a decision may be reported.
-func (s *Shard) giveUpRead(token Token, id txnid.ID) {
+// cancelRead responds to a canceled read. Its barrier has not passed, so only a decision may be reported.
+func (s *Shard) cancelRead(token Token, id txnid.ID) {
 	s.requests.waiting--
 	if t := s.st.Get(id); t != nil && t.Status.Decided() {
-		s.answer(token, s.view(t, false))
+		s.respond(token, s.view(t, false))
 		return
 	}
 	err := reason.New(reason.OutcomeUnknown, "retry the request", "the query timed out")
@@ -325,7 +325,7 @@ func (s *Shard) giveUpRead(token Token, id txnid.ID) {
 	s.reply(Reply{Token: token, Err: err})
 }
 
-func (s *Shard) giveUp(token Token, id txnid.ID, kind waitKind) {
+func (s *Shard) cancelWaiter(token Token, id txnid.ID, kind waitKind) {
 	s.requests.waiting--
 	t := s.st.Get(id)
 	switch {
@@ -347,6 +347,6 @@ func (s *Shard) giveUp(token Token, id txnid.ID, kind waitKind) {
 		}
 		s.reply(Reply{Token: token, Err: err, View: s.view(t, false)})
 	default:
-		s.answer(token, s.view(t, false))
+		s.respond(token, s.view(t, false))
 	}
 }

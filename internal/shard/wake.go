@@ -47,17 +47,17 @@ func (s *Shard) wake(ev *Wake) {
 	if !s.admit(ev.Token) {
 		return
 	}
-	s.remindAnew(ev.Service) // also resend the decisions of settled branches
-	letters := s.wakeLetters(ev.Service)
-	if s.owed(ev.Service)+len(letters) == 0 {
+	s.restartReminders(ev.Service) // also resend the decisions of settled branches
+	messages := s.wakeAllMessages(ev.Service)
+	if s.owed(ev.Service)+len(messages) == 0 {
 		s.reply(Reply{Token: ev.Token, Woken: &Woken{}})
 		return
 	}
 	if !s.admitWake(ev.Token) {
 		return
 	}
-	w, p := wake{token: ev.Token, service: ev.Service, calls: letters}, s.participant(ev.Service)
-	for len(w.calls) < len(letters)+wokenAtOnce && p.repeats < maxRetries+wokenAtOnce {
+	w, p := wake{token: ev.Token, service: ev.Service, calls: messages}, s.participant(ev.Service)
+	for len(w.calls) < len(messages)+wokenAtOnce && p.retries < maxRetries+wokenAtOnce {
 		r, i := s.nextWaiting(p)
 		if r == nil {
 			break
@@ -82,7 +82,7 @@ func (s *Shard) admitWake(token Token) bool {
 	}
 	err := reason.New(reason.Overloaded, "one request is enough: the service's first response wakes everything that is waiting for it", "%d requests are waiting for services to respond", len(s.requests.wakes))
 	err.RetryAfterMs = 1000
-	s.refuse(token, err)
+	s.reject(token, err)
 	return false
 }
 
@@ -94,7 +94,7 @@ func (s *Shard) retryBranch(ev *RetryBranch) {
 	}
 	t, at := s.st.Get(ev.ID), ref{ev.ID, int(ev.Branch)}
 	if t == nil || at.branch >= len(t.Branches) {
-		s.refuse(ev.Token, reason.New(reason.NotFound, "get the transaction to see its branches", "there is no branch %d of transaction %s", ev.Branch+1, ev.ID))
+		s.reject(ev.Token, reason.New(reason.NotFound, "get the transaction to see its branches", "there is no branch %d of transaction %s", ev.Branch+1, ev.ID))
 		return
 	}
 	var attempt uint32
@@ -120,10 +120,10 @@ func (s *Shard) retryBranch(ev *RetryBranch) {
 	s.requests.waiting++
 }
 
-// wakeLetters ends the backoff of a service's messages, and returns the calls that this starts.
-func (s *Shard) wakeLetters(service string) (calls []wokenCall) {
+// wakeAllMessages ends the backoff of a service's messages, and returns the calls that this starts.
+func (s *Shard) wakeAllMessages(service string) (calls []wokenCall) {
 	before := len(s.out.Calls)
-	s.wakePosted(service)
+	s.wakeMessages(service)
 	for i := before; i < len(s.out.Calls); i++ {
 		c := &s.out.Calls[i]
 		calls = append(calls, wokenCall{ref{c.ID, int(c.Branch)}, c.Attempt})
@@ -133,14 +133,14 @@ func (s *Shard) wakeLetters(service string) (calls []wokenCall) {
 
 func (s *Shard) owed(service string) int {
 	if p := s.participants.byService[service]; p != nil {
-		return p.owing
+		return p.awaited
 	}
 	return 0
 }
 
-// wokenAnswered reports the end of a call to the wakes that wait for it. service is empty if the transaction
+// wokenCallDone reports the end of a call to the wakes that wait for it. service is empty if the transaction
 // has been forgotten meanwhile.
-func (s *Shard) wokenAnswered(service string, ev *CallDone) {
+func (s *Shard) wokenCallDone(service string, ev *CallDone) {
 	if len(s.requests.wakes) == 0 {
 		return
 	}
@@ -170,8 +170,8 @@ func (s *Shard) wokenAnswered(service string, ev *CallDone) {
 	s.requests.wakes = keep
 }
 
-// giveUpWake cancels the pending wake with the given token, and reports whether there was one.
-func (s *Shard) giveUpWake(token Token) bool {
+// cancelWake cancels the pending wake with the given token, and reports whether there was one.
+func (s *Shard) cancelWake(token Token) bool {
 	i := slices.IndexFunc(s.requests.wakes, func(w wake) bool { return w.token == token })
 	if i < 0 {
 		return false

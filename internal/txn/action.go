@@ -84,19 +84,19 @@ func (a *Action) Displayed() []byte {
 // Unanswered reports whether the action may have been called and its outcome is not known.
 func (a *Action) Unanswered() bool { return a.Progress == Started || a.Progress == Doubted }
 
-// spentActions caches, by name, the latest action whose result was dropped. The next one is usually identical
+// actionCache caches, by name, the latest action whose result was dropped. The next one is usually identical
 // and shares it. This saves garbage collection work, since the collector scans every retained transaction.
-type spentActions map[string]*Action
+type actionCache map[string]*Action
 
-const maxSpentActions = 1024
+const maxCachedActions = 1024
 
-// without returns an action equal to a, but without its result.
-func (m spentActions) without(a *Action) *Action {
+// withoutResult returns an action equal to a, but without its result.
+func (m actionCache) withoutResult(a *Action) *Action {
 	if b := m[a.Name]; b != nil && a.Kind == b.Kind && a.InOrder == b.InOrder && a.Now == b.Now && a.Tombstone == b.Tombstone &&
 		a.Attempts == b.Attempts && a.DelayMs == b.DelayMs && a.Progress == b.Progress {
 		return b
 	}
-	if len(m) >= maxSpentActions {
+	if len(m) >= maxCachedActions {
 		clear(m)
 	}
 	b := *a
@@ -124,9 +124,9 @@ type Start struct {
 	Branches []uint32
 }
 
-// acts reports whether an undoable action of the transaction may have been called.
-func (t *Txn) acts() bool {
-	return t.some(func(b *Branch) bool { return b.Act != nil && b.Act.Progress != Idle && b.Act.Kind == Undoable })
+// hasStartedAction reports whether an undoable action of the transaction may have been called.
+func (t *Txn) hasStartedAction() bool {
+	return t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Progress != Idle && b.Act.Kind == Undoable })
 }
 
 // GivesWay reports whether an active transaction yields to an older one. A transaction that has started an
@@ -136,14 +136,14 @@ func (t *Txn) GivesWay() bool {
 	if mutant.On("acting-gives-way") {
 		return true
 	}
-	return !t.acts() || t.WaitsForLocks()
+	return !t.hasStartedAction() || t.WaitsForLocks()
 }
 
 // woundSpared wounds a transaction that was spared because of its actions, now that it waits for a lock itself.
 // The lock table reports an older transaction's wait only when that wait begins, and cannot see a cycle that
 // spans several shards.
 func (s *State) woundSpared(t *Txn) {
-	if t.Status != Active || !t.acts() || !t.GivesWay() {
+	if t.Status != Active || !t.hasStartedAction() || !t.GivesWay() {
 		return
 	}
 	if w, found := s.locks.WoundOf(t.ID); found {
@@ -154,15 +154,15 @@ func (s *State) woundSpared(t *Txn) {
 
 // Acts reports whether any branch is an action or waits for one.
 func (t *Txn) Acts() bool {
-	return t.some(func(b *Branch) bool { return b.Act != nil || len(b.After) > 0 })
+	return t.anyBranch(func(b *Branch) bool { return b.Act != nil || len(b.After) > 0 })
 }
 
 // Undoable reports whether the transaction has an undoable action.
 func (t *Txn) Undoable() bool {
-	return t.some(func(b *Branch) bool { return b.Act != nil && b.Act.Kind == Undoable })
+	return t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Kind == Undoable })
 }
 
-func (t *Txn) some(f func(*Branch) bool) bool {
+func (t *Txn) anyBranch(f func(*Branch) bool) bool {
 	for i := range t.Branches {
 		if f(&t.Branches[i]) {
 			return true
@@ -179,7 +179,7 @@ func (t *Txn) WaitsForPosted(i int) bool {
 // Saga reports whether the transaction consists only of actions, so that no participant prepares anything for
 // it.
 func (t *Txn) Saga() bool {
-	return len(t.Branches) > 0 && !t.some(func(b *Branch) bool { return b.Act == nil })
+	return len(t.Branches) > 0 && !t.anyBranch(func(b *Branch) bool { return b.Act == nil })
 }
 
 // CheckBranch returns the index of the check, which is called while the client is silent, or -1 if there is
@@ -190,7 +190,7 @@ func (t *Txn) CheckBranch() int {
 
 // Posted reports whether an after-commit action is still to be delivered.
 func (t *Txn) Posted() bool {
-	return t.some(func(b *Branch) bool { return b.Fate == FatePosted })
+	return t.anyBranch(func(b *Branch) bool { return b.Fate == FatePosted })
 }
 
 // Held reports whether after-commit actions must wait for an operator, because the transaction has a hazard
@@ -282,7 +282,7 @@ func (t *Txn) actsDone() bool {
 	if mutant.On("commit-before-actions") {
 		return true
 	}
-	return !t.some(func(b *Branch) bool {
+	return !t.anyBranch(func(b *Branch) bool {
 		return b.Act != nil && b.Act.Kind == Undoable && b.Act.Progress != Done
 	})
 }
@@ -331,8 +331,8 @@ func (t *Txn) checkActions() error {
 
 // ---- after-commit actions (the outbox)
 
-// followed reports whether the branch is an after-commit action that is done or dropped.
-func (b *Branch) followed() bool {
+// messageEnded reports whether the branch is an after-commit action that is done or dropped.
+func (b *Branch) messageEnded() bool {
 	return b.Act != nil && b.Act.Kind == Retriable && (b.Fate == FateDone || b.Fate == FateDropped)
 }
 
@@ -340,7 +340,7 @@ func (b *Branch) followed() bool {
 func (s *State) delivered(t *Txn, i int, fate Fate, by *Settlement) {
 	ended := t.Status.Ended()
 	if ended {
-		t = s.amend(t)
+		t = s.copyForUpdate(t)
 	}
 	b := &t.Branches[i]
 	b.Fate, b.Settled = fate, by
@@ -348,9 +348,9 @@ func (s *State) delivered(t *Txn, i int, fate Fate, by *Settlement) {
 	a.Progress = Done
 	b.Act = &a
 	s.noteSettled(t)
-	s.mail(t, i, -1)
+	s.countMessage(t, i, -1)
 	s.dropOps(b)
-	if ended && !t.postedAt(b.Service) {
+	if ended && !t.hasMessageFor(b.Service) {
 		s.served[b.Service].open--
 		s.retire(b.Service)
 	}
@@ -374,9 +374,9 @@ func (s *State) dropPosted(id txnid.ID) {
 	}
 }
 
-// postedAt reports whether an after-commit action is still to be delivered to the service.
-func (t *Txn) postedAt(service string) bool {
-	return t.some(func(b *Branch) bool { return b.Fate == FatePosted && b.Service == service })
+// hasMessageFor reports whether an after-commit action is still to be delivered to the service.
+func (t *Txn) hasMessageFor(service string) bool {
+	return t.anyBranch(func(b *Branch) bool { return b.Fate == FatePosted && b.Service == service })
 }
 
 // Posted returns the sorted ids of the ended transactions that have undelivered after-commit actions.
@@ -389,8 +389,8 @@ func (s *State) Posted() []txnid.ID {
 	return ids
 }
 
-// postedApart returns the transactions in the outbox that are not also listed as hazards.
-func (s *State) postedApart() []*Txn {
+// outboxOnly returns the transactions in the outbox that are not also listed as hazards.
+func (s *State) outboxOnly() []*Txn {
 	listed := make(map[txnid.ID]struct{}, len(s.hazards))
 	for _, id := range s.hazards {
 		listed[id] = struct{}{}
@@ -409,35 +409,35 @@ func (t *Txn) FinishingAt(service string) bool {
 	if mutant.On("release-at-first-branch") {
 		return false
 	}
-	return t.some(func(b *Branch) bool { return b.Fate == FateFinishing && b.Service == service })
+	return t.anyBranch(func(b *Branch) bool { return b.Fate == FateFinishing && b.Service == service })
 }
 
-// firstAt reports whether branch i is the transaction's first branch at its service.
-func (t *Txn) firstAt(i int) bool {
+// firstAtService reports whether branch i is the transaction's first branch at its service.
+func (t *Txn) firstAtService(i int) bool {
 	return !slices.ContainsFunc(t.Branches[:i], func(b Branch) bool { return b.Service == t.Branches[i].Service })
 }
 
-// mail adjusts the service's count of pending after-commit actions by +1 or -1, if branch i is such an action.
+// countMessage adjusts the service's count of pending after-commit actions by +1 or -1, if branch i is such an action.
 // An action counts from when it is added until it is done or dropped, or its transaction aborts.
-func (s *State) mail(t *Txn, i, by int) {
+func (s *State) countMessage(t *Txn, i, by int) {
 	if b := &t.Branches[i]; b.Act != nil && b.Act.Kind == Retriable {
 		v := s.served[b.Service]
-		v.mail += by
-		s.allMail += by
+		v.messages += by
+		s.allMessages += by
 		for _, payload := range b.Ops {
-			v.mailBytes += by * (len(payload) + opBytes)
+			v.messageBytes += by * (len(payload) + opBytes)
 		}
 	}
 }
 
 // Mail returns the number of pending after-commit actions of all services; see MailAt.
-func (s *State) Mail() int { return s.allMail }
+func (s *State) Mail() int { return s.allMessages }
 
 // MailAt returns the number and size of a service's pending after-commit actions, including those of undecided
 // transactions.
 func (s *State) MailAt(service string) (actions, bytes int) {
 	if v := s.served[service]; v != nil {
-		return v.mail, v.mailBytes
+		return v.messages, v.messageBytes
 	}
 	return 0, 0
 }
@@ -463,7 +463,7 @@ func (s *State) ForgottenActions(service string) txnid.ID {
 // mayAct reports whether a transaction has an action at the service that may still be called.
 func (s *State) mayAct(id txnid.ID, service string) bool {
 	t := s.txns[id]
-	return t != nil && t.some(func(b *Branch) bool {
+	return t != nil && t.anyBranch(func(b *Branch) bool {
 		return b.Act != nil && b.Service == service && (b.Fate == FateOpen || b.Fate == FateFinishing || b.Fate == FatePosted)
 	})
 }

@@ -84,8 +84,8 @@ func (c *Enlist) hasActions() bool {
 	return false
 }
 
-// follows reports whether a step consists only of after-commit actions, and takes no locks.
-func (c *Enlist) follows() bool {
+// onlyAfterCommit reports whether a step consists only of after-commit actions, and takes no locks.
+func (c *Enlist) onlyAfterCommit() bool {
 	for i := range c.Ops {
 		if a := c.Ops[i].Act; a == nil || a.Kind != Retriable {
 			return false
@@ -211,7 +211,7 @@ func (r *reader) result() []byte { return append([]byte(nil), r.bytes()...) }
 // after-commit actions are dropped rather than delivered.
 func AppendResolvePosted(dst []byte, id txnid.ID, note string, drop bool) []byte {
 	dst = append(append(dst, byte(kindResolvePosted)), id[:]...)
-	return flag(str(dst, cut(note)), drop)
+	return flag(str(dst, truncate(note)), drop)
 }
 
 // ---- snapshots, version 8 and later

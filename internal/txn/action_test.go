@@ -193,7 +193,7 @@ func TestSagasAreForgotten(t *testing.T) {
 func TestSpentActions(t *testing.T) {
 	plain := Action{Name: "book", Result: []byte("1")}
 	for i := range reflect.TypeFor[Action]().NumField() {
-		m, other := spentActions{}, plain
+		m, other := actionCache{}, plain
 		switch f := reflect.ValueOf(&other).Elem().Field(i); f.Kind() {
 		case reflect.String:
 			f.SetString("other")
@@ -204,7 +204,7 @@ func TestSpentActions(t *testing.T) {
 		default:
 			f.SetUint(1)
 		}
-		first, second := m.without(&plain), m.without(&other)
+		first, second := m.withoutResult(&plain), m.withoutResult(&other)
 		name := reflect.TypeFor[Action]().Field(i).Name
 		if other.Result, other.Masked = nil, nil; !reflect.DeepEqual(*second, other) || (first == second) != (name == "Result" || name == "Masked") || plain.Result == nil {
 			t.Errorf("%s: %+v after %+v", name, second, first)

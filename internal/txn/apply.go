@@ -141,11 +141,11 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 			s.emit(Effect{Kind: EffectLed})
 		}
 	case kindBegin, kindBeginSpread:
-		if c := r.begin(k == kindBeginSpread, s.intern); r.err == nil && s.knowsShards(c.Foreign, r) {
+		if c := r.begin(k == kindBeginSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
 	case kindBeginActions:
-		if c := r.beginActions(s.intern); r.err == nil && s.knowsShards(c.Foreign, r) {
+		if c := r.beginActions(s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
 	case kindCommit:
@@ -192,11 +192,11 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 			s.applyOpen(c)
 		}
 	case kindEnlist, kindEnlistSpread:
-		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.knowsShards(c.Foreign, r) {
+		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
 	case kindEnlistActions:
-		if c := r.enlistActions(s.intern); r.err == nil && s.knowsShards(c.Foreign, r) {
+		if c := r.enlistActions(s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
 	case kindOpenChecked:
@@ -284,8 +284,8 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	}
 }
 
-// knowsShards fails the reader if a lock part names this shard, or one that the cluster does not have.
-func (s *State) knowsShards(parts []LockPart, r *reader) bool {
+// checkShards fails the reader if a lock part names this shard, or one that the cluster does not have.
+func (s *State) checkShards(parts []LockPart, r *reader) bool {
 	for i := range parts {
 		if parts[i].Shard >= s.shards || parts[i].Shard == s.shard {
 			r.fail(fmt.Sprintf("lock part for shard %d, in shard %d of %d", parts[i].Shard, s.shard, s.shards))
@@ -354,10 +354,10 @@ func (s *State) applyBegin(c *Begin) {
 			Service: s.serve(b.Service, b.Generation).name, Generation: b.Generation, Isolated: b.Isolated,
 			Ops: b.Ops, Count: uint32(len(b.Ops)), Digest: b.Digest, Fate: FateOpen, Act: b.Act, After: b.After,
 		}
-		s.calls(t, i)
+		s.trackBranch(t, i)
 	}
 	for i := range c.Foreign {
-		t.ask(&c.Foreign[i], s.intern)
+		t.requestLocks(&c.Foreign[i], s.intern)
 	}
 	s.began(t)
 	if s.locks.Claim(c.ID, t.AgeMs, c.Locks) {
@@ -538,22 +538,22 @@ func (s *State) decided(t *Txn) {
 	t.decidedAheadMs = s.aheadOf(t.DecidedMs)
 	for i := range t.Branches {
 		if t.Abort != nil {
-			s.mail(t, i, -1)
+			s.countMessage(t, i, -1)
 		}
 		s.keepOps(t, &t.Branches[i])
 	}
 	t.Steps, t.Revoked = nil, nil
 	t.dropNeeds()
 	s.emit(Effect{Kind: EffectDecided, ID: t.ID, Txn: t})
-	owing := t.owing()
+	unacknowledged := t.unacknowledged()
 	switch {
-	case owing == 0:
+	case unacknowledged == 0:
 		s.end(t)
 	case mutant.On("release-at-decision"):
 		for i := range t.Branches {
 			s.wake(s.locks.Release(t.ID, t.Branches[i].Service, s.woken[:0]))
 		}
-	case owing < len(t.Branches):
+	case unacknowledged < len(t.Branches):
 		for i := range t.Branches {
 			if t.Branches[i].Fate != FateFinishing {
 				s.release(t, t.Branches[i].Service)
@@ -562,8 +562,8 @@ func (s *State) decided(t *Txn) {
 	}
 }
 
-// owing returns the number of branches that have not acknowledged the decision.
-func (t *Txn) owing() (n int) {
+// unacknowledged returns the number of branches that have not acknowledged the decision.
+func (t *Txn) unacknowledged() (n int) {
 	for i := range t.Branches {
 		if t.Branches[i].Fate == FateFinishing {
 			n++
@@ -577,7 +577,7 @@ func (s *State) applyAck(c Ack) {
 	switch {
 	case t == nil || int(c.Branch) >= len(t.Branches) || c.Fate != FateDone && !c.Fate.Hazard() && !s.unsent(t, c):
 	case t.Branches[c.Branch].Settled != nil:
-		s.denied(t, c)
+		s.ackSettled(t, c)
 	case t.Branches[c.Branch].Fate == FateFinishing: // otherwise a duplicate, from this leader or an earlier one
 		s.branchEnds(t, c.Branch, c.Fate)
 	}
@@ -586,14 +586,14 @@ func (s *State) applyAck(c Ack) {
 // branchEnds ends a branch that owed an acknowledgment, and the transaction if that was the last one.
 func (s *State) branchEnds(t *Txn, branch uint32, fate Fate) {
 	b := &t.Branches[branch]
-	if b.Fate = fate; !b.Hazard() && b.Settled == nil && !t.toRepair(b) {
+	if b.Fate = fate; !b.Hazard() && b.Settled == nil && !t.keptForRepair(b) {
 		s.dropOps(b)
 	}
 	s.emit(Effect{Kind: EffectAcked, ID: t.ID, Txn: t, Branch: branch})
 	if fate.Hazard() {
 		s.emit(Effect{Kind: EffectHazard, ID: t.ID, Txn: t, Branch: branch})
 	}
-	last := t.owing() == 0
+	last := t.unacknowledged() == 0
 	if mutant.On("end-at-first-ack") {
 		last = true
 	}
@@ -634,7 +634,7 @@ func (s *State) end(t *Txn) {
 	t.EndedMs, t.endedLogMs = s.since(t.DecidedMs), s.nowMs
 	s.live--
 	for i := range t.Branches {
-		if service := t.Branches[i].Service; t.firstAt(i) && !t.postedAt(service) {
+		if service := t.Branches[i].Service; t.firstAtService(i) && !t.hasMessageFor(service) {
 			s.served[service].open--
 			s.retire(service)
 		}
@@ -651,7 +651,7 @@ func (s *State) end(t *Txn) {
 // retain files an ended transaction. A hazard is kept until an operator resolves it or MaxHazards newer ones
 // displace it. Other transactions are subject to the retention limits.
 func (s *State) retain(t *Txn) {
-	marked := t.marked()
+	marked := t.needsOperator()
 	if mutant.On("hazard-forgotten") {
 		marked = false
 	}
@@ -666,7 +666,7 @@ func (s *State) retain(t *Txn) {
 	if len(s.hazards) > MaxHazards {
 		oldest := s.hazards[0]
 		s.hazards = append([]txnid.ID(nil), s.hazards[1:]...)
-		s.keep(s.resolvedOps(s.txns[oldest]))
+		s.keep(s.dropResolvedOps(s.txns[oldest]))
 	}
 }
 
@@ -689,7 +689,7 @@ func (s *State) applyResolve(id txnid.ID, note string, drop bool) {
 		s.emit(Effect{Kind: EffectResolved, ID: id, Reason: reason.NotAHazard})
 		return
 	}
-	t := *s.resolvedOps(known)
+	t := *s.dropResolvedOps(known)
 	t.Resolution = note
 	s.txns[id] = &t
 	if at >= 0 {

@@ -36,13 +36,13 @@ const (
 	DeedRelease // a shard; requires LevelDoubt
 )
 
-var deedNames = [...]string{
+var auditNames = [...]string{
 	DeedSettle: "settle", DeedResolve: "resolve", DeedRollback: "rollback", DeedRegister: "register", DeedDelete: "delete",
 	DeedDrain: "drain", DeedUndrain: "undrain", DeedRemove: "remove", DeedTransfer: "transfer", DeedReplicas: "replicas", DeedRestore: "restore",
 	DeedRelease: "release",
 }
 
-func (d Deed) String() string { return deedNames[d] }
+func (d Deed) String() string { return auditNames[d] }
 
 // Audit is the audit information in a record. Its strings are truncated to MaxMessageBytes.
 type Audit struct {
@@ -78,7 +78,7 @@ func AppendAudit(dst []byte, a *Audit) []byte { return appendAudit(append(dst, b
 func appendAudit(dst []byte, a *Audit) []byte {
 	dst = append(dst, byte(a.Deed))
 	for _, text := range [...]string{a.Subject, a.Detail, a.By, a.Reason} {
-		dst = str(dst, cut(text))
+		dst = str(dst, truncate(text))
 	}
 	return dst
 }
@@ -86,7 +86,7 @@ func appendAudit(dst []byte, a *Audit) []byte {
 func (r *reader) audit() Audit {
 	text := func() string { return string(r.take(r.count(MaxMessageBytes, "bytes of a text"))) }
 	a := Audit{Deed: Deed(r.byte()), Subject: text(), Detail: text(), By: r.name(), Reason: text()}
-	if a.Deed == 0 || int(a.Deed) >= len(deedNames) {
+	if a.Deed == 0 || int(a.Deed) >= len(auditNames) {
 		r.fail("unknown deed")
 		return Audit{}
 	}
@@ -165,7 +165,7 @@ func (s *State) appendTrail(dst []byte) []byte {
 }
 
 func (s *State) restoreTrail(r *reader) {
-	for n := r.count(len(deedNames)*MaxAudited, "entries of the trail"); n > 0 && r.err == nil; n-- {
+	for n := r.count(len(auditNames)*MaxAudited, "entries of the trail"); n > 0 && r.err == nil; n-- {
 		s.trail = append(s.trail, &AuditEntry{Audit: r.audit(), Number: r.uint(), AtMs: r.uint()})
 	}
 }

@@ -364,7 +364,7 @@ func AppendCommit(dst []byte, c Commit) []byte {
 
 // AppendAbort appends an ABORT command. The message is truncated to MaxMessageBytes.
 func AppendAbort(dst []byte, c AbortCmd) []byte {
-	c.Message = cut(c.Message)
+	c.Message = truncate(c.Message)
 	k := kindAbort
 	if c.Retryable {
 		k = kindAbortRetryable
@@ -421,14 +421,14 @@ func AppendRemoveService(dst []byte, name string) []byte {
 
 // AppendResolve appends a RESOLVE command, which closes a hazard with an operator's note.
 func AppendResolve(dst []byte, id txnid.ID, note string) []byte {
-	note = cut(note)
+	note = truncate(note)
 	dst = append(dst, byte(kindResolve))
 	dst = append(dst, id[:]...)
 	return str(dst, note)
 }
 
-// cut truncates a message to at most MaxMessageBytes without splitting a UTF-8 character.
-func cut(message string) string {
+// truncate truncates a message to at most MaxMessageBytes without splitting a UTF-8 character.
+func truncate(message string) string {
 	if len(message) <= MaxMessageBytes {
 		return message
 	}

@@ -20,7 +20,7 @@ type Doubt struct {
 // AppendDoubt appends a DOUBT command. The reason is truncated to MaxMessageBytes.
 func AppendDoubt(dst []byte, c Doubt) []byte {
 	dst = append(append(dst, byte(kindDoubt)), c.ID[:]...)
-	return str(uv(dst, uint64(c.Branch)), cut(c.Reason))
+	return str(uv(dst, uint64(c.Branch)), truncate(c.Reason))
 }
 
 func (r *reader) doubt() Doubt {

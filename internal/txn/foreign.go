@@ -132,8 +132,8 @@ func (t *Txn) ForeignAt(shard uint32) *Foreign {
 	return nil
 }
 
-// ask records a new lock request to another shard.
-func (t *Txn) ask(p *LockPart, intern func(string) string) {
+// requestLocks records a new lock request to another shard.
+func (t *Txn) requestLocks(p *LockPart, intern func(string) string) {
 	f := t.ForeignAt(p.Shard)
 	if f == nil {
 		t.Foreign = append(t.Foreign, Foreign{Shard: p.Shard})
@@ -362,9 +362,9 @@ func (s *State) applyRelease(c Release) {
 
 // ---- wound-wait
 
-// mayGiveWay reports whether a transaction can still be wounded. One that is preparing or decided cannot, and
+// canYield reports whether a transaction can still be wounded. One that is preparing or decided cannot, and
 // must be waited for.
-func (s *State) mayGiveWay(id txnid.ID) bool {
+func (s *State) canYield(id txnid.ID) bool {
 	if f := s.claims[id]; f != nil {
 		return !f.AskedToGiveWay && !f.Releasing
 	}
@@ -392,7 +392,7 @@ func (s *State) wound(w lock.Wait) {
 	t := s.txns[w.For]
 	s.emit(Effect{Kind: EffectWounded, ID: t.ID, Txn: t, Waiting: t.WaitsForLocks(), Cycle: []lock.Wait{w}})
 	if t.Interactive {
-		s.abort(t, &Abort{Reason: reason.Wounded, Message: cut(DescribeWound(w)), Service: lock.Service(w.Key)}, false)
+		s.abort(t, &Abort{Reason: reason.Wounded, Message: truncate(DescribeWound(w)), Service: lock.Service(w.Key)}, false)
 		return
 	}
 	s.queueBehind(w)

@@ -104,13 +104,13 @@ func (s *State) applyForget(c Forget) {
 }
 
 func (s *State) forget(c Forget) (n uint32) {
-	for i := range s.aside {
-		for q := &s.aside[i]; n < ForgetStep && len(*q) > 0 && s.mayExpire((*q)[0].ID.UnixMs()); n++ {
+	for i := range s.deferred {
+		for q := &s.deferred[i]; n < ForgetStep && len(*q) > 0 && s.mayExpire((*q)[0].ID.UnixMs()); n++ {
 			s.drop(q.pop())
 		}
 	}
 	for ; n < ForgetStep && s.sagaDue(s.nowMs); n++ {
-		s.letGo(s.sagas.pop())
+		s.released(s.sagas.pop())
 	}
 	for taken := uint32(0); n < ForgetStep; n++ {
 		t := s.done.front()
@@ -119,20 +119,20 @@ func (s *State) forget(c Forget) (n uint32) {
 		}
 		s.done.pop()
 		taken++
-		s.letGo(t)
+		s.released(t)
 	}
 	return n
 }
 
-// letGo forgets a transaction, or sets it aside until its id can expire.
-func (s *State) letGo(t *Txn) {
+// released forgets a transaction, or sets it aside until its id can expire.
+func (s *State) released(t *Txn) {
 	switch ms := t.ID.UnixMs(); {
 	case s.mayExpire(ms):
 		s.drop(t)
 	case ms > s.wallMs+closeMs: // ahead of the wall clock, so it waits for log time
-		s.aside[1].push(t)
+		s.deferred[1].push(t)
 	default:
-		s.aside[0].push(t)
+		s.deferred[0].push(t)
 	}
 }
 
@@ -185,7 +185,7 @@ func (s *State) CanForget(wallMs uint64) bool {
 
 // Due reports whether a saga, or a transaction that was set aside, can be forgotten at the given wall time.
 func (s *State) Due(wallMs uint64) bool {
-	for _, q := range s.aside {
+	for _, q := range s.deferred {
 		if len(q) > 0 && mayExpire(q[0].ID.UnixMs(), wallMs, s.LogMsAt(wallMs)) {
 			return true
 		}
@@ -200,7 +200,7 @@ func (s *State) sagaDue(logMs uint64) bool {
 }
 
 // Aside returns the number of transactions that are kept only until their ids can expire.
-func (s *State) Aside() int { return len(s.aside[0]) + len(s.aside[1]) }
+func (s *State) Aside() int { return len(s.deferred[0]) + len(s.deferred[1]) }
 
 // Done returns the number of ended transactions under ordinary retention. It excludes open hazards, the outbox,
 // sagas and the transactions set aside.

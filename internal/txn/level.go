@@ -42,7 +42,7 @@ const (
 	LevelOwners = 7
 
 	// LevelDoubt adds doubted, unsent and masked actions (doubt.go), the strict order of actions
-	// (order.go), retryable aborts, restored transactions and the hold (reincarnate.go), and the
+	// (branch_order.go), retryable aborts, restored transactions and the hold (reincarnate.go), and the
 	// registration fields of service_record.go.
 	LevelDoubt = 8
 

@@ -89,7 +89,7 @@ func (s *State) placed() []uint32 {
 	return shards
 }
 
-func (s *State) refuseMember(e Effect) {
+func (s *State) rejectMember(e Effect) {
 	e.Kind = EffectMemberRefused
 	s.emit(e)
 }
@@ -99,13 +99,13 @@ func (s *State) applyPutMember(m *Member) {
 	old := s.members[m.ID]
 	switch {
 	case !m.Valid():
-		s.refuseMember(Effect{Reason: reason.InvalidMember, Name: m.ID})
+		s.rejectMember(Effect{Reason: reason.InvalidMember, Name: m.ID})
 		return
 	case m.Level > 0 && m.Level < s.level: // it would halt at the first record of the log's level
-		s.refuseMember(Effect{Reason: reason.MemberTooOld, Name: m.ID, Request: m.Level})
+		s.rejectMember(Effect{Reason: reason.MemberTooOld, Name: m.ID, Request: m.Level})
 		return
 	case old == nil && len(s.members) >= MaxMembers:
-		s.refuseMember(Effect{Reason: reason.TooManyMembers, Name: m.ID})
+		s.rejectMember(Effect{Reason: reason.TooManyMembers, Name: m.ID})
 		return
 	}
 	m.JoinedMs, m.UpdatedMs = s.NowMs(), s.NowMs()
@@ -125,7 +125,7 @@ func (s *State) applyPutMember(m *Member) {
 // applyRemoveMember removes a member, unless it is a desired voter of some shard.
 func (s *State) applyRemoveMember(id string) {
 	if s.members[id] == nil {
-		s.refuseMember(Effect{Reason: reason.UnknownMember, Name: id})
+		s.rejectMember(Effect{Reason: reason.UnknownMember, Name: id})
 		return
 	}
 	for _, shard := range s.placed() {
@@ -134,7 +134,7 @@ func (s *State) applyRemoveMember(id string) {
 			inUse = false
 		}
 		if inUse {
-			s.refuseMember(Effect{Reason: reason.MemberInUse, Name: id, Shard: shard})
+			s.rejectMember(Effect{Reason: reason.MemberInUse, Name: id, Shard: shard})
 			return
 		}
 	}
@@ -147,12 +147,12 @@ func (s *State) applyRemoveMember(id string) {
 func (s *State) applyPlace(c Place) {
 	slices.Sort(c.Voters)
 	if n := len(c.Voters); c.Shard >= s.shards || n == 0 || n > MaxVoters || len(slices.Compact(slices.Clone(c.Voters))) != n {
-		s.refuseMember(Effect{Reason: reason.InvalidPlacement, Shard: c.Shard})
+		s.rejectMember(Effect{Reason: reason.InvalidPlacement, Shard: c.Shard})
 		return
 	}
 	for _, id := range c.Voters {
 		if s.members[id] == nil {
-			s.refuseMember(Effect{Reason: reason.UnknownMember, Name: id, Shard: c.Shard})
+			s.rejectMember(Effect{Reason: reason.UnknownMember, Name: id, Shard: c.Shard})
 			return
 		}
 	}
@@ -166,7 +166,7 @@ func (s *State) applyPlace(c Place) {
 // applyReplicas sets the desired number of voters per shard.
 func (s *State) applyReplicas(n uint32) {
 	if n == 0 || n > MaxVoters || n%2 == 0 {
-		s.refuseMember(Effect{Reason: reason.InvalidPlacement, Request: n})
+		s.rejectMember(Effect{Reason: reason.InvalidPlacement, Request: n})
 		return
 	}
 	if s.replicas != n {

@@ -32,7 +32,7 @@ func (s *State) String() string {
 	for _, id := range s.hazards {
 		printTxn(&b, s.txns[id])
 	}
-	for _, list := range [][]*Txn{s.postedApart(), s.sagas.items[s.sagas.head:], s.done.items[s.done.head:], s.aside[0].sorted(), s.aside[1].sorted()} {
+	for _, list := range [][]*Txn{s.outboxOnly(), s.sagas.items[s.sagas.head:], s.done.items[s.done.head:], s.deferred[0].sorted(), s.deferred[1].sorted()} {
 		for _, t := range list {
 			printTxn(&b, t)
 		}
@@ -122,11 +122,11 @@ func (s *State) Check() error {
 	if err := s.locks.Check(); err != nil {
 		return err
 	}
-	if got := s.live + len(s.hazards) + s.done.len() + s.sagas.len() + len(s.postedApart()) + s.Aside(); got != len(s.txns) {
+	if got := s.live + len(s.hazards) + s.done.len() + s.sagas.len() + len(s.outboxOnly()) + s.Aside(); got != len(s.txns) {
 		return fmt.Errorf("%d records, but %d live, %d hazards, %d done, %d of actions alone, %d posted and %d aside",
-			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.postedApart()), s.Aside())
+			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.outboxOnly()), s.Aside())
 	}
-	live, claims, owed, settled, posted, open, mail := 0, 0, 0, 0, 0, map[string]int{}, map[string]int{}
+	live, claims, owed, settled, posted, open, messages := 0, 0, 0, 0, 0, map[string]int{}, map[string]int{}
 	errs := []error{s.checkMembers(), s.checkUndoBytes()}
 	for id, t := range s.txns { // order does not matter: every record is checked
 		if err := s.checkTxn(t); err != nil {
@@ -140,11 +140,11 @@ func (s *State) Check() error {
 			posted++
 		}
 		for i := range t.Branches {
-			if service := t.Branches[i].Service; t.firstAt(i) && (!t.Status.Ended() || t.postedAt(service)) {
+			if service := t.Branches[i].Service; t.firstAtService(i) && (!t.Status.Ended() || t.hasMessageFor(service)) {
 				open[service]++
 			}
 			if f := t.Branches[i].Fate; t.Branches[i].Act != nil && t.Branches[i].Act.Kind == Retriable && (f == FateOpen || f == FatePosted) {
-				mail[t.Branches[i].Service]++
+				messages[t.Branches[i].Service]++
 			}
 		}
 		if t.Status.Ended() {
@@ -182,8 +182,8 @@ func (s *State) Check() error {
 		if v.open != open[name] {
 			errs = append(errs, fmt.Errorf("service %s: %d open transactions, counted %d", name, open[name], v.open))
 		}
-		if v.mail != mail[name] {
-			errs = append(errs, fmt.Errorf("service %s: %d actions that follow commits, counted %d", name, mail[name], v.mail))
+		if v.messages != messages[name] {
+			errs = append(errs, fmt.Errorf("service %s: %d actions that follow commits, counted %d", name, messages[name], v.messages))
 		}
 	}
 	return errors.Join(errs...)

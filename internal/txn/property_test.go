@@ -269,7 +269,7 @@ func TestAnyLog(t *testing.T) {
 		if h.shards > 1 {
 			raise = 1 // from the first entry on
 		}
-		cut := rapid.IntRange(1, 40).Draw(rt, "snapshot after")
+		truncate := rapid.IntRange(1, 40).Draw(rt, "snapshot after")
 		decided := map[txnid.ID]bool{}
 		below := make([]txnid.ID, len(services))
 		for index := uint64(1); index <= 40; index++ {
@@ -297,7 +297,7 @@ func TestAnyLog(t *testing.T) {
 				rt.Fatalf("entry %d: two replicas hash %x and %x", index, points[0], points[1])
 			}
 			h.points = append(h.points, points[0]...)
-			if int(index) == cut {
+			if int(index) == truncate {
 				restored, err := Restore(0, h.shards, snapshotOf(twin))
 				if err != nil {
 					rt.Fatal(err)
@@ -305,7 +305,7 @@ func TestAnyLog(t *testing.T) {
 				twin = restored
 			}
 			if st.Hash() != twin.Hash() || st.String() != twin.String() {
-				rt.Fatalf("after entry %d, snapshot after %d:\n%s\n%s", index, cut, st, twin)
+				rt.Fatalf("after entry %d, snapshot after %d:\n%s\n%s", index, truncate, st, twin)
 			}
 			if h.level = st.Level(); st.MembersVersion() < members || st.MembersVersion() != twin.MembersVersion() {
 				rt.Fatalf("members version from %d to %d", members, st.MembersVersion())

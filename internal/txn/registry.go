@@ -28,20 +28,20 @@ func (s *State) applyPutService(v *Service) {
 	old := s.services[v.Name]
 	v.Draining = false
 	v.UpdatedMs = s.NowMs()
-	refuse := func(why reason.Code) { s.emit(Effect{Kind: EffectServiceRefused, Name: v.Name, Reason: why}) }
+	reject := func(why reason.Code) { s.emit(Effect{Kind: EffectServiceRefused, Name: v.Name, Reason: why}) }
 	if old != nil && old.Identity != "" {
 		switch v.Identity {
 		case "": // the service, or its version, reports no identity, which does not contradict the known one
 			v.Identity = old.Identity
 		case old.Identity:
 		default: // same name, different data: the open and in-doubt branches are not in this data
-			refuse(reason.IdentityMismatch)
+			reject(reason.IdentityMismatch)
 			return
 		}
 	}
 	if old == nil {
 		if len(s.services) >= MaxServices {
-			refuse(reason.TooManyServices)
+			reject(reason.TooManyServices)
 			return
 		}
 		v.RegisteredMs = s.NowMs()
@@ -55,10 +55,10 @@ func (s *State) applyPutService(v *Service) {
 		if old.Isolated != v.Isolated || old.Capabilities != v.Capabilities || max(old.Partitions, 1) != max(v.Partitions, 1) {
 			switch {
 			case old.Draining:
-				refuse(reason.ServiceDraining)
+				reject(reason.ServiceDraining)
 				return
 			case s.OpenAt(v.Name) > 0, s.shards > 1: // other shards may have open branches: remove the service first
-				refuse(reason.InvalidService)
+				reject(reason.InvalidService)
 				return
 			}
 			s.lastGeneration++

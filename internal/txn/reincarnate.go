@@ -102,9 +102,9 @@ func (s *State) markRestored(hold bool) error {
 	return nil
 }
 
-// toRepair reports whether a branch keeps its payload and result for the operator who resolves a
+// keptForRepair reports whether a branch keeps its payload and result for the operator who resolves a
 // restored transaction.
-func (t *Txn) toRepair(b *Branch) bool { return t.Restored && b.undoable() }
+func (t *Txn) keptForRepair(b *Branch) bool { return t.Restored && b.undoable() }
 
 // Held reports whether the shard was restored with Reincarnation.Hold and has not been released.
 func (s *State) Held() bool { return s.held }

@@ -41,7 +41,7 @@ func AppendSettle(dst []byte, c SettleCmd) []byte {
 	dst = append(dst, c.ID[:]...)
 	dst = uv(dst, uint64(c.Branch))
 	dst = flag(dst, c.Committed)
-	return str(dst, cut(c.Reason))
+	return str(dst, truncate(c.Reason))
 }
 
 func (r *reader) settle() SettleCmd {
@@ -115,22 +115,22 @@ func (t *Txn) fateOf(committed bool) Fate {
 	return FateHazardRolledBack
 }
 
-// denies reports whether a participant's response contradicts how its branch was settled. A participant that
+// contradicts reports whether a participant's response contradicts how its branch was settled. A participant that
 // does not know the branch counts as not having committed it.
-func (t *Txn) denies(branch uint32, answer Fate) bool {
+func (t *Txn) contradicts(branch uint32, answer Fate) bool {
 	v := t.Branches[branch].Settled
 	committed := answer == FateHazardCommitted || answer == FateDone && t.Abort == nil
 	return v != nil && !v.Denied && v.Committed != committed
 }
 
-// denied handles an acknowledgment for a branch that was already settled. If it contradicts the settlement, the
+// ackSettled handles an acknowledgment for a branch that was already settled. If it contradicts the settlement, the
 // transaction becomes a hazard again, even if an operator has resolved it.
-func (s *State) denied(t *Txn, c Ack) {
-	if !t.denies(c.Branch, c.Fate) {
+func (s *State) ackSettled(t *Txn, c Ack) {
+	if !t.contradicts(c.Branch, c.Fate) {
 		return
 	}
 	if t.Status.Ended() {
-		t = s.amend(t)
+		t = s.copyForUpdate(t)
 	}
 	b := &t.Branches[c.Branch]
 	v := *b.Settled
@@ -147,17 +147,17 @@ func (s *State) denied(t *Txn, c Ack) {
 func (s *State) reopen(t *Txn, v *Settlement) {
 	s.done.remove(t.ID)
 	s.sagas.remove(t.ID)
-	for i := range s.aside {
-		s.aside[i].remove(t.ID)
+	for i := range s.deferred {
+		s.deferred[i].remove(t.ID)
 	}
 	if t.Resolution != "" {
-		v.Reason, t.Resolution = cut(v.Reason+"; "+t.Resolution), ""
+		v.Reason, t.Resolution = truncate(v.Reason+"; "+t.Resolution), ""
 	}
 	s.retain(t)
 }
 
-// amend replaces an ended transaction with a copy that the current command may modify.
-func (s *State) amend(t *Txn) *Txn {
+// copyForUpdate replaces an ended transaction with a copy that the current command may modify.
+func (s *State) copyForUpdate(t *Txn) *Txn {
 	c := *t
 	c.Branches = slices.Clone(t.Branches)
 	s.txns[t.ID] = &c
@@ -190,11 +190,11 @@ func (s *State) noteSettled(t *Txn) {
 // Hazard reports whether the participant's outcome is unknown, or contradicts the decision or a settlement.
 func (b *Branch) Hazard() bool { return b.Fate.Hazard() || b.Settled != nil && b.Settled.Denied }
 
-// marked reports whether the transaction needs an operator's attention. If so, it is listed as a hazard until
+// needsOperator reports whether the transaction needs an operator's attention. If so, it is listed as a hazard until
 // it is resolved.
-func (t *Txn) marked() bool {
+func (t *Txn) needsOperator() bool {
 	for i := range t.Branches {
-		if b := &t.Branches[i]; b.Settled != nil && !b.followed() || b.Fate.Hazard() {
+		if b := &t.Branches[i]; b.Settled != nil && !b.messageEnded() || b.Fate.Hazard() {
 			return true
 		}
 	}
@@ -202,7 +202,7 @@ func (t *Txn) marked() bool {
 }
 
 // Marked reports whether the transaction needs an operator's attention and has not been resolved.
-func (t *Txn) Marked() bool { return t.Resolution == "" && t.marked() }
+func (t *Txn) Marked() bool { return t.Resolution == "" && t.needsOperator() }
 
 // ---- snapshots, version 7 and later
 
@@ -284,7 +284,7 @@ func (t *Txn) owedBytes() (n int) {
 // keepOps keeps or drops a branch's payloads when its transaction is decided.
 func (s *State) keepOps(t *Txn, b *Branch) {
 	if b.Act != nil {
-		if b.Fate != FateFinishing && b.Fate != FatePosted && b.Settled == nil && !t.toRepair(b) || mutant.On("action-payload-dropped") {
+		if b.Fate != FateFinishing && b.Fate != FatePosted && b.Settled == nil && !t.keptForRepair(b) || mutant.On("action-payload-dropped") {
 			s.dropOps(b)
 		}
 		return
@@ -306,14 +306,14 @@ func (s *State) dropOps(b *Branch) {
 	s.countUndo(b, -1)
 	b.Ops, b.ExecuteOps, b.OpsDropped = nil, nil, false
 	if b.Act != nil && b.Act.Result != nil {
-		b.Act = s.spent.without(b.Act)
+		b.Act = s.actionCache.withoutResult(b.Act)
 	}
 }
 
-// resolvedOps drops the payloads of a transaction that no longer needs attention, and returns its current
+// dropResolvedOps drops the payloads of a transaction that no longer needs attention, and returns its current
 // record. It keeps those of undelivered after-commit actions, and of branches whose participant may still
 // contradict the operator's settlement.
-func (s *State) resolvedOps(t *Txn) *Txn {
+func (s *State) dropResolvedOps(t *Txn) *Txn {
 	owes := func(i int) bool {
 		b := &t.Branches[i]
 		return (b.OpsDropped || len(b.Ops)+len(b.ExecuteOps) > 0) && b.Fate != FatePosted && !t.Reminds(uint32(i))
@@ -324,7 +324,7 @@ func (s *State) resolvedOps(t *Txn) *Txn {
 			continue
 		}
 		if !amended {
-			t, amended = s.amend(t), true
+			t, amended = s.copyForUpdate(t), true
 		}
 		s.dropOps(&t.Branches[i])
 	}

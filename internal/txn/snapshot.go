@@ -69,13 +69,13 @@ func lockVersion(version byte) byte {
 // Capture is the state at one log index. Taking it encodes only the open transactions. Ended ones are
 // immutable, so it just keeps pointers to them.
 type Capture struct {
-	head    []byte // everything but the ended transactions
-	hazards []*Txn
-	done    []*Txn
-	aside   [2]byID
-	sagas   []*Txn
-	posted  []*Txn // the outbox, except those in hazards
-	level   uint32
+	head     []byte // everything but the ended transactions
+	hazards  []*Txn
+	done     []*Txn
+	deferred [2]byID
+	sagas    []*Txn
+	posted   []*Txn // the outbox, except those in hazards
+	level    uint32
 }
 
 // Capture captures the state. Later Apply calls do not change it.
@@ -83,12 +83,12 @@ func (s *State) Capture() *Capture {
 	c := &Capture{
 		head: s.appendHead(make([]byte, 0, 4096+256*s.live)),
 		// Clone the queues, since they clear their slots on pop.
-		done:  slices.Clone(s.done.items[s.done.head:]),
-		aside: [2]byID{slices.Clone(s.aside[0]), slices.Clone(s.aside[1])},
-		level: s.level,
+		done:     slices.Clone(s.done.items[s.done.head:]),
+		deferred: [2]byID{slices.Clone(s.deferred[0]), slices.Clone(s.deferred[1])},
+		level:    s.level,
 	}
 	if s.level >= LevelActions {
-		c.sagas, c.posted = slices.Clone(s.sagas.items[s.sagas.head:]), s.postedApart()
+		c.sagas, c.posted = slices.Clone(s.sagas.items[s.sagas.head:]), s.outboxOnly()
 	}
 	for _, id := range s.hazards {
 		c.hazards = append(c.hazards, s.txns[id])
@@ -102,7 +102,7 @@ func (c *Capture) Write(put func([]byte) error) error {
 	buf := append(make([]byte, 0, pieceBytes+4096), c.head...)
 	lists := [][]*Txn{c.hazards, c.done}
 	if c.level >= LevelClocks {
-		lists = append(lists, c.aside[0].sorted(), c.aside[1].sorted())
+		lists = append(lists, c.deferred[0].sorted(), c.deferred[1].sorted())
 	}
 	if c.level >= LevelActions {
 		lists = append(lists, c.sagas, c.posted)
@@ -503,9 +503,9 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 		s.done.push(s.restoreEnded(version, r))
 	}
 	if version > snapshotVersion5 {
-		for i := range s.aside {
+		for i := range s.deferred {
 			for n := r.count(len(r.b), "ended transactions"); n > 0 && r.err == nil; n-- {
-				s.aside[i].push(s.restoreEnded(version, r))
+				s.deferred[i].push(s.restoreEnded(version, r))
 			}
 		}
 	}
@@ -580,7 +580,7 @@ func (s *State) restorePosted(t *Txn, r *reader) {
 			v.open++
 			v.acts.push(t.ID)
 		}
-		s.mail(t, i, 1)
+		s.countMessage(t, i, 1)
 	}
 }
 
@@ -595,13 +595,13 @@ func (s *State) restoreLive(version byte, r *reader) {
 	s.live++
 	s.liveHeap.push(t.ID)
 	if t.Interactive {
-		s.grows(t)
+		s.trackGrowing(t)
 	}
 	for i := range t.Branches {
 		if s.served[t.Branches[i].Service] == nil {
 			r.fail("branch at a service that the shard does not know")
 			return
 		}
-		s.calls(t, i)
+		s.trackBranch(t, i)
 	}
 }

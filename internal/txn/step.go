@@ -41,9 +41,9 @@ func (s *State) applyOpen(c *Open) {
 			Service: s.serve(q.Service, q.Generation).name, Generation: q.Generation, Fate: FateOpen,
 			Ops: [][]byte{q.Payload}, Count: 1, Act: &Action{Name: q.Action, Kind: Check},
 		}}
-		s.calls(t, 0)
+		s.trackBranch(t, 0)
 	}
-	s.grows(t)
+	s.trackGrowing(t)
 	s.began(t)
 }
 
@@ -61,7 +61,7 @@ func (t *Txn) FindStep(number uint32) *Step {
 // operation is sent before the locks are granted.
 func (s *State) applyEnlist(c *Enlist) {
 	t := s.txns[c.ID]
-	if why, name := s.refusesStep(t, c); why != "" {
+	if why, name := s.stepRejection(t, c); why != "" {
 		s.emit(Effect{Kind: EffectStepRefused, ID: c.ID, Txn: t, Step: c.Step, Reason: why, Name: name})
 		return
 	}
@@ -104,7 +104,7 @@ func (s *State) applyEnlist(c *Enlist) {
 	t.StepPending = true
 	s.emit(Effect{Kind: EffectStepTaken, ID: t.ID, Txn: t, Step: c.Step})
 	for i := range c.Foreign {
-		t.ask(&c.Foreign[i], s.intern)
+		t.requestLocks(&c.Foreign[i], s.intern)
 	}
 	granted := true
 	if len(c.Locks) > 0 {
@@ -120,8 +120,8 @@ func (s *State) applyEnlist(c *Enlist) {
 	s.woundSpared(t)
 }
 
-// refusesStep returns the reason why a step is rejected, or "", and the service concerned, if any.
-func (s *State) refusesStep(t *Txn, c *Enlist) (why reason.Code, name string) {
+// stepRejection returns the reason why a step is rejected, or "", and the service concerned, if any.
+func (s *State) stepRejection(t *Txn, c *Enlist) (why reason.Code, name string) {
 	switch {
 	case t == nil && s.Past(c.ID):
 		return reason.IDExpired, ""
@@ -145,7 +145,7 @@ func (s *State) refusesStep(t *Txn, c *Enlist) (why reason.Code, name string) {
 		return reason.StepPending, ""
 	case len(t.Steps) >= MaxSteps:
 		return reason.TooManySteps, ""
-	case t.CheckBranch() >= 0 && !c.follows():
+	case t.CheckBranch() >= 0 && !c.onlyAfterCommit():
 		return reason.OnlyAfterCommit, ""
 	case len(t.Branches)+len(c.Branches)+c.actions() > MaxBranches, t.operations()+len(c.Ops) > MaxOps:
 		return reason.TooManyOperations, ""
@@ -233,7 +233,7 @@ func (s *State) enlistAction(t *Txn, c *EnlistBranch, op *EnlistOp) uint32 {
 func (s *State) addBranch(t *Txn, c *EnlistBranch, b Branch) uint32 {
 	b.Service, b.Generation, b.Isolated, b.Fate = s.serve(c.Service, c.Generation).name, c.Generation, c.Isolated, FateOpen
 	t.Branches = append(t.Branches, b)
-	s.calls(t, len(t.Branches)-1)
+	s.trackBranch(t, len(t.Branches)-1)
 	return uint32(len(t.Branches) - 1)
 }
 
@@ -301,7 +301,7 @@ func (s *State) breakCycles() {
 		if s.level < levelWoundWait {
 			return
 		}
-		w, ok := s.locks.NextWound(s.mayGiveWay)
+		w, ok := s.locks.NextWound(s.canYield)
 		if !ok {
 			return
 		}
@@ -320,7 +320,7 @@ func (s *State) breakCycle(cycle []lock.Wait) {
 	}
 	s.emit(Effect{Kind: EffectDeadlock, ID: victim.ID, Txn: victim, Cycle: cycle})
 	if victim.Interactive {
-		s.abort(victim, &Abort{Reason: reason.Deadlock, Message: cut(DescribeCycle(cycle))}, false)
+		s.abort(victim, &Abort{Reason: reason.Deadlock, Message: truncate(DescribeCycle(cycle))}, false)
 		return
 	}
 	s.restart(victim.ID)

@@ -367,9 +367,9 @@ type State struct {
 	hazards []txnid.ID
 	// done holds ended transactions for the retention period, in the order in which they ended.
 	done doneQueue
-	// aside holds transactions that are past retention, but whose ids are too recent to expire. Those in
+	// deferred holds transactions that are past retention, but whose ids are too recent to expire. Those in
 	// aside[0] wait for wall time to advance, and those in aside[1] for log time; see forget.go.
-	aside [2]byID
+	deferred [2]byID
 
 	// locks is this shard's lock table. Its owners are exactly the transactions in txns with hasClaim set, and
 	// the transactions of other home shards in claims.
@@ -400,16 +400,16 @@ type State struct {
 	// done for transactions that consist only of actions, which are retained longer.
 	outbox map[txnid.ID]struct{}
 	sagas  doneQueue
-	// allMail is the sum of served.mail over all services.
-	allMail int
+	// allMessages is the sum of served.mail over all services.
+	allMessages int
 	// undoBytes counts, by service, the payloads and results that are kept for undoable actions and
 	// checks. Services without any have no entry.
 	undoBytes    map[string]int
 	allUndoBytes int
 	// owedBytes is the size of the payloads kept for decided branches. It never exceeds MaxOwedBytes.
 	owedBytes int
-	// spent is a cache that only saves memory.
-	spent spentActions
+	// actionCache is a cache that only saves memory.
+	actionCache actionCache
 
 	// points are the latest log positions at which replicas compare their states. diverged is set once this
 	// replica is found to differ from the leader, and from then on it applies nothing. See verify.go.
@@ -437,9 +437,9 @@ type served struct {
 	// contain stale ids. It is derived.
 	calls idHeap
 	// acts is the same for actions, with one entry per transaction. mail is the number of after-commit actions
-	// that may still have to be delivered, and mailBytes is the size of their payloads. All are derived.
-	acts            idHeap
-	mail, mailBytes int
+	// that may still have to be delivered, and messageBytes is the size of their payloads. All are derived.
+	acts                   idHeap
+	messages, messageBytes int
 }
 
 // New returns the empty state of one shard in a cluster with the given number of shards.
@@ -453,7 +453,7 @@ func New(shard, shards uint32) *State {
 		claims:            map[txnid.ID]*Claim{},
 		withSettledBranch: map[txnid.ID]struct{}{},
 		outbox:            map[txnid.ID]struct{}{},
-		spent:             spentActions{},
+		actionCache:       actionCache{},
 		undoBytes:         map[string]int{},
 
 		members:   map[string]*Member{},

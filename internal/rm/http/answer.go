@@ -15,11 +15,11 @@ type answer struct {
 	results                                   [][]byte // raw; they alias the body
 }
 
-// parseAnswer parses the known fields of a JSON object strictly, and ignores the others. Names are
+// parseResponseBody parses the known fields of a JSON object strictly, and ignores the others. Names are
 // case-sensitive. A known field with the wrong type is an error, and so is one that is repeated with a
 // different value, except for results. encoding/json would accept "Vote" as a vote, and given both
 // "no" and "yes" it would use the last.
-func parseAnswer(body []byte) (answer, error) {
+func parseResponseBody(body []byte) (answer, error) {
 	var a answer
 	body = withoutMark(body)
 	if !json.Valid(body) {

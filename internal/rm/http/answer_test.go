@@ -16,7 +16,7 @@ func FuzzAnswerScanner(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if _, err := parseAnswer(body); err == nil && !json.Valid(body) {
+		if _, err := parseResponseBody(body); err == nil && !json.Valid(body) {
 			t.Fatalf("%q: %v", body, err)
 		}
 		if !json.Valid(body) {

@@ -98,7 +98,7 @@ func newPool(cfg Config) *pool {
 //
 // Reads and writes fail after the attempt's deadline. ctx cancels only the dial.
 func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *outgoing) (*response, error) {
-	var broken *brokenBeforeAnswerError // the error of the first send
+	var broken *brokenBeforeResponseError // the error of the first send
 	if c := p.take(req.url); c != nil {
 		a, err := p.exchange(c, req, try)
 		if err == nil {
@@ -125,11 +125,11 @@ func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *outgoing)
 	return a, err
 }
 
-// brokenBeforeAnswerError means that the connection ended before the first byte of a response.
-type brokenBeforeAnswerError struct{ err error }
+// brokenBeforeResponseError means that the connection ended before the first byte of a response.
+type brokenBeforeResponseError struct{ err error }
 
-func (e *brokenBeforeAnswerError) Error() string { return e.err.Error() }
-func (e *brokenBeforeAnswerError) Unwrap() error { return e.err }
+func (e *brokenBeforeResponseError) Error() string { return e.err.Error() }
+func (e *brokenBeforeResponseError) Unwrap() error { return e.err }
 
 // exchange sends req over c. The attempt controls c's deadline until try.Leave is called.
 func (p *pool) exchange(c *conn, req *outgoing, try *queue.Attempt) (*response, error) {
@@ -139,7 +139,7 @@ func (p *pool) exchange(c *conn, req *outgoing, try *queue.Attempt) (*response, 
 		return nil, err
 	}
 	if err := try.Take(c); err != nil {
-		return fail(&brokenBeforeAnswerError{err})
+		return fail(&brokenBeforeResponseError{err})
 	}
 	begun := time.Now()
 	writeErr := write(c.bw, req, c.forwarder)
@@ -157,7 +157,7 @@ func (p *pool) exchange(c *conn, req *outgoing, try *queue.Attempt) (*response, 
 			p.suspect(c, begun)
 			return fail(err)
 		}
-		return fail(&brokenBeforeAnswerError{err})
+		return fail(&brokenBeforeResponseError{err})
 	}
 	a, err := c.readResponse()
 	if err != nil {

@@ -19,7 +19,7 @@ const (
 
 // decodePrepare interprets a response to prepare.
 func decodePrepare(status int, body []byte, mayReadOnly bool) rm.Result {
-	a, err := parseAnswer(body)
+	a, err := parseResponseBody(body)
 	if status == http.StatusConflict {
 		if err != nil || a.vote == nil || *a.vote != "no" { // possibly from a proxy: the participant may have committed in one phase
 			return indefinite("the 409 response to prepare has no vote", body)
@@ -73,7 +73,7 @@ func decodeExecute(status int, body []byte, operations int) rm.Result {
 	if status != http.StatusOK {
 		return unexpectedStatus(status, body)
 	}
-	a, err := parseAnswer(body)
+	a, err := parseResponseBody(body)
 	switch {
 	case err != nil:
 		return indefinite("answer to execute not understood: "+err.Error(), body)
@@ -116,7 +116,7 @@ func decodeStatus(status int, body []byte) rm.Result {
 }
 
 func parseOutcome(body []byte) (rm.Outcome, error) {
-	a, err := parseAnswer(body)
+	a, err := parseResponseBody(body)
 	if err != nil {
 		return 0, err
 	}

@@ -61,7 +61,7 @@ func decodeDone(phase rm.Phase, status int, body []byte, plain bool) rm.Result {
 		if string(name) == "outcome" && value[0] == '"' {
 			return once(&outcome, "outcome", value)
 		}
-		if tellsError(strings.ToLower(string(name)), value) {
+		if reportsError(strings.ToLower(string(name)), value) {
 			return errors.New("it reports an error")
 		}
 		return nil
@@ -90,9 +90,9 @@ func saysDone(phase rm.Phase, text []byte) bool {
 	return slices.Contains(done, first) || slices.Contains(doneAs[phase], first)
 }
 
-// tellsError reports whether a member of a JSON object indicates failure, as gateways and frameworks do
+// reportsError reports whether a member of a JSON object indicates failure, as gateways and frameworks do
 // even with status 200. name must be in lower case.
-func tellsError(name string, value []byte) bool {
+func reportsError(name string, value []byte) bool {
 	switch text := strings.ToLower(strings.Trim(string(value), `"`)); name {
 	case "error", "errors", "errormessage":
 		return !slices.Contains([]string{"", "null", "false", "0", "[]", "{}"}, text)

@@ -93,8 +93,8 @@ func (t *Transport) Close() {
 	t.pool.close()
 }
 
-// answerBuffers pools the buffers for response bodies. Decoding copies whatever it keeps.
-var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+// responseBuffers pools the buffers for response bodies. Decoding copies whatever it keeps.
+var responseBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 const maxPooledBytes = 64 << 10
 
@@ -106,7 +106,7 @@ func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result) {
 	target := e.URL(c)
 	if target == "" {
-		return rm.Result{Reason: nowhere(c, e), Undelivered: true}
+		return rm.Result{Reason: missingURL(c, e), Undelivered: true}
 	}
 	u, err := t.parseURL(target)
 	if err != nil {
@@ -126,14 +126,14 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		req.body = actionBody(&resolved)
 	}
 	signed := t.sign(req, c)
-	buf := answerBuffers.Get().(*bytes.Buffer)
+	buf := responseBuffers.Get().(*bytes.Buffer)
 	defer func() {
 		if buf.Cap() <= maxPooledBytes {
 			buf.Reset()
-			answerBuffers.Put(buf)
+			responseBuffers.Put(buf)
 		}
 	}()
-	resp, cut, err := t.answer(a, req, buf)
+	resp, cut, err := t.roundTrip(a, req, buf)
 	switch {
 	case err != nil && deniesCertificate(err):
 		r = rm.Denied("see --participant-cert: " + err.Error())
@@ -168,7 +168,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		read := Reading{Phase: c.Phase, Operations: len(c.Operations), ReadOnly: e.ReadOnly, NoStatus: e.StatusURL == ""}
 		r = read.Read(resp.status, hidden.mask(body))
 	}
-	if why := notAsAsked(resp, c.Phase, len(body)); why != "" && r.Kind == rm.Indefinite && cut == nil {
+	if why := unexpectedFormat(resp, c.Phase, len(body)); why != "" && r.Kind == rm.Indefinite && cut == nil {
 		r = rm.Result{Reason: rm.Printable(fmt.Sprintf("status %d %s", resp.status, hidden.hideIn(why)), rm.MaxReasonBytes)}
 	}
 	if deniesCaller(resp, &r, signed) {
@@ -187,8 +187,8 @@ func (t *Transport) timedOut(err error, a *queue.Attempt) bool {
 	return errors.Is(err, os.ErrDeadlineExceeded) && !neverConnected(err) && t.ctx.Err() == nil && a.Hurried() == ""
 }
 
-// nowhere explains why a call has no URL.
-func nowhere(c *rm.Call, e *rm.Endpoint) string {
+// missingURL explains why a call has no URL.
+func missingURL(c *rm.Call, e *rm.Endpoint) string {
 	if !c.Phase.Acts() {
 		return "the service has no " + c.Phase.String() + " URL"
 	}
@@ -220,8 +220,8 @@ func (t *Transport) parseURL(raw string) (*url.URL, error) {
 	return u, nil
 }
 
-// notAsAsked explains an unintelligible response from its headers, or returns "" if they offer no clue.
-func notAsAsked(resp *response, p rm.Phase, bodyBytes int) string {
+// unexpectedFormat explains an unintelligible response from its headers, or returns "" if they offer no clue.
+func unexpectedFormat(resp *response, p rm.Phase, bodyBytes int) string {
 	if to := resp.header.Get("Location"); to != "" && resp.status >= 300 && resp.status <= 399 {
 		return "to " + to + ": redirects are not followed, register the service's final URL"
 	}
@@ -231,9 +231,9 @@ func notAsAsked(resp *response, p rm.Phase, bodyBytes int) string {
 	return ""
 }
 
-// answer sends the request and reads the response body into buf, up to one byte more than the limit.
+// roundTrip sends the request and reads the response body into buf, up to one byte more than the limit.
 // cut is the error that interrupted reading the body, if any.
-func (t *Transport) answer(a *queue.Attempt, req *outgoing, buf *bytes.Buffer) (resp *response, cut, err error) {
+func (t *Transport) roundTrip(a *queue.Attempt, req *outgoing, buf *bytes.Buffer) (resp *response, cut, err error) {
 	resp, err = t.pool.roundTrip(t.ctx, a, req)
 	if err != nil {
 		return nil, nil, err

@@ -10,12 +10,12 @@ import (
 // response is no longer needed. A transport honors the deadline by calling Take and Leave around
 // whatever it blocks on, or by using Context.
 type Attempt struct {
-	mu       sync.Mutex
-	timeout  time.Duration
-	deadline time.Time
-	hurried  time.Time // upper bound on deadline; zero if not hurried
-	why      string    // the reason for hurrying
-	waits    Deadliner // what the attempt is currently blocked on, or nil
+	mu        sync.Mutex
+	timeout   time.Duration
+	deadline  time.Time
+	abandoned time.Time // upper bound on deadline; zero if not hurried
+	why       string    // the reason for hurrying
+	waits     Deadliner // what the attempt is currently blocked on, or nil
 }
 
 // Deadliner is something that an attempt can block on. It fails after the deadline, ending the attempt.
@@ -26,8 +26,8 @@ func (a *Attempt) begin(timeout time.Duration) *Attempt {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.timeout, a.deadline = timeout, time.Now().Add(timeout)
-	if !a.hurried.IsZero() && a.hurried.Before(a.deadline) {
-		a.deadline = a.hurried
+	if !a.abandoned.IsZero() && a.abandoned.Before(a.deadline) {
+		a.deadline = a.abandoned
 	}
 	return a
 }
@@ -83,16 +83,16 @@ func (d timed) SetDeadline(t time.Time) error {
 // has moved. It lets an imminent response arrive, without tying up a slot for one that is not coming.
 const overtakenGrace = time.Second
 
-// hurry shortens the deadline to overtakenGrace, because the response is no longer needed.
-func (a *Attempt) hurry(why string) {
+// abandon shortens the deadline to overtakenGrace, because the response is no longer needed.
+func (a *Attempt) abandon(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.hurried.IsZero() {
+	if !a.abandoned.IsZero() {
 		return
 	}
-	a.why, a.hurried = why, time.Now().Add(overtakenGrace)
-	if a.hurried.Before(a.deadline) {
-		a.deadline = a.hurried
+	a.why, a.abandoned = why, time.Now().Add(overtakenGrace)
+	if a.abandoned.Before(a.deadline) {
+		a.deadline = a.abandoned
 		if a.waits != nil {
 			_ = a.waits.SetDeadline(a.deadline) // fails only if it is already closed
 		}

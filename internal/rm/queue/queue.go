@@ -22,15 +22,15 @@ type Queue struct {
 	cfg        Config
 	transports []Transport // the first one that reaches a service is used
 
-	mu       sync.Mutex // guards the fields below; never held while calling a transport or done
-	closed   bool
-	services map[lane]*service // only lanes with a call in flight or queued
-	prepares map[branch]*job   // prepares and executes in flight or queued
-	refused  []*job            // rejected, unsent calls whose done has yet to run
-	refusing bool              // tellRefused is running
-	idle     []chan *job       // idle workers, most recent last; at most maxIdleWorkers
-	running  int               // workers plus tellRefused; not a WaitGroup, whose Add must not race with Wait
-	ended    sync.Cond         // signaled when running drops to zero
+	mu        sync.Mutex // guards the fields below; never held while calling a transport or done
+	closed    bool
+	services  map[lane]*service // only lanes with a call in flight or queued
+	prepares  map[branch]*job   // prepares and executes in flight or queued
+	rejected  []*job            // rejected, unsent calls whose done has yet to run
+	rejecting bool              // reportRejected is running
+	idle      []chan *job       // idle workers, most recent last; at most maxIdleWorkers
+	running   int               // workers plus reportRejected; not a WaitGroup, whose Add must not race with Wait
+	ended     sync.Cond         // signaled when running drops to zero
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
@@ -59,12 +59,12 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
-		q.refuse(j, "the coordinator is shutting down")
+		q.reject(j, "the coordinator is shutting down")
 		return
 	}
 	s := q.services[laneOf(c)]
 	if s == nil {
-		s = &service{flying: make(map[*job]struct{})}
+		s = &service{active: make(map[*job]struct{})}
 		q.services[laneOf(c)] = s
 	}
 	j.service = s
@@ -75,7 +75,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	case rm.Commit, rm.Rollback:
 		if p := q.prepares[j.branch()]; p != nil {
 			p.void = true
-			p.try.hurry("the transaction was decided")
+			p.attempt.abandon("the transaction was decided")
 		}
 	case rm.Status, rm.Do, rm.Undo, rm.List, rm.Validate:
 	}
@@ -83,9 +83,9 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	case s.waiting() == 0 && s.mayStart(classOf(c)):
 		q.start(j)
 	case c.Phase.Works() && s.queue(c).len() >= q.cfg.MaxWaitingPrepares:
-		q.refuse(j, "too many prepare calls of this service are waiting")
+		q.reject(j, "too many prepare calls of this service are waiting")
 	case !c.Phase.Works() && s.queue(c).len() >= q.cfg.MaxWaitingFinishes:
-		q.refuse(j, "too many calls of this service are waiting")
+		q.reject(j, "too many calls of this service are waiting")
 	default:
 		j.queued = time.Now()
 		s.queue(c).push(j)
@@ -103,9 +103,9 @@ func (q *Queue) Update(name string, e rm.Endpoint) {
 			continue // the next call supplies the endpoint
 		}
 		s.register(e)
-		for j := range s.flying { // order does not matter: each is hurried independently
+		for j := range s.active { // order does not matter: each is hurried independently
 			if !l.acts && j.end.URL(j.call) != s.end.URL(j.call) {
-				j.try.hurry("the service has moved")
+				j.attempt.abandon("the service has moved")
 			}
 		}
 		q.startWaiting(s)
@@ -123,7 +123,7 @@ func (q *Queue) Withdraw(match func(*rm.Call) bool) {
 		for k := range classes {
 			for range s.queues[k].len() { // a full rotation keeps the order
 				if j := s.queues[k].pop(); match(j.call) {
-					q.refuse(j, "the call was withdrawn before it was sent")
+					q.reject(j, "the call was withdrawn before it was sent")
 				} else {
 					s.queues[k].push(j)
 				}
@@ -165,9 +165,9 @@ func (q *Queue) pop(s *service) (*job, bool) {
 		case !ok || !j.call.Phase.Works():
 			return j, ok
 		case j.void:
-			q.refuse(j, "the transaction was decided before the call was sent")
+			q.reject(j, "the transaction was decided before the call was sent")
 		case time.Since(j.queued) > s.end.PrepareTimeout:
-			q.refuse(j, "waited longer than the prepare timeout for a free call slot of this service")
+			q.reject(j, "waited longer than the prepare timeout for a free call slot of this service")
 		default:
 			return j, true
 		}
@@ -180,7 +180,7 @@ func (q *Queue) work(j *job) {
 	defer q.end()
 	next := make(chan *job, 1)
 	for {
-		j.done(q.try(j))
+		j.done(q.send(j))
 		var ok bool
 		if j, ok = q.next(j, next); ok {
 			continue
@@ -231,26 +231,26 @@ func (q *Queue) forget(j *job) {
 	}
 }
 
-// refuse reports to j's caller, asynchronously, that the call was never sent. q.mu must be held.
-func (q *Queue) refuse(j *job, why string) {
+// reject reports to j's caller, asynchronously, that the call was never sent. q.mu must be held.
+func (q *Queue) reject(j *job, why string) {
 	q.forget(j)
 	j.why = why
-	q.refused = append(q.refused, j)
-	if !q.refusing {
-		q.refusing = true
+	q.rejected = append(q.rejected, j)
+	if !q.rejecting {
+		q.rejecting = true
 		q.running++
-		go q.tellRefused()
+		go q.reportRejected()
 	}
 }
 
-func (q *Queue) tellRefused() {
+func (q *Queue) reportRejected() {
 	defer q.end()
 	for {
 		q.mu.Lock()
-		batch := q.refused
-		q.refused = nil
+		batch := q.rejected
+		q.rejected = nil
 		if len(batch) == 0 {
-			q.refusing = false
+			q.rejecting = false
 			q.mu.Unlock()
 			return
 		}
@@ -269,7 +269,7 @@ func (q *Queue) Close() {
 	for name, s := range q.services {
 		for k := range classes {
 			for s.queues[k].len() > 0 {
-				q.refuse(s.queues[k].pop(), "the coordinator is shutting down")
+				q.reject(s.queues[k].pop(), "the coordinator is shutting down")
 			}
 		}
 		delete(q.services, name)
@@ -299,7 +299,7 @@ func (q *Queue) InFlight(service string, shard uint32) int {
 		if s == nil {
 			continue
 		}
-		for j := range s.flying { // order does not matter: they are counted
+		for j := range s.active { // order does not matter: they are counted
 			if j.call.Shard == shard && j.call.Phase != rm.List {
 				n++
 			}

@@ -16,7 +16,7 @@ type job struct {
 	queued  time.Time   // set if the call had to wait
 	why     string      // set if the call was rejected
 	void    bool        // its branch was decided while it was queued
-	try     Attempt     // used while the call is in flight
+	attempt Attempt     // used while the call is in flight
 }
 
 // branch identifies a branch, which has at most one current prepare or execute queued or in flight.
@@ -86,7 +86,7 @@ type service struct {
 	queues      [classes]fifo
 
 	end    rm.Endpoint       // the latest known endpoint
-	flying map[*job]struct{} // calls in flight
+	active map[*job]struct{} // calls in flight
 }
 
 // setLimit withholds a quarter of the slots (at least one, if there are two) from beginning calls. In the
@@ -98,17 +98,17 @@ func (s *service) setLimit(maxInFlight int) {
 }
 
 func (s *service) mayStart(k class) bool {
-	return len(s.flying) < s.maxInFlight && s.inFlight[k] < s.limits[k]
+	return len(s.active) < s.maxInFlight && s.inFlight[k] < s.limits[k]
 }
 
 func (s *service) start(j *job) {
 	j.end = s.end
-	s.flying[j] = struct{}{}
+	s.active[j] = struct{}{}
 	s.inFlight[classOf(j.call)]++
 }
 
 func (s *service) finish(j *job) {
-	delete(s.flying, j)
+	delete(s.active, j)
 	s.inFlight[classOf(j.call)]--
 }
 
@@ -140,7 +140,7 @@ func (s *service) waiting() (n int) {
 	return n
 }
 
-func (s *service) idle() bool { return len(s.flying) == 0 && s.waiting() == 0 }
+func (s *service) idle() bool { return len(s.active) == 0 && s.waiting() == 0 }
 
 // fifo is a slice-backed queue. It releases its memory when it becomes empty.
 type fifo struct {

@@ -16,9 +16,9 @@ type Transport interface {
 	Close()
 }
 
-// try sends the call, followed by a status request if the response is doubtful or decides the
+// send sends the call, followed by a status request if the response is doubtful or decides the
 // transaction. The timeout starts here, so time in the queue is not charged to the participant.
-func (q *Queue) try(j *job) rm.Result {
+func (q *Queue) send(j *job) rm.Result {
 	began := time.Now()
 	c := j.call
 	r := q.ask(j, c)
@@ -47,7 +47,7 @@ func (q *Queue) try(j *job) rm.Result {
 
 // ask sends one request through the first transport that reaches the service.
 func (q *Queue) ask(j *job, c *rm.Call) rm.Result {
-	a := j.try.begin(j.end.Timeout(c))
+	a := j.attempt.begin(j.end.Timeout(c))
 	for _, t := range q.transports {
 		if r, mine := t.Ask(a, c, &j.end); mine {
 			return r

@@ -128,7 +128,7 @@ func TestAttemptEnds(t *testing.T) {
 		if d := wait(time.Minute, func() {}); d != time.Minute || a.Hurried() != "" {
 			t.Errorf("it ended after %v, %q", d, a.Hurried())
 		}
-		if d := wait(time.Minute, func() { a.hurry("first"); a.hurry("second") }); d != time.Minute+overtakenGrace || a.Hurried() != "first" {
+		if d := wait(time.Minute, func() { a.abandon("first"); a.abandon("second") }); d != time.Minute+overtakenGrace || a.Hurried() != "first" {
 			t.Errorf("hurried, it ended after %v, %q", d, a.Hurried())
 		}
 		if d := wait(time.Minute, func() {}); d != time.Minute+overtakenGrace || a.Timeout() != time.Minute {

@@ -124,8 +124,8 @@ func TestActionsStepByStep(t *testing.T) {
 func TestCheckDecides(t *testing.T) {
 	broken := errors.New("the connection broke at the commit")
 	for name, c := range map[string]struct {
-		f    func(end context.CancelFunc) error
-		told func(error) bool
+		f        func(end context.CancelFunc) error
+		reported func(error) bool
 	}{
 		"error": {
 			func(context.CancelFunc) error { return broken },
@@ -149,7 +149,7 @@ func TestCheckDecides(t *testing.T) {
 				}
 				return c.f(end)
 			}, assent.WithCheck("shop", "ordered", "order 1"))
-			if !c.told(err) {
+			if !c.reported(err) {
 				t.Errorf("told %v", err)
 			}
 			r.expect(t, `:begin {"check":{"service":"shop","action":"ordered","payload":"order 1"}}`,

@@ -210,14 +210,14 @@ func TestRun(t *testing.T) {
 		t.Errorf("%+v, %v", state, err)
 	}
 	// What a participant refuses is not tried again.
-	tries := 0
+	attempts := 0
 	err = c.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
-		tries++
+		attempts++
 		return tx.Defer(ctx, "bank-a", posting("t4", 1, -500), assent.Exclusive("accounts/1"))
 	})
 	var a *assent.AbortedError
-	if !errors.As(err, &a) || a.Reason != assent.ReasonVotedNo || a.Service != "bank-a" || a.Retryable() || tries != 1 {
-		t.Errorf("%v after %d tries", err, tries)
+	if !errors.As(err, &a) || a.Reason != assent.ReasonVotedNo || a.Service != "bank-a" || a.Retryable() || attempts != 1 {
+		t.Errorf("%v after %d tries", err, attempts)
 	}
 	// A request that is wrong.
 	err = c.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
@@ -271,13 +271,13 @@ func TestSubmit(t *testing.T) {
 // TestRunVictims: transactions that cross each other all get through, in the end.
 func TestRunVictims(t *testing.T) {
 	c := client(t, coordinator(t), nil)
-	var tries atomic.Int64
+	var attempts atomic.Int64
 	var all sync.WaitGroup
 	for i := range 12 {
 		all.Go(func() {
 			from, to := 1+i%2, 2-i%2
 			err := c.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
-				tries.Add(1)
+				attempts.Add(1)
 				for step, account := range []int{from, to} {
 					if err := tx.Lock(ctx, assent.Exclusive(fmt.Sprintf("accounts/%d", account)).Of("bank-a")); err != nil {
 						return err
@@ -297,7 +297,7 @@ func TestRunVictims(t *testing.T) {
 	if a, b := balance(t, c, "bank-a", 1), balance(t, c, "bank-a", 2); a != 100 || b != 100 {
 		t.Errorf("balances %d and %d", a, b)
 	}
-	t.Logf("12 transactions in %d tries", tries.Load())
+	t.Logf("12 transactions in %d tries", attempts.Load())
 }
 
 // TestRoughNetwork: whatever breaks, each transfer happens once or not at all, and the

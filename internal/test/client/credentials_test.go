@@ -34,14 +34,14 @@ func turnAway(w http.ResponseWriter, status int, reason string) {
 func TestRefusedLoginSaysNothingOfAnEarlierTry(t *testing.T) {
 	for status, reason := range map[int]string{401: assent.ReasonUnauthenticated, 403: assent.ReasonPermissionDenied} {
 		for _, lost := range []bool{false, true} {
-			tries := 0
+			attempts := 0
 			_, err := answeredBy(t, func(w http.ResponseWriter, _ *http.Request) bool {
-				tries++
+				attempts++
 				turnAway(w, status, reason)
-				return !lost || tries > 1
+				return !lost || attempts > 1
 			}).Submit(t.Context(), assent.Submission{})
-			if errors.As(err, new(*assent.UnknownOutcomeError)) != lost || errors.As(err, new(*assent.Error)) == lost || !strings.Contains(err.Error(), "do this") || !lost && tries != 1 {
-				t.Errorf("%s, answer lost %v: %v after %d tries", reason, lost, err, tries)
+			if errors.As(err, new(*assent.UnknownOutcomeError)) != lost || errors.As(err, new(*assent.Error)) == lost || !strings.Contains(err.Error(), "do this") || !lost && attempts != 1 {
+				t.Errorf("%s, answer lost %v: %v after %d tries", reason, lost, err, attempts)
 			}
 		}
 	}
@@ -64,9 +64,9 @@ func TestRefusedCommitWithACheckIsUnknown(t *testing.T) {
 
 func TestRateLimitIsWaitedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		id, free, tries := assent.NewID(), time.Now().Add(time.Minute), 0
+		id, free, attempts := assent.NewID(), time.Now().Add(time.Minute), 0
 		_, err := answeredBy(t, func(w http.ResponseWriter, _ *http.Request) bool {
-			if tries++; time.Now().Before(free) {
+			if attempts++; time.Now().Before(free) {
 				w.Header().Set("Retry-After", "60")
 				turnAway(w, 429, "RATE_LIMITED")
 			} else {
@@ -74,8 +74,8 @@ func TestRateLimitIsWaitedOut(t *testing.T) {
 			}
 			return true
 		}).Submit(t.Context(), assent.Submission{ID: id})
-		if err != nil || tries != 2 {
-			t.Errorf("%v after %d tries", err, tries)
+		if err != nil || attempts != 2 {
+			t.Errorf("%v after %d tries", err, attempts)
 		}
 	})
 }

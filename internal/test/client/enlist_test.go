@@ -111,11 +111,11 @@ func TestEnlist(t *testing.T) {
 func TestRunVictimUnseen(t *testing.T) {
 	c := client(t, coordinator(t), nil)
 	service := crediting(t, c)
-	tries := 0
+	attempts := 0
 	err := c.Run(t.Context(), func(ctx context.Context, elder *assent.Tx) error {
 		time.Sleep(10 * time.Millisecond) // the ages differ
 		return c.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
-			if tries++; tries == 1 {
+			if attempts++; attempts == 1 {
 				if err := tx.Lock(ctx, assent.Exclusive("k").Of("bank-a")); err != nil {
 					return err
 				}
@@ -126,8 +126,8 @@ func TestRunVictimUnseen(t *testing.T) {
 			return call(ctx, t, service.URL, tx.ID())
 		})
 	})
-	if err != nil || tries != 2 {
-		t.Errorf("%v after %d tries", err, tries)
+	if err != nil || attempts != 2 {
+		t.Errorf("%v after %d tries", err, attempts)
 	}
 	if b := balance(t, c, "bank-b", 2); b != 105 {
 		t.Errorf("balance %d", b)
@@ -315,11 +315,11 @@ func TestEnlistAgain(t *testing.T) {
 // transaction, and this one gave way to an elder: it is tried again.
 func TestRunVictimBesideAnothersAbort(t *testing.T) {
 	c := client(t, coordinator(t), nil)
-	tries := 0
+	attempts := 0
 	err := c.Run(t.Context(), func(ctx context.Context, elder *assent.Tx) error {
 		time.Sleep(2 * time.Millisecond) // the ages differ
 		return c.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
-			if tries++; tries > 1 {
+			if attempts++; attempts > 1 {
 				return nil
 			}
 			if err := tx.Lock(ctx, assent.Exclusive("k").Of("bank-a")); err != nil {
@@ -334,7 +334,7 @@ func TestRunVictimBesideAnothersAbort(t *testing.T) {
 			return fmt.Errorf("a transaction besides: %w", err) // VOTED_NO
 		})
 	})
-	if err != nil || tries != 2 {
-		t.Errorf("%v after %d tries", err, tries)
+	if err != nil || attempts != 2 {
+		t.Errorf("%v after %d tries", err, attempts)
 	}
 }

@@ -330,12 +330,12 @@ func TestLaterRefusalByALimit(t *testing.T) {
 	}
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	var tries atomic.Int64
+	var attempts atomic.Int64
 	c := client(t, urls[0], roundTripper(func(req *http.Request) (*http.Response, error) {
 		if !strings.HasSuffix(req.URL.Path, "/transactions") {
 			return transport.RoundTrip(req)
 		}
-		if tries.Add(1) > 1 {
+		if attempts.Add(1) > 1 {
 			req = req.Clone(req.Context())
 			req.URL.Host, req.Host = second.Host, second.Host
 			return transport.RoundTrip(req)
@@ -352,8 +352,8 @@ func TestLaterRefusalByALimit(t *testing.T) {
 		Service: "bank-a", Payload: posting("once", 1, -5), Locks: []assent.Lock{assent.Exclusive("accounts/1")},
 	}}})
 	state, getErr := client(t, urls[0], nil).Get(t.Context(), id)
-	if getErr != nil || tries.Load() < 2 {
-		t.Fatal(tries.Load(), getErr)
+	if getErr != nil || attempts.Load() < 2 {
+		t.Fatal(attempts.Load(), getErr)
 	}
 	var u *assent.UnknownOutcomeError
 	if state.Committed() && !errors.As(err, &u) && (err != nil || !got.Committed()) {

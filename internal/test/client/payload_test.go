@@ -53,8 +53,8 @@ func newReader(t *testing.T, coordinator, name string) *reader {
 	return r
 }
 
-// taken are the payloads since the last question.
-func (r *reader) taken() []string {
+// accepted are the payloads since the last question.
+func (r *reader) accepted() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	seen := r.seen
@@ -91,7 +91,7 @@ func TestPayloadsKeepTheirBytes(t *testing.T) {
 	}
 	for name, do := range send {
 		err := do()
-		if got := service.taken(); err != nil || len(got) != 1 || got[0] != signed {
+		if got := service.accepted(); err != nil || len(got) != 1 || got[0] != signed {
 			t.Errorf("%s: %v; the service got\n%s, was sent\n%s", name, err, got, signed)
 		}
 	}
@@ -145,7 +145,7 @@ func TestRetryByAnotherVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 		again, err := c.second.Submit(t.Context(), s)
-		if n := len(service.taken()); err != nil || !again.Replayed || n != 1 {
+		if n := len(service.accepted()); err != nil || !again.Replayed || n != 1 {
 			t.Errorf("%s: %+v, %v, executed %d times", name, again, err, n)
 		}
 		other := s
@@ -163,7 +163,7 @@ func TestRetryByAnotherVersion(t *testing.T) {
 			}
 			return nil
 		})
-		if n := len(service.taken()); err != nil || n != 1 {
+		if n := len(service.accepted()); err != nil || n != 1 {
 			t.Errorf("%s: a step: %v, executed %d times", name, err, n)
 		}
 	}

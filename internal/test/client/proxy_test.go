@@ -24,7 +24,7 @@ func TestProxyGivesUp(t *testing.T) {
 	paths := []string{"/v1/transactions:begin", "/operations", "/commit", "/v1/transactions"}
 	n := 0
 	for _, status := range []int{408, 425, 429, 502, 503, 504} {
-		for _, taken := range []bool{false, true} {
+		for _, accepted := range []bool{false, true} {
 			transport := &http.Transport{}
 			t.Cleanup(transport.CloseIdleConnections)
 			var refused [4]atomic.Bool
@@ -33,7 +33,7 @@ func TestProxyGivesUp(t *testing.T) {
 					if r.Method != http.MethodPost || !strings.HasSuffix(r.URL.Path, path) || !refused[i].CompareAndSwap(false, true) {
 						continue
 					}
-					if taken {
+					if accepted {
 						resp, err := transport.RoundTrip(r)
 						if err != nil {
 							return nil, err
@@ -49,7 +49,7 @@ func TestProxyGivesUp(t *testing.T) {
 				return transport.RoundTrip(r)
 			}))
 			n++
-			name := strconv.Itoa(status) + "/" + strconv.FormatBool(taken)
+			name := strconv.Itoa(status) + "/" + strconv.FormatBool(accepted)
 			err := c.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
 				return tx.Defer(ctx, "bank-a", posting("run/"+name, 1, 1), assent.Exclusive("accounts/1"))
 			})

@@ -92,11 +92,11 @@ func (s *State) mayCall(id txnid.ID, service string) bool {
 	return i >= 0 && (t.Branches[i].Fate == FateOpen || t.Branches[i].Fate == FateFinishing)
 }
 
-// calls adds branch i of a live transaction to its service's counters and heaps.
-func (s *State) calls(t *Txn, i int) {
+// trackBranch adds branch i of a live transaction to its service's counters and heaps.
+func (s *State) trackBranch(t *Txn, i int) {
 	b := &t.Branches[i]
 	v := s.served[b.Service]
-	if t.firstAt(i) {
+	if t.firstAtService(i) {
 		v.open++
 	}
 	if b.Act == nil {
@@ -110,12 +110,12 @@ func (s *State) calls(t *Txn, i int) {
 	}
 	s.countUndo(b, 1)
 	if b.Fate == FateOpen || b.Fate == FatePosted { // otherwise this is a restore of an action that no longer counts
-		s.mail(t, i, 1)
+		s.countMessage(t, i, 1)
 	}
 }
 
-// grows tracks an interactive transaction as one that may add branches.
-func (s *State) grows(t *Txn) {
+// trackGrowing tracks an interactive transaction as one that may add branches.
+func (s *State) trackGrowing(t *Txn) {
 	ids := &s.growingHeap
 	if t.CheckBranch() >= 0 {
 		ids = &s.checkedHeap

@@ -74,10 +74,10 @@ func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist, keyed bool) *r
 		return nil
 	}
 	var branches []txn.Branch
-	guest := false
+	nonOwner := false
 	if err := n.home(c.ID).run(ctx, func(sh *shard.Shard) {
 		if t := sh.State().Get(c.ID); t != nil {
-			guest = isGuest(ctx, t.Owner)
+			nonOwner = isNonOwner(ctx, t.Owner)
 			for i := range t.Branches {
 				b := &t.Branches[i]
 				branches = append(branches, txn.Branch{Service: b.Service, Act: b.Act, After: slices.Clone(b.After)})
@@ -86,10 +86,10 @@ func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist, keyed bool) *r
 	}); err != nil {
 		return asReason(err)
 	}
-	if guest && !keyed {
+	if nonOwner && !keyed {
 		return nil // the shard rejects the step regardless of its dependencies
 	}
-	places := make([]int, len(c.Ops))
+	branchIndex := make([]int, len(c.Ops))
 	for i, op := range c.Ops {
 		service := c.Branches[op.Branch].Service
 		at := slices.IndexFunc(branches, func(b txn.Branch) bool { return b.Service == service && b.Act == nil })
@@ -97,13 +97,13 @@ func (n *Node) checkStepOrder(ctx context.Context, c *txn.Enlist, keyed bool) *r
 			at = len(branches)
 			branches = append(branches, txn.Branch{Service: service, Act: op.Act})
 		}
-		places[i] = at
+		branchIndex[i] = at
 		for _, j := range op.After {
-			branches[at].After = comesAfter(branches[at].After, at, places[j])
+			branches[at].After = comesAfter(branches[at].After, at, branchIndex[j])
 		}
 	}
 	err := checkOrder(branches)
-	if err != nil && guest { // the message could reveal services and actions of other steps
+	if err != nil && nonOwner { // the message could reveal services and actions of other steps
 		err.Message = "with this step, an operation of the transaction would wait for one that comes after it"
 	}
 	return err
