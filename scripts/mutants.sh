@@ -19,6 +19,7 @@ sessions='internal/test/sim/sessions|^TestSessions$|-seeds=99'
 cluster='internal/test/sim/cluster|^TestSeeds$|-seeds=299'
 # The same for actions, and their exhaustive search.
 actions='internal/test/sim/actions|^TestSeeds$|-seeds=199'
+order='internal/test/sim/order|^TestSeeds$|-seeds=299'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 table="
 abort-told-before-applied    |$sim
@@ -131,6 +132,15 @@ refused-retry-is-final       |$actions
 restored-saga-is-no-hazard   |$actions
 undo-without-answer          |$actions
 undo-without-answer          |$search
+action-before-validation     |$order
+order-announced-once         |$order
+order-commits-before-move    |$order
+order-ignored                |$order
+order-left-at-first-message  |$order
+order-not-rebuilt            |$order
+order-provisional-turn       |$order
+validation-aborts-checked    |$order
+validation-outage-aborts     |$order
 log-ack-after-failure        |internal/replog|^TestWriteErrorsAreFatal$|
 log-no-floor-check           |internal/replog|^TestDamageAfterCleanClose$|
 log-no-promise-check         |internal/replog|^TestEveryFlippedByteOfAKilledLogIsFound$|

@@ -135,6 +135,8 @@ type shardBackup struct {
 	InDoubt  int    `json:"in_doubt"` // open transactions that were preparing or decided
 	Hazards  int    `json:"hazards"`
 	Restored int    `json:"restored"` // open transactions that a restore turns into hazards
+
+	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
 }
 
 // readBackup reads an entire backup and verifies that every shard in it can be restored.
@@ -156,7 +158,7 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 		if err != nil {
 			return r.Header(), nil, fmt.Errorf("shard %d: %w", i, err)
 		}
-		s := shardBackup{Shard: i, Bytes: len(part), Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards()}
+		s := shardBackup{Shard: i, Bytes: len(part), Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations()}
 		for _, id := range st.LiveIDs() {
 			t := st.Get(id)
 			if t.Status != txn.Active {
@@ -266,6 +268,9 @@ func (c *restoreCmd) Run(std *streams) error {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
 	change := txn.Reincarnation{Incarnation: uint32(incarnation), ExpireMs: uint64(time.Now().UnixMilli()), By: localUser(), Reason: string(c.Reason), Hold: c.Hold}
+	for i := range shards {
+		change.Reservations = append(change.Reservations, shards[i].reservations...)
+	}
 	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
 		return err
 	}

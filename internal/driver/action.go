@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
@@ -38,6 +39,8 @@ func actionOf(op *wire.Operation, now bool, v *txn.Service, at operationRef) (*t
 	switch {
 	case undoable && op.Delay != 0:
 		return invalid("delay", `add "when": "after_commit", or omit it`, "runs before the decision, and only after-commit actions can be delayed")
+	case undoable && op.Order != "":
+		return invalid("order", `add "when": "after_commit", or omit it`, "runs before the decision, and only after-commit actions have an order key")
 	case undoable:
 		return &txn.Action{Name: known.Name, Kind: txn.Undoable, InOrder: op.After == nil, Now: now, Tombstone: known.Tombstone, Attempts: op.Attempts}, nil
 	case now:
@@ -46,8 +49,17 @@ func actionOf(op *wire.Operation, now bool, v *txn.Service, at operationRef) (*t
 		return invalid("attempts", "omit it", "runs after the commit, and is retried until it succeeds")
 	case len(op.Locks) > 0:
 		return invalid("locks", "omit them", "runs after the commit, when the transaction no longer holds locks")
+	case op.Order != "" && op.Delay != 0:
+		return invalid("delay", `omit "delay" or "order"`, "has an order key, so a delay would hold back every later action with that key")
 	}
-	return &txn.Action{Name: known.Name, Kind: txn.Retriable, DelayMs: uint64(op.Delay.Milliseconds())}, nil
+	a := &txn.Action{Name: known.Name, Kind: txn.Retriable, DelayMs: uint64(op.Delay.Milliseconds()), Validate: known.ValidateURL != ""}
+	if op.Order != "" {
+		if err := lock.CheckKey(op.Order); err != nil {
+			return nil, reason.New(reason.InvalidKey, keyHint, "order key %.300q: %v", op.Order, err).About(at.String() + ".order")
+		}
+		a.Order = lock.Visible(op.Order) // keys that look identical share a queue
+	}
+	return a, nil
 }
 
 func unknownAction(v *txn.Service, name string) *reason.Error {
@@ -132,7 +144,7 @@ var actionTimes = [...]string{txn.Undoable: "before_commit", txn.Retriable: "aft
 // addAction fills in the action's name, timing and response for a branch that is an action.
 func addAction(out *wire.Branch, b *txn.Branch) {
 	a := b.Act
-	out.Action, out.When = a.Name, actionTimes[a.Kind]
+	out.Action, out.When, out.Order = a.Name, actionTimes[a.Kind], a.Order
 	switch {
 	case (a.Progress == txn.Refused || a.Progress == txn.Doubted) && len(a.Result) > 0: // a reason, not JSON
 		out.LastError = string(a.Result)
@@ -151,7 +163,7 @@ func serviceActions(specs []wire.Action) (list []txn.ServiceAction) {
 	for _, a := range specs {
 		list = append(list, txn.ServiceAction{
 			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, TimeoutMs: uint32(a.Timeout.Milliseconds()),
-			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody,
+			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.ValidateURL,
 		})
 	}
 	return list
@@ -161,7 +173,7 @@ func describeActions(list []txn.ServiceAction) (specs []wire.Action) {
 	for _, a := range list {
 		specs = append(specs, wire.Action{
 			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond,
-			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody,
+			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.ValidateURL,
 		})
 	}
 	return specs

@@ -78,6 +78,6 @@ func (m *checkReminders) due(r *runner, id txnid.ID) (*rm.Call, rm.Endpoint) {
 	return &rm.Call{
 		Phase: rm.Do, Cluster: r.n.cluster, Service: b.Service, Identity: e.service.Identity, Generation: b.Generation,
 		Txn: id, Branch: uint32(i) + 1, Attempt: 1, Term: st.Term(), Shard: r.idx, Shards: r.n.cfg.Shards,
-		Token: st.FencingToken(t, b), Forgotten: forgotten, Operations: b.Ops, Action: b.Act.Name, TraceParent: t.TraceParent,
+		Token: st.FencingToken(t, i), Forgotten: forgotten, Operations: b.Ops, Action: b.Act.Name, TraceParent: t.TraceParent,
 	}, e.endpoint
 }

@@ -83,7 +83,7 @@ type needed struct {
 // missing from this copy of the registry, is assumed to share storage with every other.
 func (r *runner) forgotten(c *shard.Call, identity string) txnid.ID {
 	st := r.sh.State()
-	acts := c.Phase == shard.PhaseDo || c.Phase == shard.PhaseUndo
+	acts := c.Phase == shard.PhaseDo || c.Phase == shard.PhaseUndo || c.Phase == shard.PhaseValidate
 	needed := &r.needed
 	if acts {
 		needed = &r.acts

@@ -35,9 +35,15 @@ func (w digestInput) action(op *wire.Operation) digestInput {
 	if op.After != nil && op.Action != "" {
 		flags |= 2
 	}
+	if op.Order != "" {
+		flags |= 4
+	}
 	w = w.text(op.Action).count(flags).millis(op.Delay).count(uint64(len(op.After)))
 	for _, i := range op.After {
 		w = w.count(uint64(i))
+	}
+	if op.Order != "" {
+		w = w.text(op.Order)
 	}
 	return w
 }

@@ -88,7 +88,7 @@ func actions(v *txn.Service) map[string]rm.Action {
 	byName := make(map[string]rm.Action, len(v.Actions))
 	for i := range v.Actions {
 		a := &v.Actions[i]
-		out := rm.Action{DoURL: a.DoURL, UndoURL: a.UndoURL, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond}
+		out := rm.Action{DoURL: a.DoURL, UndoURL: a.UndoURL, ValidateURL: a.ValidateURL, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond}
 		if a.TimeoutMs == 0 {
 			out.Timeout = time.Duration(v.PrepareTimeoutMs) * time.Millisecond
 		}

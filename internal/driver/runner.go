@@ -321,7 +321,7 @@ func (r *runner) call(c *shard.Call) {
 	})
 }
 
-var phases = [...]rm.Phase{shard.PhasePrepare: rm.Prepare, shard.PhaseCommit: rm.Commit, shard.PhaseRollback: rm.Rollback, shard.PhaseExecute: rm.Execute, shard.PhaseDo: rm.Do, shard.PhaseUndo: rm.Undo}
+var phases = [...]rm.Phase{shard.PhasePrepare: rm.Prepare, shard.PhaseCommit: rm.Commit, shard.PhaseRollback: rm.Rollback, shard.PhaseExecute: rm.Execute, shard.PhaseDo: rm.Do, shard.PhaseUndo: rm.Undo, shard.PhaseValidate: rm.Validate}
 
 func translate(p rm.Phase, res *rm.Result) shard.AnswerKind {
 	switch res.Kind {
@@ -340,7 +340,7 @@ func translate(p rm.Phase, res *rm.Result) shard.AnswerKind {
 		return shard.Executed
 	case rm.Refused:
 		switch {
-		case p == rm.Do: // regardless of the reason given: an action has no open local transaction
+		case p.Acts(): // regardless of the reason given: an action has no open local transaction
 			return shard.Refused
 		case res.Lost():
 			return shard.Lost

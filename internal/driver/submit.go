@@ -282,6 +282,8 @@ func waitMode(w wire.WaitMode, isolated bool) shard.WaitMode {
 	return shard.WaitDecided
 }
 
+const keyHint = "segments separated by '/', UTF-8 in NFC, at most 256 bytes and 16 segments"
+
 // needs appends the locks of an operation. An operation that declares no keys locks its whole service,
 // unless it is an action or the service isolates itself ("No keys, whole service" in docs/internals/protocol.md).
 func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at operationRef) ([]lock.Need, *reason.Error) {
@@ -307,7 +309,7 @@ func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at ope
 			key += "/" + l.Key
 		}
 		if err := lock.CheckKey(l.Key); err != nil && l.Key != wire.WholeService {
-			return dst, reason.New(reason.InvalidKey, "segments separated by '/', UTF-8 in NFC, at most 256 bytes and 16 segments", "lock key %q: %v", l.Key, err)
+			return dst, reason.New(reason.InvalidKey, keyHint, "lock key %q: %v", l.Key, err)
 		}
 		mode := lock.X
 		switch l.Mode {

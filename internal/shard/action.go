@@ -24,7 +24,8 @@ func (s *Shard) proceed(r *run) {
 		return
 	}
 	c := txn.Start{ID: t.ID, Voted: true}
-	complete, order := true, t.Order()
+	validated, order := s.validateAll(r), t.Order()
+	complete := validated
 	for i := range t.Branches {
 		b, rec := &r.branches[i], &t.Branches[i]
 		switch {
@@ -45,13 +46,15 @@ func (s *Shard) proceed(r *run) {
 			}
 		default:
 			complete = false
-			if !b.starting && rec.Act.Progress == txn.Idle && order.HasTurn(i, r.isReady) {
+			if validated && !b.starting && rec.Act.Progress == txn.Idle && order.HasTurn(i, r.isReady) {
 				b.starting = true
 				c.Branches = append(c.Branches, uint32(i))
 			}
 		}
 	}
 	switch {
+	case complete && t.Ordered():
+		s.commitInOrder(r)
 	case complete:
 		s.proposeCommit(r)
 	case len(c.Branches) > 0:

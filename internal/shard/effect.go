@@ -55,6 +55,12 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.responseRecorded(e)
 	case txn.EffectDelivered:
 		s.delivered(e)
+	case txn.EffectTicketed:
+		s.proceed(s.runs[e.ID])
+	case txn.EffectReserved:
+		s.confirmReservation(e.ID)
+	case txn.EffectNewHead:
+		s.newHead(e.Name)
 	case txn.EffectHazard:
 		b := &e.Txn.Branches[e.Branch]
 		s.notice(Notice{Kind: NoticeHazard, ID: e.ID, Service: b.Service, Text: hazardKind(b), Committed: e.Txn.Abort == nil})
@@ -215,6 +221,9 @@ func (s *Shard) decided(t *txn.Txn) {
 	s.respondToWaiters(r)
 	s.dropHeld(r)
 	s.releaseReady(t)
+	if r.acts && t.Abort != nil && t.Ordered() {
+		s.leaveAllQueues(t)
+	}
 	s.finishAll(r)
 }
 
@@ -314,7 +323,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	b.calling, b.notBeforeUs = true, 0
 	c := Call{
 		Phase: phase, Service: rec.Service, Generation: rec.Generation, ID: t.ID, Branch: uint32(i),
-		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, rec), Forgotten: s.st.ForgottenAt(rec.Service),
+		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, i), Forgotten: s.st.ForgottenAt(rec.Service),
 		TraceParent: t.TraceParent, Timeouts: b.timeouts,
 	}
 	switch {
@@ -341,6 +350,10 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 
 // callDone handles the outcome of a call to a participant.
 func (s *Shard) callDone(ev *CallDone) {
+	if ev.Phase == PhaseValidate { // it says nothing about the service's other calls
+		s.validationDone(ev)
+		return
+	}
 	if s.leading && ev.Term == s.term {
 		s.recordResponse(ev)
 	}

@@ -166,11 +166,12 @@ const (
 	PhaseCommit
 	PhaseRollback
 	PhaseExecute
-	PhaseDo   // run an action
-	PhaseUndo // compensate an action
+	PhaseDo       // run an action
+	PhaseUndo     // compensate an action
+	PhaseValidate // check the payload of an after-commit action before the decision
 )
 
-var phaseNames = [...]string{PhasePrepare: "prepare", PhaseCommit: "commit", PhaseRollback: "rollback", PhaseExecute: "execute", PhaseDo: "do", PhaseUndo: "undo"}
+var phaseNames = [...]string{PhasePrepare: "prepare", PhaseCommit: "commit", PhaseRollback: "rollback", PhaseExecute: "execute", PhaseDo: "do", PhaseUndo: "undo", PhaseValidate: "validate"}
 
 func (p Phase) String() string { return phaseNames[p] }
 
@@ -342,7 +343,7 @@ type Call struct {
 	Token       string
 	Forgotten   txnid.ID
 	OnePhase    bool     // prepare: also commit; rollback: the prepare was one-phase, so the response decides
-	Operations  [][]byte // prepare, execute, do and undo only
+	Operations  [][]byte // not for commit and rollback
 	Digest      [32]byte // prepare: of the executed operations and Operations; execute: of all through Operations
 	First       uint32   // execute only: how many operations of the branch ran before these
 	Executed    uint32   // prepare only: how many operations were executed earlier
@@ -350,10 +351,10 @@ type Call struct {
 	Execution   string   // execute and prepare: the name of the open local transaction; empty if unknown
 	TraceParent string
 
-	Action string // do and undo only: the action's name; its payload is the only element of Operations
+	Action string // actions only: the action's name; its payload is the only element of Operations
 	Result []byte // undo only: the result of do; nil if it is empty or unknown
 
-	AfterCommit bool // do only: the call comes from the outbox
+	AfterCommit bool // do and validate only: the action runs after the commit
 
 	Timeouts uint32 // how many earlier attempts of this call timed out; each extends the next timeout
 
@@ -401,6 +402,7 @@ type BranchView struct {
 	Stuck     bool   // its undo has not succeeded within Config.StuckUs
 	Calling   bool   // a call is in flight
 	FailingMs uint64 // when an after-commit action first failed under this leader, in Unix ms, or 0
+	Queued    bool   // a message waits for an earlier one with the same order key
 }
 
 // ServiceView is a service as a client sees it.

@@ -63,6 +63,7 @@ const (
 	resendYieldRequest
 	resendInquiry
 	resendDrain
+	resendReserve
 )
 
 type resend struct {
@@ -130,6 +131,7 @@ func (s *Shard) fireResends() {
 	}
 	s.fireSweeps()
 	s.fireLinks()
+	s.fireAnnouncements()
 }
 
 func (s *Shard) resendNow(r resend) {
@@ -146,6 +148,8 @@ func (s *Shard) resendNow(r resend) {
 		s.inquireAboutBlockers(r.id)
 	case resendDrain:
 		s.drainOthers(r.service)
+	case resendReserve:
+		s.resendReservations(r.id, r.atUs)
 	}
 }
 
@@ -153,6 +157,9 @@ func (s *Shard) nextResendUs() int64 {
 	dueUs := s.foreign.linksDueUs
 	if len(s.foreign.resends) > 0 {
 		dueUs = min(dueUs, s.foreign.resends[0].atUs)
+	}
+	if s.ordering.due.Len() > 0 {
+		dueUs = min(dueUs, s.ordering.due.items[0].atUs)
 	}
 	for _, queue := range s.foreign.sweeps {
 		if len(queue) > 0 {
@@ -237,6 +244,16 @@ func (s *Shard) message(m *Message) {
 		s.handleDrain(m)
 	case MessageDrained:
 		s.drained(m)
+	case MessageReserve:
+		s.handleReserve(m)
+	case MessageReserved:
+		s.handleReserved(m)
+	case MessageTurn:
+		s.handleTurn(m)
+	case MessageDequeue:
+		s.handleDequeue(m)
+	case MessageRepeatTurns:
+		s.announceAll(func(home uint32) bool { return home == m.From })
 	}
 }
 

@@ -35,6 +35,7 @@ type leadership struct {
 	timers       timers
 	levels       levels
 	outbox       outbox
+	ordering     ordering
 	kept         keptResults
 
 	// forgetProposed is true while a FORGET is in flight. There is at most one at a time.
@@ -62,6 +63,7 @@ func newLeadership(shards uint32) leadership {
 		},
 		foreign:        newForeign(shards),
 		outbox:         newOutbox(),
+		ordering:       ordering{turns: map[turn]uint64{}, heads: map[string]*announcement{}},
 		kept:           keptResults{byID: map[txnid.ID]keptResult{}},
 		blockedSinceMs: map[txnid.ID]uint64{},
 	}
@@ -220,6 +222,7 @@ func (s *Shard) resume() {
 		s.queueMessages(s.st.Get(id))
 	}
 	s.resumeForeign(live)
+	s.resumeOrdering()
 	s.resumeReminders("")
 	for _, v := range s.st.Services() {
 		s.removeIfDrained(v.Name)

@@ -8,24 +8,30 @@ import (
 // MessageKind is the type of a Message.
 type MessageKind uint8
 
-// The kinds of messages between a transaction's home and its lock shards, and between the registry's shard and
+// The kinds of messages between a transaction's home and its lock or order shards, and between the registry's shard and
 // the others. Each comment starts with the sender.
 const (
-	MessageAsk      MessageKind = iota + 1 // home: lock Needs for Request; if Whole, release earlier locks first
-	MessageGranted                         // lock shard: Request is granted, with Token
-	MessageBlocked                         // lock shard: Request waits for Key in Mode, blocked by Behind
-	MessageRefused                         // lock shard: Request is rejected, as Text explains
-	MessageRelease                         // home: release Service's keys, or the wait if Waiting, or else all
-	MessageReleased                        // lock shard: the release is done
-	MessageGiveWay                         // lock shard: the older Behind waits in Mode for Request's Key; Text
-	MessageInquire                         // lock shard: has the transaction ended?
-	MessageDrain                           // registry: accept no new work for Service's Generation
-	MessageDrained                         // other shard: the drain is recorded; Open transactions remain
+	MessageAsk         MessageKind = iota + 1 // home: lock Needs for Request; if Whole, release earlier locks first
+	MessageGranted                            // lock shard: Request is granted, with Token
+	MessageBlocked                            // lock shard: Request waits for Key in Mode, blocked by Behind
+	MessageRefused                            // lock shard: Request is rejected, as Text explains
+	MessageRelease                            // home: release Service's keys, or the wait if Waiting, or else all
+	MessageReleased                           // lock shard: the release is done
+	MessageGiveWay                            // lock shard: the older Behind waits in Mode for Request's Key; Text
+	MessageInquire                            // lock shard: has the transaction ended?
+	MessageDrain                              // registry: accept no new work for Service's Generation
+	MessageDrained                            // other shard: the drain is recorded; Open transactions remain
+	MessageReserve                            // home: join the order queues Keys, or move back to the ticket Token
+	MessageReserved                           // order shard: the transaction has the ticket Token here
+	MessageTurn                               // order shard: the transaction is the head of the queue Key, with the ticket Token
+	MessageDequeue                            // home: the transaction leaves the queues Keys
+	MessageRepeatTurns                        // home: it has a new leader, which knows of no turns
 )
 
 var messageNames = [...]string{
 	MessageAsk: "ask", MessageGranted: "granted", MessageBlocked: "blocked", MessageRefused: "refused", MessageRelease: "release",
 	MessageReleased: "released", MessageGiveWay: "give way", MessageInquire: "inquire", MessageDrain: "drain", MessageDrained: "drained",
+	MessageReserve: "reserve", MessageReserved: "reserved", MessageTurn: "turn", MessageDequeue: "dequeue", MessageRepeatTurns: "repeat turns",
 }
 
 // Valid reports whether the kind is one of the above.
@@ -59,6 +65,8 @@ type Message struct {
 	Text       string      `json:"Text"`       // human-readable explanation
 	Generation uint64      `json:"Generation"` // drain, drained: the registration; others are not affected
 	Open       int         `json:"Open"`       // drained: open transactions with a branch at the service
+
+	Keys []string `json:"Keys,omitzero"` // reserve, dequeue: sorted order keys, including their service
 }
 
 func (*Message) event() {}

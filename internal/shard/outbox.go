@@ -42,7 +42,7 @@ func (s *Shard) queueMessages(t *txn.Txn) {
 	}
 	for i := range t.Branches {
 		b, at := &t.Branches[i], ref{t.ID, i}
-		if b.Fate != txn.FatePosted || s.outbox.messages[at] != nil || t.WaitsForPosted(i) {
+		if b.Fate != txn.FatePosted || s.outbox.messages[at] != nil || !s.hasTurn(t, b) || t.WaitsForPosted(i) {
 			continue
 		}
 		m := &pending{ref: at, atUs: s.now.MonoUs + s.delayUs(t, i)}
@@ -78,7 +78,7 @@ func (s *Shard) callMessage(m *pending, overtakes bool) {
 	m.attempts++
 	s.out.Calls = append(s.out.Calls, Call{
 		Phase: PhaseDo, Service: b.Service, Generation: b.Generation, ID: t.ID, Branch: uint32(m.branch), Attempt: m.attempt, Term: s.term,
-		Token: s.st.FencingToken(t, b), Forgotten: s.st.ForgottenActions(b.Service), TraceParent: t.TraceParent, Operations: b.Ops, Action: b.Act.Name,
+		Token: s.st.FencingToken(t, m.branch), Forgotten: s.st.ForgottenActions(b.Service), TraceParent: t.TraceParent, Operations: b.Ops, Action: b.Act.Name,
 		AfterCommit: true, Timeouts: m.timeouts,
 	})
 }
@@ -107,7 +107,8 @@ func (s *Shard) delivery(ev *CallDone) {
 		s.deliver(q)
 		return
 	}
-	s.participant(q.service).respondedUs = s.now.MonoUs
+	p := s.participant(q.service)
+	p.respondedUs, p.nextProbeUs = s.now.MonoUs, 0
 	s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
 	s.deliver(q)
 	if again := s.outbox.queue(queueName{q.service, q.action, retries}); again != nil && again.unreachable > 0 {
@@ -149,6 +150,7 @@ func (s *Shard) delivered(e *txn.Effect) {
 		s.outbox.forget(m, b.Service)
 	}
 	s.notice(n)
+	s.leaveQueue(e.Txn, b)
 	s.queueMessages(e.Txn)
 	s.checkDrains()
 	s.forget(false)
@@ -169,6 +171,8 @@ func (s *Shard) viewMessages(v *View) {
 	for i := range v.Branches {
 		m := s.outbox.messages[ref{v.Txn.ID, i}]
 		if m == nil {
+			rec := &v.Txn.Branches[i]
+			v.Branches[i].Queued = rec.Fate == txn.FatePosted && (!s.hasTurn(&v.Txn, rec) || v.Txn.QueuedBehindOwn(i))
 			continue
 		}
 		b := &v.Branches[i]
@@ -214,7 +218,7 @@ func (s *Shard) cancelMessage(at ref) {
 // force. That is the case if it is held, is delayed or waits for another message, or if it or its action is
 // failing.
 func (s *Shard) stalled(t *txn.Txn, at ref) bool {
-	if s.st.Held() || t.Held() || t.WaitsForPosted(at.branch) || s.delayUs(t, at.branch) > 0 {
+	if s.st.Held() || t.Held() || t.WaitsForPosted(at.branch) || !s.hasTurn(t, &t.Branches[at.branch]) || s.delayUs(t, at.branch) > 0 {
 		return true
 	}
 	b, m := &t.Branches[at.branch], s.outbox.messages[at]

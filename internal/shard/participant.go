@@ -70,6 +70,10 @@ type participant struct {
 	failures            int
 	failingUs, failedUs int64
 	lastError           string
+
+	// nextProbeUs is 0 unless a validation has timed out, and the service has not responded to a validation or
+	// accepted a message since. Meanwhile validations are skipped, except for a probe at that time.
+	nextProbeUs int64
 }
 
 // ref identifies a branch.

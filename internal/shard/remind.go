@@ -84,7 +84,7 @@ func (s *Shard) remind(service string, n int) {
 		s.thisTerm.lastAttempt++
 		s.out.Calls = append(s.out.Calls, Call{
 			Phase: phase, Service: service, Generation: b.Generation, ID: t.ID, Branch: uint32(next.branch), Attempt: s.thisTerm.lastAttempt, Term: s.term,
-			Token: s.st.FencingToken(t, b), Forgotten: s.st.ForgottenAt(service), OnePhase: t.OnePhase, TraceParent: t.TraceParent,
+			Token: s.st.FencingToken(t, next.branch), Forgotten: s.st.ForgottenAt(service), OnePhase: t.OnePhase, TraceParent: t.TraceParent,
 		})
 	}
 	if len(r.branches) == 0 {

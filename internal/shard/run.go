@@ -51,6 +51,9 @@ type run struct {
 	acts               bool
 	preparedDeadlineUs int64
 
+	// ticketing is nil until all votes are in, and for a transaction without order keys.
+	ticketing *ticketing
+
 	// The fields below are used only by interactive transactions.
 
 	// clientActiveUs is when the client last sent a request or was waiting for a response. The transaction
@@ -137,6 +140,10 @@ type branchRun struct {
 	// doubtUntilUs is when a doubted action becomes a hazard, or 0 if the action is not doubted. While it is
 	// set, stuckAtUs is 0.
 	doubtUntilUs int64
+	// validationStarted is set when this leader calls or skips the action's validation. validateUntilUs is when
+	// the validation passes without a response, or 0 if the transaction does not wait for it.
+	validationStarted bool
+	validateUntilUs   int64
 }
 
 func (b *branchRun) votedYes() bool { return b.vote == VoteYes || b.vote == VoteReadOnly }

@@ -134,6 +134,7 @@ func (s *Shard) stepTaken(e *txn.Effect) {
 	if e.Kind == txn.EffectStepTaken {
 		s.requestAllLocks(r.t)
 		s.startLockWait(r)
+		s.validateStep(r, e.Step)
 	}
 	if ok && w.token != 0 {
 		w.repeated, w.recorded = e.Kind == txn.EffectStepRepeated, true
@@ -395,7 +396,7 @@ func (s *Shard) stepDone(t *txn.Txn, r *run, number uint32) bool {
 	}
 	for _, op := range step.Ops {
 		if a := t.Branches[op.Branch].Act; a != nil {
-			if a.Now && a.Progress != txn.Done {
+			if a.Now && a.Progress != txn.Done || r.branches[op.Branch].validateUntilUs != 0 {
 				return false
 			}
 			continue

@@ -18,6 +18,7 @@ const (
 	// preparedBranch is the limit on how long databases stay prepared while actions run.
 	preparedBranch = -4
 	stuckBranch    = -5 // the time after which an action is stuck
+	validateBranch = -6 // the time after which a validation passes
 )
 
 // timer is the retry of a branch or, if branch is one of the constants above, a deadline of a transaction.
@@ -114,6 +115,8 @@ func (r *run) awaits(t timer) bool {
 		return r.idleCheckUs == t.atUs && r.t.Status == txn.Active
 	case preparedBranch:
 		return r.preparedDeadlineUs == t.atUs && !r.t.Status.Decided()
+	case validateBranch:
+		return r.awaitsValidation(t.atUs)
 	case stuckBranch:
 		return slices.ContainsFunc(r.branches, func(b branchRun) bool { return b.stuckAtUs == t.atUs })
 	}
@@ -140,6 +143,10 @@ func (s *Shard) fireTimers() {
 		case t.branch == preparedBranch:
 			if r.awaits(t) && !r.deciding {
 				s.preparedTooLong(r)
+			}
+		case t.branch == validateBranch:
+			if r.awaits(t) {
+				s.validationsTimedOut(r)
 			}
 		case t.branch == stuckBranch:
 			s.noteStuck(r)
@@ -185,6 +192,9 @@ func (s *Shard) timedOut(r *run) {
 		return
 	}
 	c := txn.AbortCmd{Reason: reason.Timeout, Message: "not every participant voted within the transaction's timeout"}
+	if r.ticketing != nil {
+		c.Message = "the shard that keeps one of its order keys did not respond within the transaction's timeout"
+	}
 	r.blameUnresponsive(&c, "")
 	s.endEarly(r, c)
 }

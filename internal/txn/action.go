@@ -64,6 +64,8 @@ type Action struct {
 	Tombstone bool   // it can be undone before it has responded, since it refuses to run after its undo
 	Attempts  uint32 // abort after this many attempts without a response; 0 means retry until the timeout
 	DelayMs   uint64 // how long to wait after the commit
+	Validate  bool   // a Retriable action is validated before the decision
+	Order     string // the order key of a Retriable action, without its service; may be empty
 
 	Progress Progress
 	// Result is the JSON that the undo receives, or nil. For a refused or doubted action it is the
@@ -93,7 +95,7 @@ const maxCachedActions = 1024
 // withoutResult returns an action equal to a, but without its result.
 func (m actionCache) withoutResult(a *Action) *Action {
 	if b := m[a.Name]; b != nil && a.Kind == b.Kind && a.InOrder == b.InOrder && a.Now == b.Now && a.Tombstone == b.Tombstone &&
-		a.Attempts == b.Attempts && a.DelayMs == b.DelayMs && a.Progress == b.Progress {
+		a.Attempts == b.Attempts && a.DelayMs == b.DelayMs && a.Validate == b.Validate && a.Order == b.Order && a.Progress == b.Progress {
 		return b
 	}
 	if len(m) >= maxCachedActions {
@@ -173,7 +175,21 @@ func (t *Txn) anyBranch(f func(*Branch) bool) bool {
 
 // WaitsForPosted reports whether the after-commit action i must wait for another that is still to be delivered.
 func (t *Txn) WaitsForPosted(i int) bool {
-	return slices.ContainsFunc(t.Branches[i].After, func(j uint32) bool { return t.Branches[j].Fate == FatePosted })
+	return t.QueuedBehindOwn(i) || slices.ContainsFunc(t.Branches[i].After, func(j uint32) bool { return t.Branches[j].Fate == FatePosted })
+}
+
+// QueuedBehindOwn reports whether an earlier message of the transaction with the same order key as branch i is
+// still to be delivered.
+func (t *Txn) QueuedBehindOwn(i int) bool {
+	if !t.Branches[i].ordered() {
+		return false
+	}
+	for j := i - 1; j >= 0; j-- {
+		if b := &t.Branches[j]; b.Fate == FatePosted && b.sameOrder(&t.Branches[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 // Saga reports whether the transaction consists only of actions, so that no participant prepares anything for
@@ -207,12 +223,19 @@ func (s *State) startReady(t *Txn) {
 	if t.Status != Preparing || !t.Undoable() {
 		return
 	}
+	if !t.Validated && t.validates() && !mutant.On("action-before-validation") {
+		return // only the leader knows when the validations have passed
+	}
 	order := t.Order()
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.undoable() && b.Act.Progress == Idle && order.HasTurn(i, t.isReady) {
 			s.start(t, i)
 		}
 	}
+}
+
+func (t *Txn) validates() bool {
+	return t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Validate })
 }
 
 // isReady reports whether the log shows that a branch is prepared or done.
@@ -238,6 +261,7 @@ func (s *State) applyStart(c *Start) {
 		return
 	}
 	t.Voted = t.Voted || c.Voted
+	t.Validated = t.Status == Preparing && t.Undoable() && t.validates() // the leader starts no action before that
 	for _, i := range c.Branches {
 		if int(i) >= len(t.Branches) {
 			continue
@@ -355,6 +379,7 @@ func (s *State) delivered(t *Txn, i int, fate Fate, by *Settlement) {
 		s.retire(b.Service)
 	}
 	s.emit(Effect{Kind: EffectDelivered, ID: t.ID, Txn: t, Branch: uint32(i)})
+	s.leaveOwnQueue(t, b)
 	if !ended || t.Posted() {
 		return
 	}

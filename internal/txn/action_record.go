@@ -8,7 +8,12 @@ const (
 	inOrderBit = 1 << iota
 	nowBit
 	tombstoneBit
+	validateBit // this bit and the next require LevelOrder
+	orderBit    // the order key follows the delay
 )
+
+// needsLevelOrder reports whether an action, which may be nil, has a field that earlier levels cannot store.
+func (a *Action) needsLevelOrder() bool { return a != nil && (a.Validate || a.Order != "") }
 
 // appendAction appends the part of an operation that the request defines: its action, if any, and its
 // dependencies.
@@ -20,13 +25,15 @@ func appendAction(dst []byte, a *Action, after []uint32) []byte {
 		for _, f := range [...]struct {
 			on  bool
 			bit byte
-		}{{a.InOrder, inOrderBit}, {a.Now, nowBit}, {a.Tombstone, tombstoneBit}} {
+		}{{a.InOrder, inOrderBit}, {a.Now, nowBit}, {a.Tombstone, tombstoneBit}, {a.Validate, validateBit}, {a.Order != "", orderBit}} {
 			if f.on {
 				bits |= f.bit
 			}
 		}
 		dst = str(append(dst, byte(a.Kind), bits), a.Name)
-		dst = uv(uv(dst, uint64(a.Attempts)), a.DelayMs)
+		if dst = uv(uv(dst, uint64(a.Attempts)), a.DelayMs); a.Order != "" {
+			dst = str(dst, a.Order)
+		}
 	}
 	return appendIndices(dst, after)
 }
@@ -40,19 +47,25 @@ func appendIndices(dst []byte, list []uint32) []byte {
 }
 
 // action reads what appendAction wrote. at is the operation's own index, on which it must not depend.
-func (r *reader) action(at int) (a *Action, after []uint32) {
+// ordered is true if the format has the fields of LevelOrder.
+func (r *reader) action(at int, ordered bool) (a *Action, after []uint32) {
 	if k := ActionKind(r.byte()); k > Check {
 		r.fail("unknown kind of action")
 		return nil, nil
 	} else if k > 0 {
 		bits := r.byte()
-		if bits > inOrderBit|nowBit|tombstoneBit {
+		if bits >= orderBit<<1 || bits >= validateBit && (!ordered || k != Retriable) {
 			r.fail("unknown property of an action")
 			return nil, nil
 		}
 		a = &Action{
 			Kind: k, InOrder: bits&inOrderBit != 0, Now: bits&nowBit != 0, Tombstone: bits&tombstoneBit != 0,
-			Name: r.string(), Attempts: r.uint32("attempts"), DelayMs: r.uint(),
+			Name: r.string(), Attempts: r.uint32("attempts"), DelayMs: r.uint(), Validate: bits&validateBit != 0,
+		}
+		if bits&orderBit != 0 {
+			if a.Order = r.string(); a.Order == "" {
+				r.fail("an empty order key")
+			}
 		}
 	}
 	for _, i := range r.indices(nil) {
@@ -118,11 +131,11 @@ func (c *Enlist) actions() (n int) {
 	return n
 }
 
-func (r *reader) beginActions(intern func(string) string) *Begin {
+func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 	c := r.begin(true, intern)
 	for i := range c.Branches {
 		b := &c.Branches[i]
-		b.Act, b.After = r.action(i)
+		b.Act, b.After = r.action(i, k == kindBeginOrdered)
 		if b.Act != nil && len(b.Ops) != 1 {
 			r.fail("an action without its payload")
 		}
@@ -138,10 +151,10 @@ func (r *reader) beginActions(intern func(string) string) *Begin {
 	return c
 }
 
-func (r *reader) enlistActions(intern func(string) string) *Enlist {
+func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	c := r.enlist(true, intern)
 	for i := range c.Ops {
-		if c.Ops[i].Act, c.Ops[i].After = r.action(i); r.err != nil {
+		if c.Ops[i].Act, c.Ops[i].After = r.action(i, k == kindEnlistOrdered); r.err != nil {
 			return c
 		}
 		for _, j := range c.Ops[i].After {
@@ -228,7 +241,7 @@ func appendActed(dst []byte, b *Branch, level uint32) []byte {
 }
 
 func (r *reader) actedBranch(version byte, i int, b *Branch) {
-	if b.Act, b.After = r.action(i); b.Act == nil {
+	if b.Act, b.After = r.action(i, version >= snapshotVersion11); b.Act == nil {
 		return
 	}
 	if b.Act.Progress = Progress(r.byte()); b.Act.Progress > Doubted || b.Act.Progress == Doubted && version < snapshotVersion10 {

@@ -84,8 +84,8 @@ func TestActionsRoundTrip(t *testing.T) {
 	same := func(s string) string { return s }
 	start, acted := &Start{ID: testID(1), Voted: true, Branches: []uint32{1, 2}}, &Acted{ID: testID(1), Branch: 2, Refused: true, Result: []byte("no")}
 	for _, pair := range [][2]any{
-		{trip(1).Branches, read(AppendBegin(nil, trip(1))).beginActions(same).Branches},
-		{actingStep.Ops, read(AppendEnlist(nil, actingStep)).enlistActions(same).Ops},
+		{trip(1).Branches, read(AppendBegin(nil, trip(1))).beginActions(kindBeginActions, same).Branches},
+		{actingStep.Ops, read(AppendEnlist(nil, actingStep)).enlistActions(kindEnlistActions, same).Ops},
 		{checkedOpen, read(AppendOpen(nil, checkedOpen)).openChecked()},
 		{actingService.Actions, read(AppendPutService(nil, actingService)).acting().Actions},
 		{start, read(AppendStart(nil, start)).start()},

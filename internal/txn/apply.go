@@ -67,6 +67,9 @@ const (
 	EffectSettled                    // Txn, Branch: a SETTLE was applied; if Reason is set it was rejected, and Txn may be nil
 	EffectAudited                    // an AUDIT was applied
 	EffectHoldReleased               // a RELEASE_HOLD was applied
+	EffectTicketed                   // Txn has its ticket
+	EffectReserved                   // ID of another home has a place in this shard's order queues
+	EffectNewHead                    // Name is an order key whose queue has another head, or none
 )
 
 // Effect describes one change made by an applied command.
@@ -144,8 +147,8 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.begin(k == kindBeginSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
-	case kindBeginActions:
-		if c := r.beginActions(s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
+	case kindBeginActions, kindBeginOrdered:
+		if c := r.beginActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
 	case kindCommit:
@@ -195,8 +198,8 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
-	case kindEnlistActions:
-		if c := r.enlistActions(s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
+	case kindEnlistActions, kindEnlistOrdered:
+		if c := r.enlistActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
 	case kindOpenChecked:
@@ -221,6 +224,12 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if v := r.extended(); r.err == nil {
 			s.applyPutService(v)
 		}
+	case kindPutValidating:
+		if v := r.validating(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindTicket, kindReserve, kindDequeue:
+		s.applyOrder(k, r)
 	case kindSeal:
 		if id := r.id(); r.err == nil {
 			s.applySeal(id)
@@ -433,7 +442,7 @@ func (s *State) applyCommit(r *reader) {
 		return
 	}
 	t := s.txns[c.ID]
-	if t == nil || t.Status != Preparing || t.hasClaim && !s.locks.Granted(c.ID) || !covers(t, &c) || !t.actsDone() {
+	if t == nil || t.Status != Preparing || t.hasClaim && !s.locks.Granted(c.ID) || !covers(t, &c) || !t.actsDone() || t.Ticket == 0 && t.Ordered() {
 		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Txn: t})
 		return
 	}
@@ -541,6 +550,11 @@ func (s *State) decided(t *Txn) {
 			s.countMessage(t, i, -1)
 		}
 		s.keepOps(t, &t.Branches[i])
+	}
+	if t.Abort != nil && t.Ticket != 0 {
+		if v := s.order.reservations[t.ID]; v != nil {
+			s.leaveQueues(t.ID, slices.Clone(v.Keys))
+		}
 	}
 	t.Steps, t.Revoked = nil, nil
 	t.dropNeeds()

@@ -75,8 +75,14 @@ const (
 	kindActedMasked
 	kindDoubt
 	kindReleaseHold
+	kindBeginOrdered // level 9; like kindBeginActions, but an action may have an order key or a validation
+	kindEnlistOrdered
+	kindPutValidating
+	kindTicket
+	kindReserve
+	kindDequeue
 
-	lastKind = kindReleaseHold
+	lastKind = kindDequeue
 )
 
 // ErrFormat is wrapped by every decoding error. A replica that gets one must halt.
@@ -243,6 +249,8 @@ func AppendLead(dst []byte, c Lead) []byte { return str(append(dst, byte(kindLea
 func AppendBegin(dst []byte, c *Begin) []byte {
 	k := kindBegin
 	switch {
+	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return b.Act.needsLevelOrder() }):
+		k = kindBeginOrdered
 	case c.hasActions():
 		k = kindBeginActions
 	case len(c.Foreign) > 0:
@@ -270,7 +278,7 @@ func AppendBegin(dst []byte, c *Begin) []byte {
 	if k != kindBegin {
 		dst = appendParts(dst, c.Foreign)
 	}
-	if k == kindBeginActions {
+	if k == kindBeginActions || k == kindBeginOrdered {
 		for i := range c.Branches {
 			dst = appendAction(dst, c.Branches[i].Act, c.Branches[i].After)
 		}
@@ -299,6 +307,8 @@ func appendOpen(dst []byte, c *Open) []byte {
 func AppendEnlist(dst []byte, c *Enlist) []byte {
 	k := kindEnlist
 	switch {
+	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Act.needsLevelOrder() }):
+		k = kindEnlistOrdered
 	case c.hasActions():
 		k = kindEnlistActions
 	case len(c.Foreign) > 0:
@@ -326,7 +336,7 @@ func AppendEnlist(dst []byte, c *Enlist) []byte {
 	if k != kindEnlist {
 		dst = appendParts(dst, c.Foreign)
 	}
-	if k == kindEnlistActions {
+	if k == kindEnlistActions || k == kindEnlistOrdered {
 		for i := range c.Ops {
 			dst = appendAction(dst, c.Ops[i].Act, c.Ops[i].After)
 		}
@@ -395,6 +405,8 @@ func AppendForget(dst []byte, c Forget) []byte {
 // AppendPutService appends a PUT_SERVICE command. Apply sets Generation, the times and Draining.
 func AppendPutService(dst []byte, v *Service) []byte {
 	switch { // use the oldest kind that can hold v, so that older versions can read it
+	case v.validates():
+		return appendValidating(append(dst, byte(kindPutValidating)), v)
 	case v.extended():
 		return appendExtended(append(dst, byte(kindPutExtended)), v)
 	case len(v.Actions) > 0:

@@ -15,6 +15,7 @@ var kindNames = [...]string{
 	kindPutIdentified: "PUT_SERVICE", kindSettle: "SETTLE", kindBeginActions: "BEGIN", kindEnlistActions: "ENLIST", kindOpenChecked: "OPEN", kindStart: "START", kindActed: "ACTED",
 	kindResolvePosted: "RESOLVE", kindPutActing: "PUT_SERVICE", kindOwned: "OWNED", kindAudited: "AUDITED", kindAudit: "AUDIT",
 	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED", kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
+	kindBeginOrdered: "BEGIN", kindEnlistOrdered: "ENLIST", kindPutValidating: "PUT_SERVICE", kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
 }
 
 // Describe returns one line for each command of an entry, such as "COMMIT 0199…".
@@ -126,10 +127,10 @@ func (r *reader) describe(k kind) string {
 	case kindSettle:
 		c := r.settle()
 		return fmt.Sprintf("%s branch %d %s", c.ID, c.Branch+1, map[bool]string{true: "committed", false: "rolled back"}[c.Committed])
-	case kindBeginActions:
-		return r.beginActions(func(s string) string { return s }).ID.String()
-	case kindEnlistActions:
-		c := r.enlistActions(func(s string) string { return s })
+	case kindBeginActions, kindBeginOrdered:
+		return r.beginActions(k, func(s string) string { return s }).ID.String()
+	case kindEnlistActions, kindEnlistOrdered:
+		c := r.enlistActions(k, func(s string) string { return s })
 		return fmt.Sprintf("%s step %d", c.ID, c.Step)
 	case kindOpenChecked:
 		return r.openChecked().ID.String()
@@ -141,6 +142,13 @@ func (r *reader) describe(k kind) string {
 		return fmt.Sprintf("%s branch %d", c.ID, c.Branch+1)
 	case kindPutExtended:
 		return r.extended().Name
+	case kindPutValidating:
+		return r.validating().Name
+	case kindTicket:
+		return fmt.Sprintf("%s from %d", r.id(), r.uint())
+	case kindReserve, kindDequeue:
+		c := r.reservation()
+		return fmt.Sprintf("%s %q", c.ID, c.Keys)
 	case kindActed, kindActedMasked:
 		c := r.acted(k)
 		return fmt.Sprintf("%s branch %d %s", c.ID, c.Branch+1, map[bool]string{true: "refused", false: "done"}[c.Refused])

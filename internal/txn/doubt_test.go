@@ -35,7 +35,7 @@ func TestLevel8InSnapshots(t *testing.T) {
 		}
 		withEntry(t, s, c)
 	}
-	for k := kindPutExtended; k <= lastKind; k++ {
+	for k := kindPutExtended; k.needs() == LevelDoubt; k++ {
 		if !seen[k] {
 			t.Errorf("no record of kind %d", k)
 		}

@@ -46,12 +46,17 @@ const (
 	// registration fields of service_record.go.
 	LevelDoubt = 8
 
-	levelTop = LevelDoubt // the highest in this source; a binary may support less, see Level
+	// LevelOrder adds order keys (order_queue.go) and the validation of after-commit actions.
+	LevelOrder = 9
+
+	levelTop = LevelOrder // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.
 func (k kind) needs() uint32 {
 	switch {
+	case k >= kindBeginOrdered:
+		return LevelOrder
 	case k >= kindPutExtended:
 		return LevelDoubt
 	case k >= kindOwned:

@@ -50,6 +50,9 @@ func (s *State) String() string {
 		}
 		b.WriteByte('\n')
 	}
+	for _, v := range s.sortedReservations() {
+		fmt.Fprintf(&b, "reservation %s ticket %d %q\n", v.ID, v.Ticket, v.Keys)
+	}
 	b.WriteString(s.locks.String())
 	return b.String()
 }
@@ -73,6 +76,9 @@ func printTxn(b *strings.Builder, t *Txn) {
 	}
 	if t.Token > 0 {
 		fmt.Fprintf(b, " token=%d", t.Token)
+	}
+	if t.Ticket > 0 {
+		fmt.Fprintf(b, " ticket=%d", t.Ticket)
 	}
 	if t.Abort != nil {
 		fmt.Fprintf(b, " %s", t.Abort.Reason)
@@ -127,7 +133,7 @@ func (s *State) Check() error {
 			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.outboxOnly()), s.Aside())
 	}
 	live, claims, owed, settled, posted, open, messages := 0, 0, 0, 0, 0, map[string]int{}, map[string]int{}
-	errs := []error{s.checkMembers(), s.checkUndoBytes()}
+	errs := []error{s.checkMembers(), s.checkUndoBytes(), s.checkQueues()}
 	for id, t := range s.txns { // order does not matter: every record is checked
 		if err := s.checkTxn(t); err != nil {
 			errs = append(errs, fmt.Errorf("transaction %s: %w", id, err))

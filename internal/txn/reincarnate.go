@@ -21,6 +21,8 @@ type Reincarnation struct {
 	By, Reason string
 	// Hold keeps the restored shard from doing anything until an operator releases it.
 	Hold bool
+	// Reservations are the results of State.ForeignReservations for all shards of the backup.
+	Reservations []Reservation
 }
 
 // lostGenerations exceeds the number of services that can be registered while a backup is taken. The shards
@@ -49,9 +51,11 @@ func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewrit
 		return nil, 0, fmt.Errorf("%w: no id has the time %d", ErrFormat, c.ExpireMs)
 	}
 	s.incarnation = c.Incarnation
+	s.effects = new([]Effect) // they are discarded: the first leader derives everything from the state
 	if err := s.markRestored(c.Hold); err != nil {
 		return nil, 0, err
 	}
+	s.rebuildQueues(c.Reservations)
 	if shard == 0 {
 		s.lastGeneration += lostGenerations
 	}
@@ -90,9 +94,7 @@ func (s *State) markRestored(hold bool) error {
 		return nil
 	}
 	s.held, s.restarting = hold, true
-	s.effects = new([]Effect) // the first leader derives everything from the state
 	s.applyLevel(LevelDoubt, &reader{})
-	s.effects = nil
 	for _, t := range s.txns { // order does not matter: transactions are independent
 		if !t.Status.Decided() && t.Undoable() && !mutant.On("restored-saga-is-no-hazard") {
 			t.Restored = true

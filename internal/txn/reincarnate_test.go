@@ -61,7 +61,7 @@ func TestReincarnate(t *testing.T) {
 		}
 	}
 	live := r.Get(r.LiveIDs()[0])
-	if len(live.Branches) > 0 && r.FencingToken(live, &live.Branches[0]) <= s.FencingToken(live, &live.Branches[0]) {
+	if len(live.Branches) > 0 && r.FencingToken(live, 0) <= s.FencingToken(live, 0) {
 		t.Error("a fencing token of before is not older")
 	}
 	// All else is as it was.

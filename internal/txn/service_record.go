@@ -52,3 +52,24 @@ func (r *reader) extended() *Service {
 	}
 	return v
 }
+
+// validates reports whether a registration has a field that needs LevelOrder.
+func (v *Service) validates() bool {
+	return slices.ContainsFunc(v.Actions, func(a ServiceAction) bool { return a.ValidateURL != "" })
+}
+
+func appendValidating(dst []byte, v *Service) []byte {
+	dst = appendExtended(dst, v)
+	for i := range v.Actions {
+		dst = str(dst, v.Actions[i].ValidateURL)
+	}
+	return dst
+}
+
+func (r *reader) validating() *Service {
+	v := r.extended()
+	for i := range v.Actions {
+		v.Actions[i].ValidateURL = r.string()
+	}
+	return v
+}

@@ -17,15 +17,15 @@ func CommandServices(command []byte) []string {
 		for i := range c.Branches {
 			names = append(names, c.Branches[i].Service)
 		}
-	case kindBeginActions:
-		c := r.beginActions(same)
+	case kindBeginActions, kindBeginOrdered:
+		c := r.beginActions(k, same)
 		for i := range c.Branches {
 			if a := c.Branches[i].Act; a == nil || a.Kind == Undoable {
 				names = append(names, c.Branches[i].Service)
 			}
 		}
-	case kindEnlistActions:
-		c := r.enlistActions(same)
+	case kindEnlistActions, kindEnlistOrdered:
+		c := r.enlistActions(k, same)
 		for i := range c.Ops {
 			if a := c.Ops[i].Act; a == nil || a.Kind == Undoable {
 				names = append(names, c.Branches[c.Ops[i].Branch].Service)
@@ -70,16 +70,16 @@ func eachAction(command []byte, f func(service string, a *Action, payload []byte
 	}
 	same := func(name string) string { return name }
 	r := &reader{b: command[1:]}
-	switch kind(command[0]) { //nolint:exhaustive // the others have no actions
-	case kindBeginActions:
-		c := r.beginActions(same)
+	switch k := kind(command[0]); k { //nolint:exhaustive // the others have no actions
+	case kindBeginActions, kindBeginOrdered:
+		c := r.beginActions(k, same)
 		for i := range c.Branches {
 			if b := &c.Branches[i]; b.Act != nil {
 				f(b.Service, b.Act, b.Ops[0])
 			}
 		}
-	case kindEnlistActions:
-		c := r.enlistActions(same)
+	case kindEnlistActions, kindEnlistOrdered:
+		c := r.enlistActions(k, same)
 		for i := range c.Ops {
 			if op := &c.Ops[i]; op.Act != nil {
 				f(c.Branches[op.Branch].Service, op.Act, op.Payload)

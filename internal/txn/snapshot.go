@@ -21,6 +21,7 @@ import (
 //	 8  actions
 //	 9  owners and the audit trail
 //	10  everything in LevelDoubt
+//	11  order queues and validation
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -35,11 +36,14 @@ const (
 	snapshotVersion8  = 8
 	snapshotVersion9  = 9
 	snapshotVersion10 = 10
+	snapshotVersion11 = 11
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelOrder:
+		return snapshotVersion11
 	case level >= LevelDoubt:
 		return snapshotVersion10
 	case level >= LevelOwners:
@@ -145,6 +149,8 @@ func (s *State) appendHead(dst []byte) []byte {
 	dst = uv(dst, uint64(len(services)))
 	for _, v := range services {
 		switch {
+		case s.level >= LevelOrder:
+			dst = appendValidating(dst, v)
 		case s.level >= LevelDoubt:
 			dst = appendExtended(dst, v)
 		case s.level >= LevelActions:
@@ -182,6 +188,9 @@ func (s *State) appendHead(dst []byte) []byte {
 	}
 	if s.level >= LevelDoubt {
 		dst = uv(flag(flag(dst, s.held), s.restarting), s.restartedMs)
+	}
+	if s.level >= LevelOrder {
+		dst = s.appendQueues(dst)
 	}
 	return s.locks.AppendSnapshot(s.appendClaims(dst))
 }
@@ -248,6 +257,9 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 	}
 	if level >= LevelDoubt {
 		dst = append(dst, t.flags())
+	}
+	if level >= LevelOrder {
+		dst = uv(flag(dst, t.Validated), t.Ticket)
 	}
 	dst = flag(dst, t.Interactive)
 	if t.Interactive {
@@ -369,6 +381,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 	if version >= snapshotVersion10 {
 		r.flags(t)
 	}
+	if version >= snapshotVersion11 {
+		t.Validated, t.Ticket = r.bool(), r.uint()
+	}
 	t.AgeMs = t.BeganMs
 	if version > snapshotVersion1 {
 		if t.Interactive = r.bool(); t.Interactive {
@@ -482,6 +497,9 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 	if version >= snapshotVersion10 {
 		s.held, s.restarting, s.restartedMs = r.bool(), r.bool(), r.uint()
 	}
+	if version >= snapshotVersion11 {
+		s.restoreQueues(r)
+	}
 	if version > snapshotVersion2 {
 		s.restoreClaims(r)
 	}
@@ -542,8 +560,10 @@ func (r *reader) registration(version byte) func() *Service {
 		return r.registered
 	case snapshotVersion8, snapshotVersion9:
 		return r.acting
+	case snapshotVersion10:
+		return r.extended
 	}
-	return r.extended
+	return r.validating
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

@@ -190,6 +190,12 @@ type Txn struct {
 	// Voted is true once the log records that all prepared branches that wait for no action have prepared. This
 	// is recorded only if an action depends on it.
 	Voted bool
+	// Validated is true once the log records that the validations of the transaction's messages have passed.
+	// This is recorded only if an undoable action waits for them.
+	Validated bool
+	// Ticket is the transaction's position in its order queues, or 0 if it has not taken one. It never changes,
+	// and a transaction with an order key cannot commit without it.
+	Ticket uint64
 	// StrictOrder is true if the transaction began at LevelDoubt or later. See Order.
 	StrictOrder bool
 	// Restored is true if the transaction was undecided and had an undoable action in the backup that
@@ -274,6 +280,8 @@ type ServiceAction struct {
 	Undone     []uint32 // statuses that end an undo, besides 2xx
 	Retry      []uint32 // statuses that are never a refusal
 	AnyBody    bool     // a successful status counts even if the body looks like an error
+
+	ValidateURL string // checks the payload of an after-commit action before the decision; may be empty
 }
 
 // Action returns the service's action with the given name, or nil.
@@ -376,6 +384,9 @@ type State struct {
 	locks  *lock.Table
 	claims map[txnid.ID]*Claim
 
+	// order has the queues of the order keys that this shard keeps; see order_queue.go.
+	order orderQueues
+
 	// Only shard 0 has members and placement; see member.go. Each list in placement is sorted and names 1 to
 	// MaxVoters distinct members. replicas is the desired number of voters per shard: odd, or 0 if it was never
 	// set. membersChangedAt is the index of the entry that last changed any of these.
@@ -451,6 +462,7 @@ func New(shard, shards uint32) *State {
 		txns:              map[txnid.ID]*Txn{},
 		locks:             lock.NewTable(),
 		claims:            map[txnid.ID]*Claim{},
+		order:             newOrderQueues(),
 		withSettledBranch: map[txnid.ID]struct{}{},
 		outbox:            map[txnid.ID]struct{}{},
 		actionCache:       actionCache{},
@@ -573,8 +585,10 @@ func (s *State) LongestLockQueue() int { return s.locks.LongestQueue() }
 func (s *State) LockOwners() int { return s.locks.Len() }
 
 // FencingToken returns (incarnation, service generation, grant counter) in fixed-width hexadecimal. Of two
-// transactions that held a key in conflicting modes, the later has the lexicographically greater token.
-func (s *State) FencingToken(t *Txn, b *Branch) string {
+// transactions that held a key in conflicting modes, the later has the lexicographically greater token. For a
+// message with an order key, the counter is its place in the queue instead.
+func (s *State) FencingToken(t *Txn, branch int) string {
+	b := &t.Branches[branch]
 	const digits = "0123456789abcdef"
 	var buf [8 + 1 + 16 + 1 + 16]byte
 	put := func(at, width int, v uint64) {
@@ -587,7 +601,9 @@ func (s *State) FencingToken(t *Txn, b *Branch) string {
 	buf[8] = '-'
 	put(9, 16, b.Generation)
 	buf[25] = '-'
-	put(26, 16, t.Token)
+	if put(26, 16, t.Token); b.ordered() {
+		put(26, 16, t.Ticket*MaxBranches+uint64(branch))
+	}
 	return string(buf[:])
 }
 

@@ -15,13 +15,14 @@ import (
 	"github.com/assent-tx/assent/internal/txn"
 )
 
-// level8Fields are the fields of a registration that need txn.LevelDoubt, each with a
+// newFields are the fields of a registration that need txn.LevelDoubt or above, each with a
 // registration that has it at %s. Nothing is ever called at these URLs.
-var level8Fields = map[string]string{
+var newFields = map[string]string{
 	`"done":[202]`:    actionWithField,
 	`"undone":[404]`:  actionWithField,
 	`"retry":[422]`:   actionWithField,
 	`"any_body":true`: actionWithField,
+	`"validate":"http://127.0.0.1:1/validate"`: actionWithField,
 	`"in_doubt":"http://127.0.0.1:1/in-doubt"`: `{"capabilities":["tombstone","list_in_doubt"],"http":{"prepare":"http://127.0.0.1:1/prepare",` +
 		`"commit":"http://127.0.0.1:1/commit","rollback":"http://127.0.0.1:1/rollback",%s}}`,
 }
@@ -102,7 +103,7 @@ func registerWhileMixed(t *testing.T, r *release) {
 		}
 	}
 	services := 0
-	for field, registration := range level8Fields {
+	for field, registration := range newFields {
 		services++
 		url := fmt.Sprint(c.Nodes[0].URL, "/v1/services/new-", services)
 		await(ctx, t, func() error {
@@ -125,7 +126,7 @@ func registerWhileMixed(t *testing.T, r *release) {
 func rejectsNewFields(ctx context.Context, t *testing.T, n *serveproc.Process, want string) {
 	t.Helper()
 	url := n.URL + "/v1/services/provider"
-	for field, registration := range level8Fields {
+	for field, registration := range newFields {
 		status, response := definiteResponse(ctx, t, http.MethodPut, url, fmt.Sprintf(registration, field))
 		var rejection struct{ Details []struct{ Reason string } }
 		if json.Unmarshal([]byte(response), &rejection) != nil || len(rejection.Details) == 0 || rejection.Details[0].Reason != want {

@@ -55,7 +55,7 @@ func (o Outcome) Told(phase shard.Phase) (shard.AnswerKind, Outcome) {
 		case Nothing, Prepared, RolledBack, ReadOnly, Done, Undone:
 		}
 		return shard.Acknowledged, RolledBack
-	case shard.PhaseExecute: // executed work is not durable
+	case shard.PhaseExecute, shard.PhaseValidate: // neither is durable
 	case shard.PhaseDo, shard.PhaseUndo: // see Acted
 	}
 	return shard.Indefinite, o

@@ -1,0 +1,171 @@
+package order
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// keyAudit is what the auditor knows about an order key.
+type keyAudit struct {
+	committed []*message // in the order of their COMMIT records
+	last      *message   // the latest that a current leader has sent, and its token
+	token     string
+}
+
+func (w *world) key(order string) *keyAudit {
+	if w.keys[order] == nil {
+		w.keys[order] = &keyAudit{}
+	}
+	return w.keys[order]
+}
+
+func (m *message) String() string {
+	return fmt.Sprintf("%s branch %d (%s)", m.job.id, m.branch+1, m.order)
+}
+
+// fate returns the state of a message in its home's log, or 0 if the log does not have it.
+func (w *world) fate(m *message) txn.Fate {
+	if t := w.home(m.job.id).state.Get(m.job.id); t != nil && int(m.branch) < len(t.Branches) {
+		return t.Branches[m.branch].Fate
+	}
+	return 0
+}
+
+// brokerReliable reports whether every validation of this run gets its response in time.
+func (w *world) brokerReliable() bool { return w.opt.OutageUs == 0 && w.opt.BrokerFailPct == 0 }
+
+func (w *world) auditDecision(t *txn.Txn) {
+	j := w.byID[t.ID]
+	if t.Abort != nil {
+		w.auditAbort(j, t)
+		return
+	}
+	if j.misspelt && w.brokerReliable() && (!j.checked || w.opt.FailoverUs == 0 && !w.opt.Restore) {
+		w.Fail("%s committed although its validation refuses", j.id)
+	}
+	if w.brokerDown {
+		w.Hit(passedInOutage)
+	}
+	if len(t.OrderParts(uint32(w.opt.Shards))) > 1 {
+		w.Hit(severalShards)
+	}
+	j.committedAt = w.Taken()
+	for i := range t.Branches {
+		if m := j.messages[uint32(i)]; m != nil && m.order != "" {
+			w.key(m.order).committed = append(w.key(m.order).committed, m)
+		}
+	}
+}
+
+func (w *world) auditAbort(j *job, t *txn.Txn) {
+	switch why := t.Abort.Reason; {
+	case j.localCommitted && !j.lost:
+		w.Fail("%s aborted with %s after its client had committed", j.id, why)
+	case why == reason.ActionRefused && j.misspelt:
+		w.Hit(refusedEarly)
+	case why == reason.VotedNo && j.votesNo, why == reason.CheckRefused, why == reason.Timeout && j.timeoutMs != patientMs:
+	default:
+		w.Fail("%s aborted without a cause: %s: %s", j.id, why, t.Abort.Message)
+	}
+	for _, l := range w.logs {
+		if l.state.Reservation(j.id) != nil {
+			w.Hit(abortedWithPlace)
+		}
+	}
+}
+
+func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
+	if c.Phase != shard.PhaseDo {
+		return
+	}
+	if c.Service == payments && j.misspelt && w.brokerReliable() {
+		w.Fail("%s charged a card although its validation refuses", j.id)
+	}
+	m := j.messages[c.Branch]
+	if c.Service != broker {
+		return
+	}
+	if j.committedAt == 0 {
+		w.Fail("%s was sent before its transaction committed", m)
+	}
+	if m.order == "" {
+		return
+	}
+	k := w.key(m.order)
+	for _, other := range k.committed {
+		earlier := other.job == j && other.branch < m.branch || other.job != j && other.job.committedAt < j.readyAt
+		if earlier && w.fate(other) == txn.FatePosted {
+			w.Fail("%s was sent before %s, which committed first", m, other)
+		}
+	}
+	if from.log.leader != from { // it may repeat a message that its successor has delivered
+		w.Hit(deposedDelivered)
+		return
+	}
+	switch {
+	case k.last == nil || k.last == m:
+	case w.fate(k.last) == txn.FatePosted:
+		w.Fail("%s was sent while %s was not yet delivered", m, k.last)
+	case c.Token <= k.token:
+		w.Fail("%s has the token %s, after %s had %s", m, c.Token, k.last, k.token)
+	case w.fate(k.last) == txn.FateDropped:
+		w.Hit(droppedHead)
+	case k.last.job != j:
+		w.Hit(waitedForKey)
+	}
+	k.last, k.token = m, c.Token
+}
+
+// auditRestore rewinds the auditor and the database to the backup. The order of transactions that had committed
+// in it still holds. The others are decided again, and have no place relative to those.
+func (w *world) auditRestore() {
+	clear(w.rows)
+	for _, j := range w.jobs {
+		j.lost = true
+		if t := w.home(j.id).state.Get(j.id); t == nil || !t.Status.Decided() || t.Abort != nil {
+			j.committedAt, j.readyAt, j.rowEnded = 0, 1, t == nil || t.Abort != nil
+		}
+	}
+	for order, k := range w.keys { // order does not matter: keys are independent
+		w.keys[order] = &keyAudit{}
+		for _, m := range k.committed {
+			if m.job.committedAt != 0 {
+				w.keys[order].committed = append(w.keys[order].committed, m)
+			}
+		}
+	}
+}
+
+// unfinished describes something that has yet to end, or returns "".
+func (w *world) unfinished() string {
+	for _, l := range w.logs {
+		if st := l.state; st.Live() > 0 || len(st.Posted()) > 0 || len(st.OrderKeys()) > 0 || st.QueuedAt(broker) > 0 {
+			return fmt.Sprintf("shard %d has open transactions %s, an outbox %s and queues %q", l.index, st.LiveIDs(), st.Posted(), st.OrderKeys())
+		}
+	}
+	return ""
+}
+
+func (w *world) auditEnd() {
+	if what := w.unfinished(); what != "" {
+		w.Fail("long after the last fault, %s", what)
+	}
+	for _, l := range w.logs {
+		if err := l.state.Check(); err != nil {
+			w.Fail("shard %d: %v", l.index, err)
+		}
+		if l.leader.sh.State().Hash() != l.state.Hash() {
+			w.Fail("shard %d: the leader's state differs from the log's", l.index)
+		}
+	}
+	for _, j := range w.jobs {
+		for branch := range uint32(len(j.branches) + 1) {
+			if m := j.messages[branch]; m != nil && w.fate(m) == txn.FateDone && !m.received {
+				w.Fail("%s counts as delivered, but the broker never accepted it", m)
+			}
+		}
+	}
+}

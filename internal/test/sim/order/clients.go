@@ -1,0 +1,187 @@
+package order
+
+import (
+	"encoding/binary"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
+)
+
+const (
+	database = "db"
+	payments = "pay"
+	broker   = "bus"
+	checker  = "app"
+
+	// generation is above the generations that a restore skips, so that every shard admits it unregistered.
+	generation = 1 << 20
+	// patientMs is a timeout that no transaction may reach.
+	patientMs = 1_000_000
+)
+
+// job is a transaction, with what its client and its services know about it.
+type job struct {
+	id        txnid.ID
+	branches  []txn.BeginBranch
+	messages  map[uint32]*message // by branch
+	timeoutMs uint32
+
+	row      int // the row that it updates
+	votesNo  bool
+	misspelt bool // one of its messages has a destination that does not exist
+	checked  bool
+
+	// localCommitted and localRefused exclude each other, as a marker row does.
+	localCommitted, localRefused bool
+	rowEnded                     bool // the database has the outcome
+	lost                         bool // a restore has taken the job from its client
+
+	// readyAt is the event at which the job had every vote, or at which it was submitted if it needs none.
+	// committedAt is the event at which its COMMIT was applied. 0 means not yet.
+	readyAt, committedAt uint64
+}
+
+type message struct {
+	job      *job
+	branch   uint32
+	order    string
+	rejected bool // the broker never accepts it
+	received bool
+}
+
+func (w *world) newJob() {
+	var random [10]byte
+	binary.BigEndian.PutUint64(random[:], w.Uint64())
+	shards := uint32(w.opt.Shards)
+	j := &job{
+		id: txnid.New(w.time().WallMs+1, random).At(w.Uint32N(shards), shards), messages: map[uint32]*message{},
+		timeoutMs: patientMs, row: w.IntN(4), checked: w.Chance(20), readyAt: w.Taken(),
+	}
+	w.jobs, w.byID[j.id] = append(w.jobs, j), j
+	if j.checked {
+		w.addMessages(j)
+		w.open(j)
+		return
+	}
+	if w.Chance(20) {
+		j.timeoutMs = uint32(5 + w.IntN(300))
+	}
+	if w.Chance(70) {
+		j.votesNo, j.readyAt = w.Chance(8), 0
+		j.add(database, nil)
+	}
+	if w.Chance(30) {
+		j.add(payments, &txn.Action{Name: "charge", Kind: txn.Undoable, InOrder: w.Chance(70)})
+	}
+	w.addMessages(j)
+	begin := txn.AppendBegin(nil, &txn.Begin{ID: j.id, TimeoutMs: j.timeoutMs, Branches: j.branches})
+	w.request(j, func(token shard.Token) shard.Event {
+		return &shard.Submit{Token: token, ID: j.id, Begin: begin, Wait: shard.WaitNone}
+	}, func(*shard.View) {})
+}
+
+func (j *job) add(service string, a *txn.Action) *txn.BeginBranch {
+	j.branches = append(j.branches, txn.BeginBranch{Service: service, Generation: generation, Isolated: true, Ops: [][]byte{[]byte("1")}, Act: a})
+	return &j.branches[len(j.branches)-1]
+}
+
+func (w *world) addMessages(j *job) {
+	for i := range 1 + w.IntN(4) {
+		m := &message{job: j, branch: uint32(len(j.branches)), rejected: w.Chance(1)}
+		if j.checked {
+			m.branch++ // the check is the first branch
+		}
+		if w.Chance(90) {
+			m.order = "order/" + strconv.Itoa(w.IntN(w.opt.Keys))
+		}
+		b := j.add(broker, &txn.Action{Name: "publish", Kind: txn.Retriable, Validate: true, Order: m.order})
+		if i > 0 && w.Chance(40) {
+			b.After = []uint32{uint32(len(j.branches) - 2)}
+		}
+		if j.messages[m.branch] = m; i == 0 && w.Chance(8) {
+			j.misspelt, m.rejected = true, true
+		}
+	}
+}
+
+// open runs a transaction with a check: its client declares the messages, commits a local transaction, and
+// then requests the commit, unless it dies first.
+func (w *world) open(j *job) {
+	open := txn.AppendOpen(nil, &txn.Open{
+		ID: j.id, TimeoutMs: uint32(50 + w.IntN(3000)), IdleMs: 500,
+		Check: &txn.CheckBack{Service: checker, Generation: generation, Action: "check", Payload: []byte("1")},
+	})
+	step := &txn.Enlist{ID: j.id, Step: 1, Branches: []txn.EnlistBranch{{Service: broker, Generation: generation}}}
+	for _, b := range j.branches {
+		step.Ops = append(step.Ops, txn.EnlistOp{Payload: b.Ops[0], Act: b.Act, After: b.After})
+	}
+	commit := func(v *shard.View) {
+		if j.localCommitted = !v.Txn.Status.Decided() && !j.localRefused && w.Chance(90); j.localCommitted && w.Chance(70) {
+			w.request(j, func(token shard.Token) shard.Event {
+				return &shard.Seal{Token: token, ID: j.id, Wait: shard.WaitNone}
+			}, func(*shard.View) {})
+		}
+	}
+	w.request(j, func(token shard.Token) shard.Event {
+		return &shard.Submit{Token: token, ID: j.id, Begin: open, Work: shard.Interactive, Wait: shard.WaitNone}
+	}, func(*shard.View) {
+		w.request(j, func(token shard.Token) shard.Event {
+			return &shard.Enlist{Token: token, ID: j.id, Step: 1, Enlist: txn.AppendEnlist(nil, step)}
+		}, commit)
+	})
+}
+
+// request retries a client's request until it succeeds.
+func (w *world) request(j *job, ev func(shard.Token) shard.Event, then func(*shard.View)) {
+	if j.lost {
+		return
+	}
+	done := false
+	w.once(j.id, ev, func(reply *shard.Reply) {
+		if done || j.lost {
+			return
+		}
+		if done = reply.Err == nil || reply.Err.Code == reason.IDExpired; reply.Err == nil {
+			then(reply.View)
+		}
+	})
+	w.At(300*ms, func() {
+		if !done {
+			done = true
+			w.request(j, ev, then)
+		}
+	})
+}
+
+// once sends a request to the leader of the transaction's home.
+func (w *world) once(id txnid.ID, ev func(shard.Token) shard.Event, done func(*shard.Reply)) {
+	leader := w.home(id).leader
+	w.lastToken++
+	leader.waiting[w.lastToken] = done
+	leader.step(ev(w.lastToken))
+}
+
+// operate plays an operator, who resolves hazards and drops messages that the broker will never accept.
+func (w *world) operate() {
+	for _, l := range w.logs {
+		for _, id := range l.state.Posted() {
+			t := l.state.Get(id)
+			if t.Held() {
+				w.once(id, func(token shard.Token) shard.Event {
+					return &shard.Resolve{Token: token, ID: id, Note: "checked", Posted: shard.RunPosted}
+				}, nil)
+			}
+			for i := range t.Branches {
+				if t.Branches[i].Fate == txn.FatePosted && w.byID[id].messages[uint32(i)].rejected && w.Chance(50) {
+					w.once(id, func(token shard.Token) shard.Event {
+						return &shard.Settle{Token: token, ID: id, Branch: uint32(i), Reason: "no such destination"}
+					}, nil)
+				}
+			}
+		}
+	}
+	w.At(second, w.operate)
+}

@@ -1,0 +1,10 @@
+// Package order simulates order keys and the validation of messages over one to four shards.
+//
+// Clients submit transactions that update a row in a database, charge a card and publish messages. Some have
+// a check. Leaders fail over, and a deposed leader keeps running for a while. Messages between shards are
+// lost, duplicated and delayed. The broker fails, hangs and rejects some messages until an operator drops
+// them. A backup captures the shards at different times, and is restored.
+//
+// The auditor (audit.go) knows nothing about tickets or queues. It derives the required order from when each
+// transaction got its votes and when each one committed.
+package order

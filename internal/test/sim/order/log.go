@@ -1,0 +1,118 @@
+package order
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+var clusterID = [16]byte{1}
+
+// shardLog is a shard's replicated log. Only the current leader's proposals commit, and they do so in order.
+type shardLog struct {
+	w     *world
+	index uint32
+	term  uint64
+	// state has applied every committed entry. The auditor reads it, and each new leader starts from its snapshot.
+	state           *txn.State
+	leader, deposed *replica
+}
+
+// replica is one leader of a shard.
+type replica struct {
+	log     *shardLog
+	sh      *shard.Shard
+	stopped bool
+	wakeUs  int64
+	// committedUs is when its latest proposal commits.
+	committedUs int64
+	waiting     map[shard.Token]func(*shard.Reply)
+}
+
+// elect replaces the leader. The old one loses its proposals in flight, and may run on for some seconds.
+func (l *shardLog) elect() {
+	w := l.w
+	if old := l.leader; old != nil {
+		l.deposed = old
+		w.At(int64(w.IntN(2))*w.UpTo(3*second), func() { old.stopped = true })
+	}
+	cfg := shard.DefaultConfig()
+	cfg.Shard, cfg.Shards, cfg.Cluster, cfg.Incarnation = l.index, uint32(w.opt.Shards), clusterID, w.incarnation
+	cfg.HashCheckIntervalUs, cfg.MaxPreparedUs = 0, 0
+	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
+	l.term++
+	w.Line("shard %d: term %d", l.index, l.term)
+	l.leader = &replica{log: l, sh: shard.New(cfg), waiting: map[shard.Token]func(*shard.Reply){}}
+	if err := l.leader.sh.Restore(snapshot(l.state)); err != nil {
+		w.Fail("snapshot of shard %d: %v", l.index, err)
+	}
+	l.leader.step(&shard.Lead{Term: l.term})
+}
+
+func (r *replica) step(ev shard.Event) {
+	if !r.stopped {
+		r.sh.Step(r.log.w.time(), ev)
+		r.act()
+	}
+}
+
+func (r *replica) act() {
+	w, rd := r.log.w, r.sh.Ready()
+	for _, entry := range rd.Entries {
+		entry := slices.Clone(entry)
+		r.committedUs = max(r.committedUs, w.NowUs()+200+w.Around(2*ms))
+		w.At(r.committedUs-w.NowUs(), func() { r.commit(entry) })
+	}
+	for _, reply := range rd.Replies {
+		if done := r.waiting[reply.Token]; done != nil {
+			delete(r.waiting, reply.Token)
+			w.At(100, func() { done(&reply) })
+		}
+	}
+	for _, c := range rd.Calls {
+		w.call(r, &c)
+	}
+	for _, m := range rd.Messages {
+		w.send(m)
+	}
+	wakeUs := rd.WakeAtUs
+	r.sh.Advance()
+	if wakeUs > 0 && (r.wakeUs == 0 || wakeUs < r.wakeUs) {
+		r.wakeUs = wakeUs
+		w.At(wakeUs-w.time().MonoUs, func() {
+			if r.wakeUs == wakeUs {
+				r.wakeUs = 0
+				r.step(&shard.Tick{})
+			}
+		})
+	}
+}
+
+func (r *replica) commit(entry []byte) {
+	l, w := r.log, r.log.w
+	if l.leader != r {
+		return
+	}
+	if w.Lines != nil {
+		records, _ := txn.Describe(entry) // Apply reports any error
+		w.Line("shard %d: %s", l.index, records)
+	}
+	index := l.state.Applied() + 1
+	var effects []txn.Effect
+	if err := l.state.Apply(index, l.term, entry, &effects); err != nil {
+		w.Fail("shard %d: %v", l.index, err)
+	}
+	if err := r.sh.Apply(w.time(), index, l.term, entry); err != nil {
+		w.Fail("shard %d: %v", l.index, err)
+	}
+	for _, e := range effects {
+		switch {
+		case e.Kind == txn.EffectDecided:
+			w.auditDecision(e.Txn)
+		case e.Kind == txn.EffectTicketed && w.opt.FailoverUs > 0 && w.fault(5):
+			w.At(w.UpTo(4*ms), l.elect)
+		}
+	}
+	r.act()
+}

@@ -1,0 +1,74 @@
+package order
+
+import "github.com/assent-tx/assent/internal/shard"
+
+// callTimeoutUs is how long the driver waits for a response.
+const callTimeoutUs = 2 * second
+
+// call delivers a leader's call to a service, and its outcome back.
+func (w *world) call(from *replica, c *shard.Call) {
+	j := w.byID[c.ID]
+	w.Line("shard %d calls %s: %s of %s branch %d", from.log.index, c.Service, c.Phase, c.ID, c.Branch+1)
+	w.auditCall(from, j, c)
+	incarnation := w.incarnation
+	w.At(100+w.UpTo(5*ms), func() {
+		if w.incarnation != incarnation {
+			return
+		}
+		done, delayUs := shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}, 100+w.UpTo(5*ms)
+		if done.Answer = w.serve(j, c); done.Answer == shard.Executed {
+			done.Results = [][]byte{nil}
+		}
+		if c.Service == broker && (w.brokerDown && w.Chance(50) || w.fault(w.opt.BrokerFailPct)) {
+			done.Answer, done.Results, done.TimedOut, delayUs = shard.Indefinite, nil, true, callTimeoutUs
+		}
+		w.At(delayUs, func() { from.step(&done) })
+	})
+}
+
+func (w *world) serve(j *job, c *shard.Call) shard.AnswerKind {
+	switch {
+	case c.Service == database:
+		return w.serveDatabase(j, c.Phase)
+	case c.Service == checker:
+		if j.localRefused = !j.localCommitted; j.localRefused {
+			return shard.Refused
+		}
+		w.Hit(committedByCheck)
+	case c.Phase == shard.PhaseUndo:
+		return shard.Acknowledged
+	case c.Service == payments:
+	case w.brokerDown:
+		return shard.Indefinite
+	case c.Phase == shard.PhaseValidate:
+		if j.misspelt && j.messages[c.Branch].rejected {
+			return shard.Refused
+		}
+	case j.messages[c.Branch].rejected:
+		return shard.Refused
+	default:
+		j.messages[c.Branch].received = true
+	}
+	return shard.Executed
+}
+
+// serveDatabase models a database that isolates transactions itself: the coordinator holds no lock for it, and
+// a prepare waits for the transaction that has the row.
+func (w *world) serveDatabase(j *job, phase shard.Phase) shard.AnswerKind {
+	holder := w.rows[j.row]
+	switch {
+	case phase != shard.PhasePrepare:
+		if j.rowEnded = true; holder == j {
+			delete(w.rows, j.row)
+		}
+		return shard.Acknowledged
+	case j.votesNo, j.rowEnded:
+		return shard.VoteNo
+	case holder != nil && holder != j:
+		return shard.Indefinite
+	}
+	if w.rows[j.row] = j; j.readyAt == 0 {
+		j.readyAt = w.Taken()
+	}
+	return shard.VoteYes
+}

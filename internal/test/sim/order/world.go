@@ -1,0 +1,191 @@
+package order
+
+import (
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
+)
+
+const (
+	ms     = 1000
+	second = 1000 * ms
+
+	faultyUs = 20 * second  // clients begin transactions and faults occur for this long
+	settleUs = 400 * second // everything must have ended this long afterwards
+)
+
+var (
+	situations sim.Situations
+
+	waitedForKey     = situations.New("a message was delivered after one of an earlier transaction")
+	severalShards    = situations.New("a transaction with queues at several shards committed")
+	abortedWithPlace = situations.New("a transaction aborted while it was in a queue")
+	deposedDelivered = situations.New("a deposed leader sent a message")
+	droppedHead      = situations.New("an operator dropped a message that kept failing")
+	refusedEarly     = situations.New("a validation aborted a transaction")
+	passedInOutage   = situations.New("a transaction committed while the broker was down")
+	committedByCheck = situations.New("a check committed a transaction")
+	restoredPending  = situations.New("a backup with undelivered ordered messages was restored")
+)
+
+// options are the parameters that a seed draws.
+type options struct {
+	Shards, Keys, Jobs       int
+	LossPct, DupPct, LatePct int   // of messages between shards
+	FailoverUs, OutageUs     int64 // mean intervals; 0 means never
+	BrokerFailPct            int
+	Restore                  bool
+}
+
+type world struct {
+	sim.World
+	opt         options
+	incarnation uint32
+	logs        []*shardLog
+	lastToken   shard.Token
+
+	jobs []*job
+	byID map[txnid.ID]*job
+
+	brokerDown bool
+	rows       map[int]*job // the database's row locks
+	keys       map[string]*keyAudit
+}
+
+// Run runs one seed.
+func Run(seed uint64, lines *sim.Lines) sim.Result {
+	w := &world{World: sim.NewWorld(seed, 9, lines), incarnation: 1, byID: map[txnid.ID]*job{}, rows: map[int]*job{}, keys: map[string]*keyAudit{}}
+	w.opt = options{
+		Shards: 1 + w.IntN(4), Keys: 1 + w.IntN(6), Jobs: 30 + w.IntN(60),
+		LossPct: w.Pct(60, 25), DupPct: w.Pct(50, 25), LatePct: w.Pct(60, 25),
+		FailoverUs: w.Every(70, 500*ms, 6*second), OutageUs: w.Every(40, 2*second, 10*second), BrokerFailPct: w.Pct(40, 30),
+		Restore: w.Chance(35),
+	}
+	w.Line("%+v", w.opt)
+	return w.Run(w.run)
+}
+
+func (w *world) run() {
+	for i := range w.opt.Shards {
+		l := &shardLog{w: w, index: uint32(i), state: txn.New(uint32(i), uint32(w.opt.Shards))}
+		w.logs = append(w.logs, l)
+		l.elect()
+	}
+	for n := 0; n < w.opt.Jobs; { // in bursts, so that transactions overlap
+		atUs := w.UpTo(faultyUs)
+		for burst := 1 + w.IntN(8); burst > 0; burst, n = burst-1, n+1 {
+			w.At(atUs+w.UpTo(40*ms), w.newJob)
+		}
+	}
+	w.every(w.opt.FailoverUs, func() { sim.Pick(w.Dice, w.logs...).elect() })
+	w.every(w.opt.OutageUs, func() { w.brokerDown = !w.brokerDown })
+	if w.opt.Restore {
+		w.At(second+w.UpTo(faultyUs/2), w.backUp)
+	}
+	w.At(second, w.operate)
+	w.RunUntil(faultyUs + second)
+	w.brokerDown = false
+	for w.unfinished() != "" && w.NowUs() < faultyUs+settleUs {
+		w.RunUntil(w.NowUs() + second)
+	}
+	w.auditEnd()
+}
+
+func (w *world) faulty() bool { return w.NowUs() < faultyUs }
+
+// fault returns true with the given probability, until the faults stop.
+func (w *world) fault(pct int) bool { return w.faulty() && w.Chance(pct) }
+
+// every repeats a fault at random intervals until the faults stop.
+func (w *world) every(meanUs int64, do func()) {
+	if meanUs == 0 {
+		return
+	}
+	w.At(w.Around(meanUs), func() {
+		if w.faulty() {
+			do()
+			w.every(meanUs, do)
+		}
+	})
+}
+
+func (w *world) time() shard.Time {
+	return shard.Time{MonoUs: 1 + w.NowUs(), WallMs: uint64(sim.StartMs + w.NowUs()/ms)}
+}
+
+func (w *world) home(id txnid.ID) *shardLog { return w.logs[id.Shard(uint32(w.opt.Shards))] }
+
+// send delivers a message between shards, to the current leader or to one that does not know that it is deposed.
+func (w *world) send(m shard.Message) {
+	if w.fault(w.opt.LossPct) {
+		return
+	}
+	incarnation := w.incarnation
+	for again := true; again; again = w.fault(w.opt.DupPct) {
+		delayUs := 100 + w.UpTo(2*ms)
+		if w.fault(w.opt.LatePct) {
+			delayUs += w.Around(400 * ms)
+		}
+		w.At(delayUs, func() {
+			to := w.logs[m.To].leader
+			if old := w.logs[m.To].deposed; old != nil && !old.stopped && w.Chance(30) {
+				to = old
+			}
+			if w.incarnation == incarnation {
+				w.Line("%d -> %d: %s %s %s%q ticket %d", m.From, m.To, m.Kind, m.ID, m.Key, m.Keys, m.Token)
+				to.step(&m)
+			}
+		})
+	}
+}
+
+// backUp captures the shards one after another, and restores them a little later.
+func (w *world) backUp() {
+	snapshots, delayUs := make([][]byte, len(w.logs)), int64(0)
+	for _, i := range w.Perm(len(w.logs)) {
+		delayUs += w.UpTo(second)
+		w.At(delayUs, func() { snapshots[i] = snapshot(w.logs[i].state) })
+	}
+	w.At(delayUs+w.UpTo(2*second), func() { w.restore(snapshots) })
+}
+
+func (w *world) restore(snapshots [][]byte) {
+	w.incarnation++
+	w.Line("restore")
+	shards := uint32(len(snapshots))
+	change := txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: w.time().WallMs}
+	for i, b := range snapshots {
+		change.Reservations = append(change.Reservations, w.decode(uint32(i), b).ForeignReservations()...)
+	}
+	if len(change.Reservations) > 0 {
+		w.Hit(restoredPending)
+	}
+	for i, l := range w.logs {
+		b, _, err := txn.Reincarnate(uint32(i), shards, snapshots[i], change)
+		if err != nil {
+			w.Fail("restore of shard %d: %v", i, err)
+		}
+		l.state, l.leader.stopped = w.decode(uint32(i), b), true
+		if l.deposed != nil {
+			l.deposed.stopped = true
+		}
+	}
+	w.auditRestore()
+	for _, l := range w.logs {
+		l.elect()
+	}
+}
+
+func (w *world) decode(index uint32, snapshot []byte) *txn.State {
+	st, err := txn.Restore(index, uint32(w.opt.Shards), snapshot)
+	if err != nil {
+		w.Fail("snapshot of shard %d: %v", index, err)
+	}
+	return st
+}
+
+func snapshot(st *txn.State) (b []byte) {
+	_ = st.Capture().Write(func(piece []byte) error { b = append(b, piece...); return nil }) // fails only if the callback does
+	return b
+}

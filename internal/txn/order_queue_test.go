@@ -1,0 +1,120 @@
+package txn
+
+import (
+	"bytes"
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+// Two order keys of the service "bus", at shards 0 and 1 of 2.
+var localKey, foreignKey = keyAt(0), keyAt(1)
+
+func keyAt(shard uint32) string {
+	for _, order := range []string{"a", "b", "c", "d"} {
+		if OrderShard("bus/"+order, 2) == shard {
+			return order
+		}
+	}
+	panic("no such key")
+}
+
+func publish(order string) BeginBranch {
+	return BeginBranch{Service: "bus", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "publish", Kind: Retriable, Validate: true, Order: order}}
+}
+
+var validatingService = &Service{Name: "bus", Actions: []ServiceAction{{Name: "publish", DoURL: "http://bus/do", ValidateURL: "http://bus/validate"}}}
+
+// level9OfEach has every record of LevelOrder, for shard 0 of 2.
+func level9OfEach() [][]byte {
+	own, open, other := testID(1).At(0, 2), testID(2).At(0, 2), testID(3).At(1, 2)
+	return [][]byte{
+		AppendLevel(nil, LevelOrder), AppendPutService(nil, validatingService),
+		AppendBegin(nil, &Begin{ID: own, TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey), publish(foreignKey)}}),
+		AppendTicket(nil, own, 5*MaxShards+1),
+		AppendCommit(nil, Commit{ID: own, Enlisted: 2, Yes: []uint32{0, 1}}),
+		AppendOpen(nil, &Open{ID: open, TimeoutMs: 1000, IdleMs: 1000}),
+		AppendEnlist(nil, &Enlist{ID: open, Step: 1, Branches: []EnlistBranch{{Service: "bus", Generation: 9}}, Ops: []EnlistOp{{Payload: []byte("1"), Act: publish(localKey).Act}}}),
+		AppendReserve(nil, &Reservation{ID: other, Keys: []string{"bus/" + localKey, "bus/z"}}),
+		AppendDequeue(nil, other, []string{"bus/z"}),
+	}
+}
+
+func TestLevel9InSnapshots(t *testing.T) {
+	s, seen := New(0, 2), map[kind]bool{}
+	for _, c := range level9OfEach() {
+		seen[kind(c[0])] = true
+		if lines, err := Describe(entryOf(c)); err != nil || len(lines) != 1 {
+			t.Errorf("%q: %v", lines, err)
+		}
+		withEntry(t, s, c)
+	}
+	for k := kindBeginOrdered; k <= lastKind; k++ {
+		if !seen[k] {
+			t.Errorf("no record of kind %d", k)
+		}
+	}
+	got, err := Restore(0, 2, snapshotOf(s))
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := got.Get(testID(1).At(0, 2))
+	if !bytes.Equal(snapshotOf(got), snapshotOf(s)) || !reflect.DeepEqual(own, s.Get(own.ID)) || !reflect.DeepEqual(got.Service("bus").Actions, validatingService.Actions) {
+		t.Errorf("restored as:\n%s", got)
+	}
+	if !slices.Equal(got.OrderKeys(), []string{"bus/" + localKey}) || got.OrderHead("bus/"+localKey).ID != own.ID || got.QueuedAt("bus") != 1 {
+		t.Errorf("the queues are:\n%s", got)
+	}
+	want := []Reservation{{ID: own.ID, Ticket: 6 * MaxShards, Keys: []string{"bus/" + foreignKey}}}
+	if list := got.ForeignReservations(); !reflect.DeepEqual(list, want) {
+		t.Errorf("needs %v at other shards, want %v", list, want)
+	}
+}
+
+func TestCommitNeedsTicket(t *testing.T) {
+	id := testID(1)
+	commit := AppendCommit(nil, Commit{ID: id, Enlisted: 1, Yes: []uint32{0}})
+	s := withEntry(t, New(0, 1), AppendLevel(nil, LevelOrder), AppendBegin(nil, &Begin{ID: id, TimeoutMs: 1000, Branches: []BeginBranch{publish("a")}}), commit)
+	if status := s.Get(id).Status; status != Preparing {
+		t.Errorf("%s without a ticket", status)
+	}
+	if status := withEntry(t, s, AppendTicket(nil, id, 0), commit).Get(id).Status; status != Committed {
+		t.Errorf("%s with a ticket", status)
+	}
+}
+
+// A replica of an earlier version halts at the new fields, so they must not hide in a record of its level.
+func TestOrderNeedsItsLevel(t *testing.T) {
+	for _, c := range level9OfEach()[1:] {
+		if k := kind(c[0]); k != kindCommit && k != kindOpen && CommandLevel(c) != LevelOrder {
+			t.Errorf("%s needs level %d", kindNames[k], CommandLevel(c))
+		}
+	}
+	begin := level9OfEach()[2]
+	begin[0] = byte(kindBeginActions)
+	var effects []Effect
+	if err := New(0, 2).Apply(1, 1, entryOf(AppendLevel(nil, LevelDoubt), begin), &effects); !errors.Is(err, ErrFormat) {
+		t.Errorf("an order key in a record of level 6: %v", err)
+	}
+}
+
+// Each new encoding of a record must be allowed inside the wrappers that its earlier encodings are.
+func TestWrappersAcceptEveryEncoding(t *testing.T) {
+	for k := kindBoot; k <= lastKind; k++ {
+		var r *reader
+		switch kindNames[k] {
+		case "PUT_SERVICE":
+			r = &reader{b: append(AppendAudited(nil, &Audit{Deed: DeedRegister, Subject: "bus"})[1:], byte(k))}
+			r.audited()
+		case "BEGIN", "OPEN":
+			r = &reader{b: append(AppendOwned(nil, "shop")[1:], byte(k))}
+			r.owned()
+		default:
+			continue
+		}
+		if r.err != nil {
+			t.Errorf("kind %d, %s: %v", k, kindNames[k], r.err)
+		}
+	}
+}
