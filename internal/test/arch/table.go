@@ -54,6 +54,8 @@ var Table = map[string]Package{
 	"internal/test/check/replay": {Ring: Quiet, Imports: []string{"internal/test/check"}},
 	"internal/test/sim":          {Ring: Quiet, Imports: []string{"internal/shard", "internal/txn"}},
 	"internal/test/sim/actions":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
+	"internal/test/sim/order":    {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
+	"internal/test/client":       {Ring: Quiet},
 	"internal/test/sim/single":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
 	"internal/test/sim/sessions": {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
 	"internal/test/sim/cluster":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/sim/sessions", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
