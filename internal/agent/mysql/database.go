@@ -1,0 +1,156 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	gomysql "github.com/go-sql-driver/mysql"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// database is the SDK's participant, with the agent's worker and connections.
+type database struct {
+	*participant.Participant
+	db     *sql.DB
+	worker *worker
+	log    *slog.Logger
+}
+
+var _ agent.Database = (*database)(nil)
+
+// Open implements agent.Opener. It checks the server's settings and creates any missing SDK tables.
+func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Backend, error) {
+	log := env.Logger.With("service", env.Service)
+	config, err := s.driverConfig(env.Service, log)
+	if err != nil {
+		return nil, err
+	}
+	base, err := gomysql.NewConnector(config)
+	if err != nil {
+		return nil, agent.Redact(err, config.Passwd)
+	}
+	sessions := s.WithDefaults()
+	d := newDatabase(connector{base, config.Timeout}, &sessions, env, log)
+	if err := d.start(ctx, &sessions, max(s.LockTimeout, time.Second), env); err != nil {
+		d.Close()
+		err = agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
+		if unreachable(err) {
+			err = &agent.UnreachableError{Err: err}
+		}
+		return nil, err
+	}
+	return d, nil
+}
+
+func newDatabase(c connector, s *sqlagent.Sessions, env *agent.Environment, log *slog.Logger) *database {
+	db, kills := sql.OpenDB(c), sql.OpenDB(c)
+	db.SetMaxOpenConns(max(s.MaxConnections, minConnections))
+	db.SetMaxIdleConns(max(s.MaxConnections, minConnections))
+	db.SetConnMaxIdleTime(5 * time.Minute)
+	kills.SetMaxOpenConns(1)
+	return &database{db: db, log: log, worker: &worker{
+		killer:  killer{db: kills, timeout: s.StatementTimeout, log: log},
+		metrics: sqlagent.NewMetrics(env.Metrics),
+		irreversible: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "assent_agent_irreversible_writes_total",
+			Help: "Branches that wrote to a table that cannot be rolled back. An operator must repair the data.",
+		}),
+		log: log,
+	}}
+}
+
+func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout time.Duration, env *agent.Environment) (err error) {
+	// This also opens the killer's connection, while the server has room for it.
+	if err := d.warnAboutSettings(ctx, s); err != nil {
+		return err
+	}
+	config := s.Config(env, d.db)
+	config.Dialect, config.Preparer, config.LockTimeout = participant.MySQLPrepared(), d.worker, lockTimeout
+	if d.Participant, err = participant.New(ctx, config); err != nil {
+		return err
+	}
+	return d.registerMetrics(env.Registerer)
+}
+
+// warnAboutSettings logs warnings about server settings that work, but poorly.
+func (d *database) warnAboutSettings(ctx context.Context, s *sqlagent.Sessions) error {
+	var mode string
+	var connections int
+	if err := d.worker.killer.db.QueryRowContext(ctx, `SELECT @@sql_mode, @@max_connections`).Scan(&mode, &connections); err != nil {
+		return fmt.Errorf("connect to the database: %w", err)
+	}
+	if !strings.Contains(mode, "STRICT_") {
+		d.log.Warn("sql_mode is not strict: a value that does not fit its column is truncated instead of causing a no vote; add sql_mode=TRADITIONAL to the DSN", "sql_mode", mode)
+	}
+	if connections <= s.MaxConnections {
+		d.log.Warn("the server's max_connections is not above --max-connections: calls may fail for lack of a connection",
+			"server_max_connections", connections, "max_connections", s.MaxConnections)
+	}
+	return nil
+}
+
+func (d *database) registerMetrics(r prometheus.Registerer) error {
+	counter := func(name, help string, value func() uint64) prometheus.Collector {
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "assent_agent_" + name + "_total", Help: help}, func() float64 { return float64(value()) })
+	}
+	pool := func() sqlagent.PoolStats {
+		s := d.db.Stats()
+		return sqlagent.PoolStats{InUse: int64(s.InUse), Open: int64(s.OpenConnections), Waits: s.WaitCount}
+	}
+	return sqlagent.Register(r, pool, d.worker.irreversible,
+		counter("lost_decisions", "Commits and rollbacks that the server confirmed without applying them. The server must be restarted.",
+			func() uint64 { return d.XAStats().LostDecisions }),
+		counter("server_changes", "Times the database was found on a different server, which may lack prepared branches.",
+			func() uint64 { return d.XAStats().ServerChanges }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "assent_agent_connections_held", Help: "Connections that prepared branches keep until their decision.",
+		}, func() float64 { return float64(d.XAStats().HeldConnections) }),
+	)
+}
+
+// Execute handles the calls that run operations before the prepare.
+func (d *database) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {
+	x, err := d.Participant.Execute(ctx, c)
+	d.worker.metrics.Executed(&x, err)
+	return x, err
+}
+
+// Cluster implements agent.Binder.
+func (d *database) Cluster(ctx context.Context) (cluster string, err error) {
+	err = d.db.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
+	if errors.Is(err, sql.ErrNoRows) {
+		return "", nil
+	}
+	return cluster, err
+}
+
+// Rebind implements agent.Binder.
+func (d *database) Rebind(ctx context.Context, from, to string) error {
+	res, err := d.db.ExecContext(ctx, `UPDATE assent_cluster SET cluster = ? WHERE cluster = ?`, to, from)
+	if err != nil {
+		return fmt.Errorf("bind the database: %w", err)
+	}
+	if n, err := res.RowsAffected(); err == nil && n != 1 {
+		return errors.New("the database was rebound concurrently: check again")
+	}
+	return nil
+}
+
+// Close implements agent.Backend.
+func (d *database) Close() {
+	if d.Participant != nil {
+		d.Participant.Close()
+	}
+	if err := errors.Join(d.db.Close(), d.worker.killer.db.Close()); err != nil {
+		d.log.Warn("failed to close the connections", "error", err)
+	}
+}

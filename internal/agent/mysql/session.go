@@ -1,0 +1,225 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// driverConn is what database/sql uses of the driver's connection.
+type driverConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ConnPrepareContext
+	driver.ExecerContext
+	driver.QueryerContext
+	driver.NamedValueChecker
+	driver.Pinger
+	driver.SessionResetter
+	driver.Validator
+}
+
+// session is a connection together with what the agent knows about its server session. database/sql serializes
+// access to it.
+type session struct {
+	driverConn
+	id       string // as KILL expects it
+	server   string // distinguishes servers, because id is unique only within one
+	schema   string
+	mariaDB  bool
+	settings string // the value of sessionSettings when the session began
+
+	// writesBefore is the result of rowWrites at the start of the current branch. It is valid only if that branch
+	// began with a query.
+	writesBefore string
+	tainted      bool // the session must not be reused once its branch has ended
+}
+
+// sessionSettings is an SQL expression for the variables that would change the meaning of another branch's
+// statements. A trigger or stored function can set them, and the driver cannot reset a session.
+const sessionSettings = `CONCAT_WS(',', @@character_set_client, @@character_set_results, @@collation_connection, @@time_zone, @@sql_mode,
+	@@foreign_key_checks, @@unique_checks, @@sql_select_limit, @@sql_safe_updates, @@sql_auto_is_null, @@auto_increment_increment,
+	@@auto_increment_offset, @@div_precision_increment, @@group_concat_max_len, @@lc_time_names)`
+
+// releaseLocks is an SQL expression that releases a session's named locks, except for the one by which the SDK
+// finds the session.
+const releaseLocks = `IF(RELEASE_ALL_LOCKS() > 0 AND @assent_session IS NOT NULL, GET_LOCK(@assent_session, 0), 0)`
+
+// connector opens sessions.
+type connector struct {
+	driver.Connector
+	timeout time.Duration // covers the handshake, unlike the driver's own timeout
+}
+
+// Connect implements driver.Connector.
+func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	full, ok := conn.(driverConn)
+	if !ok {
+		return nil, errors.Join(fmt.Errorf("the driver's connection, %T, lacks a required method", conn), conn.Close())
+	}
+	s := &session{driverConn: full}
+	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings)
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	s.id, s.server, s.schema, s.mariaDB, s.settings = row[0], row[1], row[2], strings.Contains(row[3], "MariaDB"), row[4]
+	return s, nil
+}
+
+// IsValid implements driver.Validator.
+func (s *session) IsValid() bool { return !s.tainted && s.driverConn.IsValid() }
+
+// sessionFuncKey is the context key through which onSession passes its function to session.ExecContext.
+type sessionFuncKey struct{}
+
+type execer interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+// onSession runs f with the session of a transaction, or with any session of a pool. database/sql has no other
+// way to reach the connection of a *sql.Tx.
+func onSession(ctx context.Context, e execer, f func(s *session) error) error {
+	// If the statement ever reached the server, it would be a syntax error.
+	_, err := e.ExecContext(context.WithValue(ctx, sessionFuncKey{}, f), "onSession")
+	return err
+}
+
+// ExecContext implements driver.ExecerContext.
+func (s *session) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (result driver.Result, err error) {
+	if f, ok := ctx.Value(sessionFuncKey{}).(func(*session) error); ok {
+		result, err = driver.ResultNoRows, f(s)
+	} else {
+		result, err = s.driverConn.ExecContext(ctx, query, args)
+	}
+	if isReadOnly(err) { // after a failover, a new connection to the same address may reach the primary
+		s.tainted = true
+	}
+	return result, err
+}
+
+func (s *session) exec(ctx context.Context, statement string) error {
+	_, err := s.driverConn.ExecContext(ctx, statement, nil)
+	return err
+}
+
+// query returns the rows of one of the agent's own queries as text. NULL becomes "".
+func (s *session) query(ctx context.Context, query string) (table [][]string, err error) {
+	rows, err := s.QueryContext(ctx, query, nil)
+	if err != nil {
+		return nil, err
+	}
+	err = eachRow(rows, func(values []driver.Value) error {
+		row := make([]string, len(values))
+		for i, value := range values {
+			switch v := value.(type) {
+			case nil:
+			case []byte:
+				row[i] = string(v)
+			default:
+				row[i] = fmt.Sprint(v)
+			}
+		}
+		table = append(table, row)
+		return nil
+	})
+	return table, errors.Join(err, rows.Close())
+}
+
+func (s *session) queryRow(ctx context.Context, query string) ([]string, error) {
+	rows, err := s.query(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	if len(rows) != 1 {
+		s.tainted = true // for example, sql_select_limit is 0
+		return nil, fmt.Errorf("a query of the agent returned %d rows instead of 1", len(rows))
+	}
+	return rows[0], nil
+}
+
+// eachRow calls f for each row. The values are valid only during the call.
+func eachRow(rows driver.Rows, f func(values []driver.Value) error) error {
+	values := make([]driver.Value, len(rows.Columns()))
+	for {
+		if err := rows.Next(values); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if err := f(values); err != nil {
+			return err
+		}
+	}
+}
+
+// rowWrites returns the session's counters of written rows. If they are unchanged after a query, it called no
+// function that wrote. The converse does not hold, because MySQL also counts internal temporary tables.
+func (s *session) rowWrites(ctx context.Context) (string, error) {
+	counters, err := s.query(ctx, `SHOW SESSION STATUS WHERE Variable_name IN ('Handler_write', 'Handler_update', 'Handler_delete')`)
+	if err != nil || len(counters) != 3 {
+		return "", err
+	}
+	return fmt.Sprint(counters), nil
+}
+
+// inspect runs after the client's statements, whether or not they failed. It reports whether the transaction has
+// written something that a rollback would not undo. It also releases any named locks that a stored routine took,
+// and taints the session if its settings have changed.
+//
+// The servers reveal such a write only through a warning on a rollback. Rolling back to a savepoint that was
+// just set undoes nothing, but raises that warning for the whole transaction.
+func (s *session) inspect(ctx context.Context, failed bool) (irreversible bool, err error) {
+	const (
+		savepoint = `SAVEPOINT assent_check`
+		rollback  = `ROLLBACK TO SAVEPOINT assent_check`
+		state     = `SELECT @@warning_count, ` + sessionSettings + `, ` + releaseLocks
+	)
+	defer func() { s.tainted = s.tainted || err != nil || irreversible }()
+	if failed { // a deadlock has rolled the transaction back already
+		if warnings, err := s.query(ctx, `SHOW WARNINGS`); err != nil || hasIncompleteRollback(warnings) {
+			return err == nil, err
+		}
+	}
+	var row []string
+	if s.mariaDB && !strings.Contains(s.settings, "ORACLE") { // one round trip instead of three
+		row, err = s.queryRow(ctx, `BEGIN NOT ATOMIC `+savepoint+`; `+rollback+`; `+state+`; END`)
+	} else if err = s.exec(ctx, savepoint); err == nil {
+		if err = s.exec(ctx, rollback); err == nil {
+			row, err = s.queryRow(ctx, state)
+		}
+	}
+	if err != nil {
+		return false, err
+	}
+	s.tainted = s.tainted || row[1] != s.settings
+	if row[0] == "0" {
+		return false, nil
+	}
+	// MariaDB may have counted the warnings of an earlier statement, and MySQL has cleared them by now.
+	if err := s.exec(ctx, rollback); err != nil {
+		return false, err
+	}
+	warnings, err := s.query(ctx, `SHOW WARNINGS`)
+	if err != nil {
+		return false, err
+	}
+	// With max_error_count = 0 the server lists no warnings, but MySQL's count is then conclusive.
+	return hasIncompleteRollback(warnings) || len(warnings) == 0 && !s.mariaDB, nil
+}
+
+func hasIncompleteRollback(warnings [][]string) bool {
+	return slices.ContainsFunc(warnings, func(w []string) bool { return w[1] == strconv.Itoa(codeIncompleteRollback) })
+}

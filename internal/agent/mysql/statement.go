@@ -1,0 +1,138 @@
+package mysql
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+)
+
+// operation is a payload whose statements are ready to run.
+type operation struct {
+	*sqlagent.Operation
+	index      int // position in the branch
+	statements []statement
+}
+
+// statement is a statement that may run inside a branch.
+type statement struct {
+	text         string // with the arguments in place of the placeholders
+	query        bool   // it is a SELECT
+	locks        bool   // it is a locking read, whose locks must last until the decision
+	returning    bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
+	lastInsertID bool   // it may read the session's last generated key
+	targets      []target
+}
+
+// decode parses and validates the payload at index in its branch. Its error is a no vote.
+func decode(payload []byte, index int) (*operation, error) {
+	decoded, err := sqlagent.Decode(payload)
+	if err != nil {
+		return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: %v", index, err)
+	}
+	op := &operation{Operation: decoded, index: index, statements: make([]statement, len(decoded.Statements))}
+	for i := range op.statements {
+		if op.statements[i], err = parseStatement(&decoded.Statements[i]); err != nil {
+			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: statements[%d]: %v", index, i, err)
+		}
+	}
+	return op, nil
+}
+
+// mayWrite reports whether the operation's text shows that it writes or locks rows.
+func (op *operation) mayWrite() bool {
+	return slices.ContainsFunc(op.statements, func(s statement) bool { return !s.query || s.locks })
+}
+
+func (op *operation) readsLastInsertID() bool {
+	return slices.ContainsFunc(op.statements, func(s statement) bool { return s.lastInsertID })
+}
+
+var (
+	errSeveralStatements = errors.New("it contains several statements: put each in its own element of statements")
+	errInto              = errors.New("SELECT … INTO is not allowed: a rollback cannot undo a file or a variable; the rows of a plain SELECT are returned")
+	errUserVariable      = errors.New("user variables (@name) are not allowed, because the session would keep them for other transactions: use args, a subquery or LAST_INSERT_ID()")
+	errNamedLock         = errors.New("named locks (GET_LOCK) are not allowed, because they do not end with the transaction: declare a lock key, or use SELECT … FOR UPDATE")
+	errPostgresCast      = errors.New(":: is a PostgreSQL cast, but this service is a MySQL or MariaDB database: use CAST(… AS …)")
+)
+
+var lockFunctions = []string{"GET_LOCK", "RELEASE_LOCK", "RELEASE_ALL_LOCKS"}
+
+// parseStatement checks that a statement cannot end its branch or leave state in the session, and binds its
+// arguments.
+func parseStatement(source *sqlagent.Statement) (s statement, err error) {
+	ts, err := tokenize(source.SQL)
+	if err != nil {
+		return s, err
+	}
+	sql := source.SQL
+	for ts.at(len(ts) - 1).is(";") {
+		ts, sql = ts[:len(ts)-1], sql[:ts[len(ts)-1].offset]
+	}
+	verb, err := verbOf(ts)
+	if err != nil {
+		return s, err
+	}
+	s.query = verb == "SELECT"
+	var placeholders []int
+	for i, t := range ts {
+		previous, next := ts.at(i-1), ts.at(i+1)
+		switch {
+		case t.is("?"):
+			placeholders = append(placeholders, t.offset)
+		case t.is(";"):
+			return s, errSeveralStatements
+		case t.is("@"):
+			return s, errUserVariable
+		case t.is("INTO") && !previous.is("INSERT", "REPLACE") && !previous.is(modifiers...):
+			return s, errInto
+		case t.isName() && next.is("(") && slices.Contains(lockFunctions, strings.ToUpper(t.text)):
+			return s, errNamedLock
+		case t.is(":") && next.is(":"):
+			return s, errPostgresCast
+		case t.kind == tokenWord && len(t.text) > 1 && t.text[0] == '$' && strings.Trim(t.text[1:], "0123456789") == "":
+			return s, fmt.Errorf("%s is a PostgreSQL placeholder, but this service is a MySQL or MariaDB database: use ?", t.text)
+		case t.is("UPDATE", "SHARE") && previous.is("FOR", "IN"):
+			s.locks = true
+		case t.is("RETURNING"):
+			s.returning = true
+		case strings.EqualFold(t.text, "LAST_INSERT_ID"):
+			s.lastInsertID = true
+		}
+	}
+	if len(placeholders) != len(source.Args) {
+		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
+	}
+	s.targets = writeTargets(ts)
+	s.text, err = bind(sql, placeholders, source.Args)
+	return s, err
+}
+
+// verbOf returns SELECT, INSERT, UPDATE, DELETE or REPLACE, and rejects any other kind of statement.
+func verbOf(ts tokens) (string, error) {
+	verbs := []string{"SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE"}
+	i := 0
+	for ts.at(i).is("(") {
+		i++
+	}
+	first := ts.at(i)
+	switch word := strings.ToUpper(first.text); {
+	case first.is(verbs...):
+		return word, nil
+	case first.is("WITH"):
+		if at := ts.find(verbs...); at >= 0 {
+			return strings.ToUpper(ts[at].text), nil
+		}
+		return "SELECT", nil // in parentheses
+	case first.kind == tokenEnd:
+		return "", errors.New("it contains no statement")
+	case first.is("BEGIN", "START", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "XA"):
+		return "", fmt.Errorf("%s is not allowed: the agent begins and ends the transaction", word)
+	case first.is("CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "GRANT", "REVOKE", "LOCK", "UNLOCK"):
+		return "", fmt.Errorf("%s is not allowed: it cannot be part of a transaction, and cannot be rolled back", word)
+	default:
+		return "", fmt.Errorf("%.32q is not allowed: a statement must begin with SELECT, INSERT, UPDATE, DELETE, REPLACE or WITH", word)
+	}
+}

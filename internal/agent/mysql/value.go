@@ -1,0 +1,125 @@
+package mysql
+
+import (
+	"bytes"
+	"database/sql/driver"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+)
+
+// Arguments are sent as literals, not as parameters of a prepared statement. The driver has no DECIMAL
+// parameter, and the server computes with a string in floating point, so balance - ? would lose digits.
+
+// bind replaces the placeholders at the given offsets with the arguments.
+func bind(sql string, placeholders []int, args []json.RawMessage) (string, error) {
+	if len(args) == 0 {
+		return sql, nil
+	}
+	b, from := make([]byte, 0, len(sql)+16*len(args)), 0
+	for i, at := range placeholders {
+		var err error
+		// The spaces keep the literal from merging with its neighbors, as in 1-? with a negative argument.
+		if b, err = appendLiteral(append(append(b, sql[from:at]...), ' '), args[i]); err != nil {
+			return "", fmt.Errorf("args[%d]: %w", i, err)
+		}
+		b, from = append(b, ' '), at+1
+	}
+	return string(append(b, sql[from:]...)), nil
+}
+
+// appendLiteral appends a JSON value as an SQL literal. An object or array becomes a string with its JSON text.
+func appendLiteral(b []byte, raw json.RawMessage) ([]byte, error) {
+	switch raw[0] {
+	case 'n', 't', 'f': // null, true and false are also SQL
+		return append(b, raw...), nil
+	case '{', '[':
+		return appendString(b, bytes.ToValidUTF8(raw, []byte("\uFFFD"))), nil
+	case '"':
+		text, err := sqlagent.Unquote(raw)
+		return appendString(b, text), err
+	default:
+		return append(b, exactNumber(string(raw))...), nil
+	}
+}
+
+// appendString appends a string literal that means the same in every sql_mode.
+func appendString(b, text []byte) []byte {
+	if bytes.ContainsAny(text, "\\\x00") {
+		return append(hex.AppendEncode(append(b, "_utf8mb4 X'"...), text), '\'')
+	}
+	return append(append(append(b, '\''), bytes.ReplaceAll(text, []byte("'"), []byte("''"))...), '\'')
+}
+
+// The limits of DECIMAL on both servers.
+const (
+	maxDecimalDigits = 65
+	maxDecimalScale  = 30
+)
+
+// exactNumber writes a JSON number without its exponent if a DECIMAL can hold it. JSON encoders choose an exponent
+// for very small and very large numbers, but in SQL an exponent makes the number a DOUBLE.
+func exactNumber(number string) string {
+	at := strings.IndexAny(number, "eE")
+	if at < 0 {
+		return number
+	}
+	exponent, err := strconv.Atoi(number[at+1:])
+	if err != nil || exponent > maxDecimalDigits || exponent < -maxDecimalDigits || at > 2*maxDecimalDigits {
+		return number
+	}
+	value, ok := new(big.Rat).SetString(number)
+	if !ok {
+		return number
+	}
+	scale, _ := value.FloatPrec() // always exact, because the denominator is a power of ten
+	plain := value.FloatString(scale)
+	if digits := len(strings.TrimPrefix(plain, "-")) - min(scale, 1); scale > maxDecimalScale || digits > maxDecimalDigits {
+		return number
+	}
+	return plain
+}
+
+// encodeValue encodes a value of the given column type as JSON. Numbers and JSON keep their type, and binary data
+// becomes a hexadecimal string. Everything else becomes a string with the server's text.
+func encodeValue(columnType string, value driver.Value) []byte {
+	switch v := value.(type) {
+	case nil:
+		return []byte("null")
+	case float32:
+		return strconv.AppendFloat(nil, float64(v), 'g', -1, 32)
+	case float64:
+		if encoded, err := json.Marshal(v); err == nil {
+			return encoded
+		}
+		return sqlagent.Quote(fmt.Sprint(v))
+	case []byte:
+		return encodeBytes(columnType, v)
+	default: // integers
+		return fmt.Append(nil, v)
+	}
+}
+
+func encodeBytes(columnType string, v []byte) []byte {
+	switch columnType {
+	case "DECIMAL", "UNSIGNED BIGINT":
+		for len(v) > 1 && v[0] == '0' && isDigit(v[1]) { // ZEROFILL; JSON allows no leading zeros
+			v = v[1:]
+		}
+		fallthrough
+	case "JSON":
+		if json.Valid(v) {
+			return v
+		}
+	case "BIT":
+		return new(big.Int).SetBytes(v).Append(nil, 10)
+	case "BINARY", "VARBINARY", "TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB", "GEOMETRY", "VECTOR":
+		return append(hex.AppendEncode([]byte{'"'}, v), '"')
+	}
+	return sqlagent.Quote(string(v))
+}

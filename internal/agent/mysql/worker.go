@@ -1,0 +1,194 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"encoding/json"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// inspectTimeout bounds session.inspect, which also runs after the work was canceled.
+const inspectTimeout = 10 * time.Second
+
+// worker executes operations.
+type worker struct {
+	killer       killer
+	engines      engineCheck
+	metrics      sqlagent.Metrics
+	irreversible prometheus.Counter
+	log          *slog.Logger
+}
+
+var _ interface {
+	participant.Preparer
+	participant.Executor
+} = (*worker)(nil)
+
+// Prepare runs the operations that have not been executed yet. If the server rejects a statement, the vote is
+// no. Errors that may be caused by the connection, or may not recur on a retry, are left to the SDK.
+func (w *worker) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([]json.RawMessage, error) {
+	results, err := w.prepare(ctx, tx, &b)
+	w.metrics.CountVote(err, isRetried(err))
+	return results, err
+}
+
+func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch) ([]json.RawMessage, error) {
+	operations := make([]*operation, len(b.Operations))
+	for i, payload := range b.Operations {
+		var err error
+		if operations[i], err = decode(payload, i); err != nil {
+			return nil, err
+		}
+	}
+	readOnly := !slices.ContainsFunc(operations, (*operation).mayWrite)
+	var results []sqlagent.Result
+	err := onSession(ctx, tx, func(s *session) (err error) {
+		if b.Executed == 0 {
+			if err := beginBranch(ctx, s, readOnly, slices.ContainsFunc(operations, (*operation).readsLastInsertID)); err != nil {
+				return err
+			}
+		}
+		if results, err = w.run(ctx, s, b, operations[b.Executed:]); err != nil || !readOnly {
+			return err
+		}
+		writes, err := s.rowWrites(ctx)
+		readOnly = writes != "" && writes == s.writesBefore
+		return err
+	})
+	switch {
+	case err != nil:
+		return nil, classify(err)
+	case readOnly:
+		return sqlagent.VoteResults(results), participant.ReadOnlyCommit
+	}
+	return sqlagent.VoteResults(results), nil
+}
+
+// Execute runs the last operation. It classifies errors in the same way as Prepare.
+func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
+	op, err := decode(b.Operations[b.Executed], b.Executed)
+	if err != nil {
+		return nil, err
+	}
+	var results []sqlagent.Result
+	err = onSession(ctx, tx, func(s *session) (err error) {
+		if b.Executed == 0 { // any later operation may read LAST_INSERT_ID()
+			if err := beginBranch(ctx, s, !op.mayWrite(), true); err != nil {
+				return err
+			}
+		}
+		results, err = w.run(ctx, s, &b, []*operation{op})
+		return err
+	})
+	if err != nil {
+		return nil, classify(err)
+	}
+	return results[0].Encoded, nil
+}
+
+// beginBranch prepares a session for a branch's first statement. Each step costs a round trip, so it is taken
+// only for a branch that may need it.
+func beginBranch(ctx context.Context, s *session, mayBeReadOnly, readsLastInsertID bool) (err error) {
+	if readsLastInsertID { // otherwise it could be the key of another transaction's row
+		if err := s.exec(ctx, `DO LAST_INSERT_ID(0)`); err != nil {
+			return err
+		}
+	}
+	if s.writesBefore = ""; mayBeReadOnly {
+		s.writesBefore, err = s.rowWrites(ctx)
+	}
+	return err
+}
+
+// run executes operations, and rejects them if they would write, or have written, outside the transaction.
+func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, operations []*operation) ([]sqlagent.Result, error) {
+	if len(operations) == 0 {
+		return nil, nil
+	}
+	for _, op := range operations {
+		for i := range op.statements {
+			if err := w.engines.check(ctx, s, op.statements[i].targets); err != nil {
+				return nil, &sqlagent.StatementError{Operation: op.index, Statement: i, Err: err}
+			}
+		}
+	}
+	results, failure := w.runStatements(ctx, s, operations)
+	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
+	defer cancel()
+	switch irreversible, err := s.inspect(detached, failure != nil); {
+	case irreversible:
+		w.engines.reset() // a table may have been altered
+		w.irreversible.Inc()
+		w.log.Error("a branch wrote to a table that cannot be rolled back: it votes no, but that write remains; repair the data and convert the table to InnoDB",
+			"transaction", b.Transaction, "branch", b.Number)
+		return nil, sqlagent.Reject(sqlagent.ClassStatement, "the branch wrote to a table that cannot be rolled back, such as a MyISAM table, "+
+			"probably through a trigger, view or stored function. That write remains although the transaction aborts: repair the data and convert the table to InnoDB")
+	case failure != nil:
+		return nil, failure
+	default:
+		return results, err
+	}
+}
+
+func (w *worker) runStatements(ctx context.Context, s *session, operations []*operation) ([]sqlagent.Result, error) {
+	results := make([]sqlagent.Result, len(operations))
+	for i, op := range operations {
+		var err error
+		results[i], err = op.Run(op.index, func(statement int, r *sqlagent.StatementResult) error {
+			return w.killer.limit(ctx, s, func(ctx context.Context) error { return op.statements[statement].run(ctx, s, r) })
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// run executes the statement. The driver reports either rows or a count, so the text decides which to request.
+func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementResult) error {
+	if st.query || st.returning && s.mariaDB {
+		rows, err := s.QueryContext(ctx, st.text, nil)
+		if err != nil {
+			return err
+		}
+		err = readRows(rows, r)
+		if closing := rows.Close(); err == nil {
+			err = closing
+		}
+		return err
+	}
+	result, err := s.driverConn.ExecContext(ctx, st.text, nil)
+	if err != nil {
+		return err
+	}
+	if r.RowCount, err = result.RowsAffected(); err != nil {
+		return err
+	}
+	id, err := result.LastInsertId()
+	r.LastInsertID = uint64(id) //nolint:gosec // the server sends it unsigned
+	return err
+}
+
+// readRows collects the rows that a statement returns. It fails if they cannot be sent to the client.
+func readRows(rows driver.Rows, r *sqlagent.StatementResult) error {
+	if err := r.SetColumns(rows.Columns()); err != nil {
+		return err
+	}
+	types := make([]string, len(rows.Columns()))
+	if typed, ok := rows.(driver.RowsColumnTypeDatabaseTypeName); ok {
+		for i := range types {
+			types[i] = typed.ColumnTypeDatabaseTypeName(i)
+		}
+	}
+	return eachRow(rows, func(values []driver.Value) error {
+		return r.AddRow(func(i int) []byte { return encodeValue(types[i], values[i]) })
+	})
+}
