@@ -1,0 +1,196 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/publish"
+)
+
+const (
+	startTimeout = 10 * time.Second // for the requests that check the server at startup
+	// lookupTimeout limits the lookup before a message is published, which is optional.
+	lookupTimeout = time.Second
+)
+
+type (
+	operation = publish.Operation[destination]
+	message   = publish.Message[destination]
+)
+
+// broker implements publish.Broker.
+type broker struct {
+	client      *client
+	streams     *streams
+	permissions *permissions
+	sequencer   *publish.Sequencer[destination]
+}
+
+// open connects, and checks that the agent can validate messages.
+func open(ctx context.Context, t *target, log *slog.Logger) (*broker, error) {
+	c, err := connect(t, log)
+	if err != nil {
+		return nil, startError(t, err)
+	}
+	b := &broker{
+		client: c, streams: &streams{client: c, log: log, known: map[string]*cachedStream{}},
+		permissions: &permissions{client: c}, sequencer: publish.NewSequencer[destination](),
+	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	if _, err = b.permissions.load(ctx); errors.Is(err, nats.ErrNoResponders) {
+		log.Warn("NATS does not report the user's permissions, so validation cannot check them; use a server of version 2.10 or later")
+		err = nil
+	}
+	if err == nil {
+		err = c.call(ctx, "$JS.API.STREAM.NAMES", func(ctx context.Context, s *session) error {
+			_, err := s.js.StreamNameBySubject(ctx, "assent")
+			return err
+		})
+	}
+	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+		c.close()
+		return nil, startError(t, err)
+	}
+	return b, nil
+}
+
+// startError explains a failure at startup. It is an UnreachableError unless a setting must change.
+func startError(t *target, err error) error {
+	var denied *deniedError
+	var certificate *tls.CertificateVerificationError
+	err = fmt.Errorf("NATS at %s: %w", t.servers, err)
+	switch {
+	case errors.As(err, &denied), errors.Is(err, errInboxDenied):
+		return err
+	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked), errors.Is(err, nats.ErrNkeysNotSupported):
+		return fmt.Errorf("%w: check the credentials in the DSN, --creds or --nkey", err)
+	case errors.As(err, &certificate), errors.Is(err, nats.ErrSecureConnWanted), strings.Contains(err.Error(), "remote error: tls:"):
+		return fmt.Errorf("%w: check the DSN's scheme and host, --dsn-ca and --dsn-cert", err)
+	case errors.Is(err, jetstream.ErrJetStreamNotEnabledForAccount):
+		return fmt.Errorf("%w: enable JetStream for the user's account", err)
+	case errors.Is(err, nats.ErrNoResponders): // also on a leaf node whose hub is down
+		err = fmt.Errorf("%w: JetStream is not running; start the server with --jetstream, or check the DSN's domain", err)
+	}
+	return &agent.UnreachableError{Err: err}
+}
+
+// Validate implements publish.Broker.
+func (b *broker) Validate(ctx context.Context, op *operation) error {
+	// A failed lookup must not hide a refusal that another check would find.
+	var unavailable error
+	for i := range op.Messages {
+		m, err := encode(&op.Messages[i])
+		if err != nil {
+			return publish.AtMessage(i, err)
+		}
+		for _, check := range []func() error{
+			func() error { return b.checkMaxPayload(ctx, m) },
+			func() error { return b.streams.check(ctx, m.Subject, size(m)) },
+			func() error { return b.permissions.check(ctx, m.Subject) },
+		} {
+			err := check()
+			if publish.IsRefusal(err) {
+				return publish.AtMessage(i, err)
+			}
+			unavailable = cmp.Or(unavailable, err)
+		}
+	}
+	return unavailable
+}
+
+func (b *broker) checkMaxPayload(ctx context.Context, m *nats.Msg) error {
+	return b.client.call(ctx, "", func(_ context.Context, s *session) error {
+		if limit := s.conn.MaxPayload(); int64(size(m)) > limit {
+			return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; the server's max_payload is %d", size(m), limit)
+		}
+		return nil
+	})
+}
+
+// Publish implements publish.Broker.
+func (b *broker) Publish(ctx context.Context, op *operation) error {
+	return b.sequencer.Publish(op, func(m *message) error { return b.store(ctx, m) })
+}
+
+func (b *broker) store(ctx context.Context, message *message) error {
+	m, err := encode(message)
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(b.checkMaxPayload(ctx, m), b.refusalOfStream(ctx, m)); err != nil {
+		return err
+	}
+	err = b.client.call(ctx, m.Subject, func(ctx context.Context, s *session) error {
+		ack, err := s.js.PublishMsg(ctx, m, jetstream.WithRetryAttempts(0))
+		if err == nil && ack.Sequence == 0 {
+			// Older clusters report a duplicate as soon as a copy is proposed, although that copy may still fail.
+			return fmt.Errorf("stream %q has not stored the message yet", ack.Stream)
+		}
+		return err
+	})
+	var denied *deniedError
+	var rejected *jetstream.APIError
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &denied):
+		b.permissions.forget()
+		return publish.Refuse(publish.NotAuthorized, "%v", denied)
+	case errors.As(err, &rejected) && rejected.ErrorCode != jetstream.JSErrCodeStreamMessageExceedsMaximum:
+		return fmt.Errorf("the stream of %q did not store the message: %s (error %d)", m.Subject, rejected.Description, rejected.ErrorCode)
+	case rejected != nil, errors.Is(err, jetstream.ErrNoStreamResponse), errors.Is(err, jetstream.ErrInvalidJSAck):
+		b.streams.forget(m.Subject) // it was deleted or changed
+		if refusal := b.refusalOfStream(ctx, m); refusal != nil {
+			return refusal
+		}
+	}
+	return fmt.Errorf("publish to %q: %w", m.Subject, err)
+}
+
+// refusalOfStream returns a refusal if the message has no stream that would store it. Sending it anyway would
+// deliver it to plain subscribers in each attempt. A failed lookup is ignored, because a stream can accept
+// messages while the JetStream API has no leader.
+func (b *broker) refusalOfStream(ctx context.Context, m *nats.Msg) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	if err := b.streams.check(ctx, m.Subject, size(m)); publish.IsRefusal(err) {
+		return err
+	}
+	return nil
+}
+
+// Close implements publish.Broker.
+func (b *broker) Close() { b.client.close() }
+
+// encode returns a message as it is sent. It refuses headers that would not reach a consumer unchanged.
+func encode(m *message) (*nats.Msg, error) {
+	header := make(nats.Header, len(m.Headers)+1)
+	for _, h := range m.Headers {
+		switch {
+		case !httpguts.ValidHeaderFieldName(h.Name):
+			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS allows only the characters of an HTTP header's name", h.Name)
+		case strings.Trim(h.Value, " \t") != h.Value:
+			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS would remove the whitespace around its value", h.Name)
+		case h.Name == "Status" && len(m.Value) == 0:
+			return nil, publish.Refuse(publish.InvalidPayload, `header "Status" is reserved in an empty message, which consumers would take for a status of the server`)
+		}
+		header.Set(h.Name, h.Value)
+	}
+	header.Set(jetstream.MsgIDHeader, m.ID)
+	return &nats.Msg{Subject: m.To.Subject, Header: header, Data: m.Value}, nil
+}
+
+// size returns the bytes that count against the limits of server and stream: the headers and the value.
+func size(m *nats.Msg) int { return m.Size() - len(m.Subject) }

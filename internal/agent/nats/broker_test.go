@@ -1,0 +1,321 @@
+package nats
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/test/natstest"
+	"github.com/assent-tx/assent/internal/test/publishtest"
+)
+
+var (
+	shared *natstest.Server
+
+	must        = publishtest.Must
+	refused     = publishtest.Refused
+	unavailable = publishtest.Unavailable
+	eventually  = publishtest.Eventually
+)
+
+const maxPayload = 100_000
+
+func TestMain(m *testing.M) {
+	var err error
+	if shared, err = natstest.New(fmt.Sprint("max_payload: ", maxPayload)); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	code := m.Run()
+	shared.Close()
+	if err := goleak.Find(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+// stream is a stream that covers NAME.>.
+type stream struct {
+	*publishtest.Queue
+	js     jetstream.JetStream
+	config jetstream.StreamConfig
+}
+
+func newStream(t *testing.T, server *natstest.Server, config jetstream.StreamConfig, options ...nats.Option) *stream {
+	t.Helper()
+	if config.Name == "" {
+		config.Name = "S" + rand.Text()[:8]
+	}
+	config.Subjects = []string{config.Name + ".>"}
+	if config.Duplicates == 0 {
+		config.Duplicates = time.Hour // longer than any test
+	}
+	s := &stream{js: server.Connect(t, options...), config: config}
+	s.Queue = &publishtest.Queue{
+		Address: server.Address, Settings: func(address string) agent.Opener { return dsn(address) },
+		To: fmt.Sprintf(`"subject":"%s.paid"`, config.Name), Missing: `"subject":"missing.paid"`, Once: true,
+		Stored: func(t testing.TB) (stored []publishtest.Stored) {
+			for _, m := range s.messages(t) {
+				stored = append(stored, publishtest.Stored{ID: m.Headers().Get(publish.HeaderMessageID), Value: string(m.Data())})
+			}
+			return stored
+		},
+	}
+	s.apply(t)
+	return s
+}
+
+// apply creates or updates the stream. A new cluster may need several attempts.
+func (s *stream) apply(t *testing.T) {
+	t.Helper()
+	eventually(t, func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := s.js.CreateOrUpdateStream(ctx, s.config)
+		if e, ok := errors.AsType[*jetstream.APIError](err); ok && s.config.Replicas < 2 {
+			t.Fatal(e)
+		}
+		return err
+	})
+}
+
+func (s *stream) messages(t testing.TB) (messages []jetstream.Msg) {
+	t.Helper()
+	eventually(t, func() (err error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		messages, err = natstest.Messages(ctx, s.js, s.config.Name)
+		return err
+	})
+	return messages
+}
+
+func (s *stream) agent(t *testing.T) *publishtest.Agent { return publishtest.Start(t, dsn(s.Address)) }
+
+func (s *stream) message(fields string) *publishtest.Operation {
+	return publishtest.NewOperation(`{` + s.To + `,` + fields + `}`)
+}
+
+func list(ops ...*publishtest.Operation) []*publishtest.Operation { return ops }
+
+func TestPublish(t *testing.T) {
+	t.Parallel()
+	publishtest.Run(t, func(t *testing.T) *publishtest.Queue { return newStream(t, shared, jetstream.StreamConfig{}).Queue })
+}
+
+func TestServerKilled(t *testing.T) {
+	t.Parallel()
+	server := natstest.Start(t)
+	publishtest.Crash(t, server.Kill, server.Restart, newStream(t, server, jetstream.StreamConfig{}).Queue)
+}
+
+func TestServerShutDown(t *testing.T) {
+	t.Parallel()
+	server := natstest.Start(t)
+	publishtest.Crash(t, server.Shutdown, server.Restart, newStream(t, server, jetstream.StreamConfig{}).Queue)
+}
+
+func TestLeaderOfClusterKilled(t *testing.T) {
+	t.Parallel()
+	servers := natstest.StartCluster(t)
+	s := newStream(t, servers[0], jetstream.StreamConfig{Replicas: 3})
+	var leader int
+	eventually(t, func() error {
+		info, err := s.js.Stream(t.Context(), s.config.Name)
+		if err == nil {
+			_, err = fmt.Sscanf(info.CachedInfo().Cluster.Leader, "n%d", &leader)
+		}
+		return err
+	})
+	a := publishtest.Start(t, dsn(servers[leader].Address)) // it discovers the others
+	lists := make([][]*publishtest.Operation, 4)
+	kill := sync.OnceFunc(servers[leader].Kill)
+	var running sync.WaitGroup
+	for i := range lists {
+		running.Go(func() {
+			for n := range 20 {
+				op := s.Operation(3)
+				lists[i] = append(lists[i], op)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				if err := a.Check(ctx, op); publishtest.IsRefusal(err) {
+					t.Errorf("refused during the failover: %v", err)
+				}
+				cancel()
+				if a.Deliver(t, op); n == 10 {
+					kill()
+				}
+			}
+		})
+	}
+	running.Wait()
+	s.js = servers[(leader+1)%len(servers)].Connect(t)
+	s.Audit(t, lists...)
+}
+
+func TestMessageAsConsumersReceiveIt(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{})
+	op := s.message(`"value":{"n": 1.10},"headers":{"type":"Zahlung ✓","Type":"a: b","empty":"","Status":"paid"}`)
+	op.Messages = append(op.Messages, `{"subject":"`+s.config.Name+`.größe","value_base64":"AP8="}`, `{`+s.To+`,"value_base64":""}`)
+	must(t, s.agent(t).Attempt(t.Context(), op))
+	got := s.messages(t)
+	header := nats.Header{
+		"type": {"Zahlung ✓"}, "Type": {"a: b"}, "empty": {""}, "Status": {"paid"},
+		"Assent-Message-Id": {op.ID(0)}, "Nats-Msg-Id": {op.ID(0)}, "Assent-Token": {publishtest.Token},
+	}
+	if len(got) != 3 {
+		t.Fatalf("got %d messages", len(got))
+	}
+	if !reflect.DeepEqual(got[0].Headers(), header) {
+		t.Errorf("got headers %v, want %v", got[0].Headers(), header)
+	}
+	values := []string{string(got[0].Data()), got[1].Subject(), string(got[1].Data()), string(got[2].Data())}
+	if want := []string{`{"n": 1.10}`, s.config.Name + ".größe", "\x00\xff", ""}; !slices.Equal(values, want) {
+		t.Errorf("got %q, want %q", values, want)
+	}
+}
+
+func TestRefusals(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{})
+	small := newStream(t, shared, jetstream.StreamConfig{MaxMsgSize: 1000})
+	silent := newStream(t, shared, jetstream.StreamConfig{NoAck: true})
+	sealed := newStream(t, shared, jetstream.StreamConfig{})
+	sealed.config.Sealed = true
+	sealed.apply(t)
+	plain, err := s.js.Conn().SubscribeSync("plain")
+	must(t, errors.Join(err, s.js.Conn().Flush()))
+	a := s.agent(t)
+	to := func(subject string) *publishtest.Operation {
+		return publishtest.NewOperation(`{"subject":"` + subject + `","value":0}`)
+	}
+	for _, c := range []struct {
+		op         *publishtest.Operation
+		cause, why string
+	}{
+		{to("plain"), "no_destination", `no stream covers the subject "plain"`},
+		{to(s.config.Name), "no_destination", "no stream covers"},
+		{silent.Operation(1), "no_destination", "no_ack"},
+		{sealed.Operation(1), "no_destination", "sealed"},
+		{small.message(`"value":"` + strings.Repeat("x", 900) + `"`), "too_large", "accepts at most 1000"},
+		{s.message(`"value":"` + strings.Repeat("x", maxPayload-50) + `"`), "too_large", "max_payload is 100000"},
+		{to(""), "invalid_payload", "subject is missing"},
+		{to(s.config.Name + ".*"), "invalid_payload", "wildcard"},
+		{to(s.config.Name + ".a b"), "invalid_payload", "whitespace"},
+		{to(s.config.Name + "."), "invalid_payload", "empty token"},
+		{to(s.config.Name + "." + strings.Repeat("x", maxSubjectBytes)), "invalid_payload", "at most 2048"},
+		{to("$JS.API.STREAM.INFO." + s.config.Name), "invalid_payload", "reserved"},
+		{s.message(`"value":0,"headers":{"Nats-Rollup":"all"}`), "invalid_payload", "reserved"},
+		{s.message(`"value":0,"headers":{"a/b":"c"}`), "invalid_payload", "HTTP header"},
+		{s.message(`"value":0,"headers":{"a":"b "}`), "invalid_payload", "whitespace"},
+		{s.message(`"value_base64":"","headers":{"Status":"404"}`), "invalid_payload", "reserved in an empty message"},
+	} {
+		if err := errors.Join(refused(a.Check(t.Context(), c.op), c.cause, c.why), refused(a.Attempt(t.Context(), c.op), c.cause, c.why)); err != nil {
+			t.Errorf("%.80s: %v", c.op.Messages[0], err)
+		}
+	}
+	for _, stream := range []*stream{s, small, silent} {
+		stream.Audit(t)
+	}
+	if n, _, err := plain.Pending(); n != 0 || err != nil {
+		t.Errorf("a plain subscriber received %d refused messages (%v)", n, err)
+	}
+}
+
+// The largest message that validation accepts is the largest that the stream stores.
+func TestSizeLimitIsExact(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{MaxMsgSize: 300})
+	a := s.agent(t)
+	sized := func(n int) *publishtest.Operation { return s.message(`"value":"` + strings.Repeat("x", n) + `"`) }
+	n := 0
+	for a.Check(t.Context(), sized(n+1)) == nil {
+		n++
+	}
+	must(t, a.Attempt(t.Context(), sized(n)))
+	m := s.messages(t)[0]
+	_, err := s.js.PublishMsg(t.Context(), &nats.Msg{Subject: m.Subject(), Header: m.Headers(), Data: append(m.Data(), 'x')})
+	if e, ok := errors.AsType[*jetstream.APIError](err); !ok || e.ErrorCode != jetstream.JSErrCodeStreamMessageExceedsMaximum {
+		t.Errorf("one more byte: got %v, want it to be too large", err)
+	}
+}
+
+func TestStreamChangesAfterValidation(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{})
+	a, op := s.agent(t), s.Operation(2)
+	must(t, a.Check(t.Context(), op))
+
+	must(t, s.js.DeleteStream(t.Context(), s.config.Name))
+	must(t, refused(a.Attempt(t.Context(), op), "no stream covers"))
+	must(t, refused(a.Check(t.Context(), op), "no stream covers"))
+	s.apply(t)
+	must(t, a.Check(t.Context(), op)) // a refusal is not cached
+
+	s.config.MaxMsgSize = 10
+	s.apply(t)
+	must(t, refused(a.Attempt(t.Context(), op), "too_large"))
+	s.config.MaxMsgSize = 1000
+	s.apply(t)
+	must(t, a.Attempt(t.Context(), op))
+	s.Audit(t, list(op))
+
+	must(t, s.js.DeleteStream(t.Context(), s.config.Name))
+	eventually(t, func() error { return refused(a.Check(t.Context(), op), "no stream covers") }) // the cache expires
+}
+
+// A rejected message must not count as a duplicate of itself, and the next one must not overtake it.
+func TestFullStream(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, DiscardNewPerSubject: true})
+	a, op := s.agent(t), s.Operation(3)
+	op.Messages[2] = `{"subject":"` + s.config.Name + `.other","value":2}`
+	for range 3 {
+		must(t, a.Check(t.Context(), op))
+		must(t, unavailable(a.Attempt(t.Context(), op), "messages[1]", "maximum messages per subject exceeded"))
+	}
+	s.config.MaxMsgsPerSubject = 2
+	s.apply(t)
+	must(t, s.agent(t).Attempt(t.Context(), op))
+	s.Audit(t, list(op))
+}
+
+func TestRepeatAfterDuplicateWindowHasTheSameID(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{Duplicates: 100 * time.Millisecond})
+	a, op := s.agent(t), s.Operation(1)
+	eventually(t, func() error {
+		if a.Deliver(t, op); len(s.messages(t)) < 2 {
+			return errors.New("no second copy")
+		}
+		return nil
+	})
+	s.Once = false
+	s.Audit(t, list(op))
+}
+
+// The library does not reconnect after the server has closed the connection with a protocol error.
+func TestConnectionClosedByProtocolError(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, natstest.Start(t, "max_control_line: 512"), jetstream.StreamConfig{})
+	a, op := s.agent(t), s.Operation(1)
+	long := publishtest.NewOperation(`{"subject":"` + s.config.Name + "." + strings.Repeat("x", 600) + `","value":0}`)
+	must(t, unavailable(a.Attempt(t.Context(), long)))
+	a.Deliver(t, op)
+	s.Audit(t, list(op))
+}

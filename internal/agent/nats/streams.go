@@ -1,0 +1,157 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/assent-tx/assent/internal/agent/publish"
+)
+
+const (
+	// cacheLifetime is how long a stream's configuration and the user's permissions are used without a lookup.
+	cacheLifetime = 5 * time.Second
+	maxStreams    = 1024 // in the cache
+
+	// confirmAfter separates the two lookups that must both find no stream. A server in lame duck mode removes
+	// its streams just before it stops responding.
+	confirmAfter = 100 * time.Millisecond
+)
+
+// streams finds the stream that stores a subject. It caches by stream, so that new subjects cost no request.
+type streams struct {
+	client *client
+	log    *slog.Logger
+
+	mu    sync.Mutex
+	known map[string]*cachedStream // by name
+}
+
+type cachedStream struct {
+	config  *jetstream.StreamConfig
+	expires time.Time
+}
+
+// check returns a refusal if no stream would store a message of that size.
+func (s *streams) check(ctx context.Context, subject string, size int) error {
+	if config := s.cached(subject); config != nil && accepts(config, size) == nil {
+		return nil
+	}
+	config, err := s.lookUp(ctx, subject)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		s.forget(subject)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(confirmAfter):
+		}
+		config, err = s.lookUp(ctx, subject)
+	}
+	switch {
+	case errors.Is(err, jetstream.ErrStreamNotFound):
+		return publish.Refuse(publish.NoDestination, "no stream covers the subject %q: create one, or correct the subject", subject)
+	case err != nil:
+		return fmt.Errorf("look up the stream of %q: %w", subject, err)
+	}
+	s.remember(subject, config)
+	return accepts(config, size)
+}
+
+func accepts(config *jetstream.StreamConfig, size int) error {
+	limit := int64(math.MaxInt64)
+	for _, l := range []int64{int64(config.MaxMsgSize), config.MaxBytes} {
+		if l > 0 {
+			limit = min(limit, l)
+		}
+	}
+	switch {
+	case config.Sealed:
+		return publish.Refuse(publish.NoDestination, "stream %q is sealed", config.Name)
+	case config.NoAck:
+		return publish.Refuse(publish.NoDestination, "stream %q does not acknowledge messages: turn off its no_ack", config.Name)
+	case config.AllowMsgCounter:
+		return publish.Refuse(publish.NoDestination, "stream %q stores only counters", config.Name)
+	case int64(size) > limit:
+		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d", size, config.Name, limit)
+	}
+	return nil
+}
+
+// cached returns nil if the caller must look the subject up. When an entry expires, only one caller does so, and
+// the others keep using it. A stream without a leader therefore does not delay every validation.
+func (s *streams) cached(subject string) *jetstream.StreamConfig {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, entry := range s.known {
+		if !matchesAny(entry.config.Subjects, subject) {
+			continue
+		}
+		if now := time.Now(); now.After(entry.expires) {
+			entry.expires = now.Add(cacheLifetime)
+			return nil
+		}
+		return entry.config
+	}
+	return nil
+}
+
+func (s *streams) lookUp(ctx context.Context, subject string) (config *jetstream.StreamConfig, err error) {
+	var name string
+	err = s.client.call(ctx, "$JS.API.STREAM.NAMES", func(ctx context.Context, s *session) (err error) {
+		name, err = s.js.StreamNameBySubject(ctx, subject)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	err = s.client.call(ctx, "$JS.API.STREAM.INFO."+name, func(ctx context.Context, s *session) error {
+		stream, err := s.js.Stream(ctx, name)
+		if err == nil {
+			config = &stream.CachedInfo().Config
+		}
+		return err
+	})
+	if errors.Is(err, jetstream.ErrStreamNotFound) { // in a cluster, also while the stream is being placed
+		return nil, fmt.Errorf("stream %q is not available", name)
+	}
+	return config, err
+}
+
+func (s *streams) remember(subject string, config *jetstream.StreamConfig) {
+	s.mu.Lock()
+	_, seen := s.known[config.Name]
+	s.forgetLocked(subject) // the subject may have moved from another stream
+	if len(s.known) >= maxStreams {
+		clear(s.known)
+	}
+	s.known[config.Name] = &cachedStream{config, time.Now().Add(cacheLifetime)}
+	s.mu.Unlock()
+	if seen {
+		return
+	}
+	s.log.Info("found a stream", "stream", config.Name, "duplicate_window", config.Duplicates, "replicas", config.Replicas)
+	if config.Storage == jetstream.MemoryStorage || config.PersistMode == jetstream.AsyncPersistMode {
+		s.log.Warn("the stream acknowledges messages that are only in memory, so a crash can lose them", "stream", config.Name)
+	}
+}
+
+// forget makes the next check of a subject look it up.
+func (s *streams) forget(subject string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forgetLocked(subject)
+}
+
+func (s *streams) forgetLocked(subject string) {
+	for name, entry := range s.known {
+		if matchesAny(entry.config.Subjects, subject) {
+			delete(s.known, name)
+		}
+	}
+}

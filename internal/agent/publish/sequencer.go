@@ -1,0 +1,60 @@
+package publish
+
+import (
+	"errors"
+	"fmt"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+)
+
+// maxInterrupted limits the operations whose progress a Sequencer remembers.
+const maxInterrupted = 16 << 10
+
+// Sequencer publishes operations to a broker that cannot store several messages atomically.
+//
+// It sends a message only when the previous one is stored. If they were pipelined, the broker could reject
+// one and store the next, and the retry would reverse their order.
+//
+// A retry resumes at the message that failed. Otherwise a message that keeps failing would cause a duplicate
+// of each earlier one per attempt, and a slow broker might never get to the last message within the timeout.
+// The progress is kept in memory only: losing it causes duplicates, but no loss.
+type Sequencer[D Destination] struct {
+	stored *lru.Cache[string, int] // by the id of an operation's first message
+}
+
+// NewSequencer returns a Sequencer, which is safe for concurrent use.
+func NewSequencer[D Destination]() *Sequencer[D] {
+	stored, _ := lru.New[string, int](maxInterrupted) // fails only for a size below 1
+	return &Sequencer[D]{stored}
+}
+
+// Publish calls store for each message, and stops at the first error. store must return nil only if the
+// broker has confirmed the message.
+func (s *Sequencer[D]) Publish(op *Operation[D], store func(*Message[D]) error) error {
+	key := op.Messages[0].ID
+	first, _ := s.stored.Get(key)
+	for i := first; i < len(op.Messages); i++ {
+		if err := store(&op.Messages[i]); err != nil {
+			if i > 0 {
+				s.stored.Add(key, i)
+			}
+			return AtMessage(i, err)
+		}
+	}
+	s.stored.Remove(key)
+	return nil
+}
+
+// AtMessage adds the index of a message to an error, which must not be nil. A refusal stays a refusal.
+func AtMessage(index int, err error) error {
+	if refusal, ok := errors.AsType[*RefusalError](err); ok {
+		return Refuse(refusal.Cause, "messages[%d]: %s", index, refusal.Reason)
+	}
+	return fmt.Errorf("messages[%d]: %w", index, err)
+}
+
+// IsRefusal reports whether err comes from Refuse.
+func IsRefusal(err error) bool {
+	_, ok := errors.AsType[*RefusalError](err)
+	return ok
+}

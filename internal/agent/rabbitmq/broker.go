@@ -1,0 +1,148 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/publish"
+)
+
+// defaultMaxChannels applies if the agent sets no limit on concurrent calls.
+const defaultMaxChannels = 64
+
+// broker implements publish.Broker.
+type broker struct {
+	publishing      *client // its channels are in confirm mode
+	validating      *client // its channels are in transaction mode, and never commit
+	allowUnroutable bool
+	sequencer       *publish.Sequencer[destination]
+	accepted        *acceptedCache
+	discarded       prometheus.Counter
+}
+
+func open(ctx context.Context, t *target, allowUnroutable bool, env *agent.Environment) (*broker, error) {
+	newClient := func(purpose string, setUp func(*amqp.Channel) error) *client {
+		return &client{
+			target: t, name: "assent agent " + env.Service + ": " + purpose, setUp: setUp,
+			maxChannels: cmp.Or(env.MaxInFlight, defaultMaxChannels), log: env.Logger.With("service", env.Service),
+		}
+	}
+	b := &broker{
+		publishing:      newClient("publish", func(ch *amqp.Channel) error { return ch.Confirm(false) }),
+		validating:      newClient("validate", (*amqp.Channel).Tx),
+		allowUnroutable: allowUnroutable, sequencer: publish.NewSequencer[destination](), accepted: newAcceptedCache(),
+		discarded: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "assent_agent_rabbitmq_unroutable_discarded_total", Help: "Messages that reached no queue and were discarded because of --allow-unroutable.",
+		}),
+	}
+	err := b.publishing.start(ctx)
+	if errors.Is(err, amqp.ErrCredentials) {
+		// The library reports every connection that is lost during authentication in this way.
+		err = b.publishing.start(ctx)
+	}
+	if err != nil {
+		return nil, startError(t, err)
+	}
+	if err := b.validating.start(ctx); err != nil {
+		b.publishing.close()
+		return nil, &agent.UnreachableError{Err: fmt.Errorf("RabbitMQ at %s: the agent's second connection: %w", t.name, err)}
+	}
+	return b, nil
+}
+
+// startError explains a failure at startup. It is an UnreachableError unless a setting must change.
+func startError(t *target, err error) error {
+	var closed *amqp.Error
+	var certificate *tls.CertificateVerificationError
+	var plaintext tls.RecordHeaderError
+	err = fmt.Errorf("RabbitMQ at %s: %w", t.name, err)
+	switch {
+	case errors.Is(err, amqp.ErrCredentials):
+		return fmt.Errorf("%w: check the DSN's user and password, or the name in the client certificate", err)
+	case errors.Is(err, amqp.ErrSASL):
+		return fmt.Errorf("%w: the server does not offer %s; enable it in auth_mechanisms, or change the DSN's auth_mechanism", err, t.config.SASL[0].Mechanism())
+	case errors.As(err, &closed) && closed.Code == amqp.NotAllowed && !strings.Contains(closed.Reason, "limit") && !strings.Contains(closed.Reason, " returned an error"):
+		return fmt.Errorf("%w: the DSN's path must be a virtual host in which the user has permissions", err)
+	case errors.As(err, &certificate), errors.As(err, &plaintext), strings.Contains(err.Error(), "remote error: tls:"):
+		return fmt.Errorf("%w: check the DSN's scheme, host and port, --dsn-ca and --dsn-cert", err)
+	}
+	return &agent.UnreachableError{Err: err}
+}
+
+func (b *broker) metrics() []prometheus.Collector {
+	return []prometheus.Collector{
+		b.discarded,
+		publish.ConnectedGauge(func() bool { return b.publishing.current() != nil }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "assent_agent_rabbitmq_blocked", Help: "1 while a resource alarm in RabbitMQ blocks the agent's messages, and 0 otherwise.",
+		}, func() float64 {
+			if conn := b.publishing.current(); conn != nil && conn.blockage() != nil {
+				return 1
+			}
+			return 0
+		}),
+	}
+}
+
+// Publish implements publish.Broker.
+func (b *broker) Publish(ctx context.Context, op *operation) error {
+	return b.sequencer.Publish(op, func(m *message) error {
+		conn, err := b.publishing.connection(ctx)
+		if err != nil {
+			return err
+		}
+		p, err := encode(m, conn.Config.FrameSize)
+		if err != nil {
+			return err
+		}
+		to := m.To
+		err = refusalOf(conn.use(ctx, func(ch *channel) error { return b.store(ctx, ch, to, p) }))
+		if publish.IsRefusal(err) {
+			b.accepted.forget(to)
+		}
+		return err
+	})
+}
+
+// store publishes one message and waits for its confirm.
+func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.Publishing) error {
+	const mandatory, immediate = true, false
+	confirm, err := ch.PublishWithDeferredConfirmWithContext(ctx, to.Exchange, to.RoutingKey, mandatory, immediate, p)
+	if err != nil {
+		return ch.cause(err)
+	}
+	acked, err := confirm.WaitContext(ctx)
+	if err != nil {
+		return err
+	}
+	if !acked { // also when the channel is closed
+		return ch.cause(fmt.Errorf("a queue for exchange %q and routing key %q rejected the message: it is full or unavailable", to.Exchange, to.RoutingKey))
+	}
+	// The broker confirms an unroutable message too. It sends the return first, and the library dispatches frames
+	// in order, so a return is in the buffer by now.
+	select {
+	case _, returned := <-ch.returns:
+		if returned && !b.allowUnroutable {
+			return publish.Refuse(publish.NoDestination, "exchange %q routes the key %q to no queue: bind one, or start the agent with --allow-unroutable", to.Exchange, to.RoutingKey)
+		}
+		if returned {
+			b.discarded.Inc()
+		}
+	default:
+	}
+	return nil
+}
+
+// Close implements publish.Broker.
+func (b *broker) Close() {
+	b.publishing.close()
+	b.validating.close()
+}

@@ -1,0 +1,310 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/rabbittest"
+)
+
+var (
+	// server is shared. Tests that disturb it do not run in parallel.
+	server *rabbittest.Server
+
+	must        = publishtest.Must
+	refused     = publishtest.Refused
+	unavailable = publishtest.Unavailable
+	eventually  = publishtest.Eventually
+)
+
+func TestMain(m *testing.M) {
+	var err error
+	if server, err = rabbittest.New(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	code := m.Run()
+	server.Close()
+	if err := goleak.Find(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+// vhost has the topic exchange "orders", and the queue "billing" that is bound to it for the key "paid".
+type vhost struct {
+	*publishtest.Queue
+	name     string
+	received []amqp.Delivery
+}
+
+var quorum = amqp.Table{"x-queue-type": "quorum"}
+
+func newVhost(t *testing.T, queueArguments amqp.Table) *vhost {
+	t.Helper()
+	v := &vhost{name: server.NewVhost(t)}
+	v.Queue = &publishtest.Queue{
+		Address: server.Address, To: `"exchange":"orders","routing_key":"paid"`, Missing: `"exchange":"missing","routing_key":"paid"`,
+		Settings: func(address string) agent.Opener { return dsn("amqp://" + address + "/" + v.name) },
+		Stored: func(t testing.TB) (stored []publishtest.Stored) {
+			for _, m := range v.receive(t) {
+				stored = append(stored, publishtest.Stored{ID: m.MessageId, Value: string(m.Body)})
+			}
+			return stored
+		},
+	}
+	ch := server.Channel(t, v.name)
+	_, err := ch.QueueDeclare("billing", true, false, false, false, queueArguments)
+	must(t, err)
+	v.bind(t, "paid")
+	return v
+}
+
+// bind declares the exchange, and binds the queue for a key.
+func (v *vhost) bind(t *testing.T, key string) {
+	t.Helper()
+	ch := server.Channel(t, v.name)
+	must(t, ch.ExchangeDeclare("orders", "topic", true, false, false, false, nil))
+	must(t, ch.QueueBind("billing", key, "orders", false, nil))
+}
+
+// receive empties the queue, and returns all messages that it has ever held.
+func (v *vhost) receive(t testing.TB) []amqp.Delivery {
+	t.Helper()
+	messages, err := rabbittest.Drain(server.Channel(t, v.name), "billing")
+	must(t, err)
+	v.received = append(v.received, messages...)
+	return v.received
+}
+
+func (v *vhost) agent(t *testing.T) *publishtest.Agent {
+	return publishtest.Start(t, v.Settings(v.Address))
+}
+
+func (v *vhost) message(fields string) *publishtest.Operation {
+	return publishtest.NewOperation(`{` + v.To + `,` + fields + `}`)
+}
+
+// holdsOnce checks that the queue has received exactly the operations, in order and without duplicates.
+func (v *vhost) holdsOnce(t *testing.T, ops ...*publishtest.Operation) {
+	t.Helper()
+	if n := v.Audit(t, ops); n != 0 {
+		t.Errorf("%d duplicates", n)
+	}
+}
+
+func TestPublish(t *testing.T) {
+	t.Parallel()
+	publishtest.Run(t, func(t *testing.T) *publishtest.Queue { return newVhost(t, nil).Queue })
+}
+
+func TestServerKilled(t *testing.T) {
+	publishtest.Crash(t, server.Kill, server.Restart, newVhost(t, nil).Queue, newVhost(t, quorum).Queue)
+}
+
+func TestResourceAlarm(t *testing.T) {
+	const gauge = "assent_agent_rabbitmq_blocked"
+	v := newVhost(t, nil)
+	a, stopped, op := v.agent(t), v.agent(t), v.Operation(2)
+	server.SetAlarm(t, true)
+	clearAlarm := sync.OnceFunc(func() { server.SetAlarm(t, false) })
+	defer clearAlarm()
+
+	// The broker reports the alarm only to a connection that publishes, and may still accept its first message.
+	briefly := func(call func(context.Context, *publishtest.Operation) error, op *publishtest.Operation) error {
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		return unavailable(call(ctx, op), "resource alarm", "low on disk")
+	}
+	eventually(t, func() error { return briefly(a.Attempt, op) })
+	for _, blocked := range []*publishtest.Agent{a, stopped} {
+		eventually(t, func() error {
+			return briefly(blocked.Check, publishtest.NewOperation(`{"exchange":"orders","routing_key":"`+time.Now().String()+`","value":0}`))
+		})
+	}
+	for range 100 { // these neither wait nor send further copies
+		must(t, unavailable(a.Attempt(t.Context(), op), "resource alarm"))
+	}
+	if a.Metric(t, gauge) != 1 {
+		t.Errorf("%s is not 1", gauge)
+	}
+	stopped.Close() // must not wait for the alarm to end
+
+	clearAlarm()
+	a.Deliver(t, op)
+	if n := v.Audit(t, []*publishtest.Operation{op}); n > 20 || a.Metric(t, gauge) != 0 {
+		t.Errorf("%d duplicates; %s is %v", n, gauge, a.Metric(t, gauge))
+	}
+}
+
+func TestMessageAsConsumersReceiveIt(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	op := v.message(`"value":{"n": 1.10},"headers":{"type":"Zahlung ✓","empty":""}`)
+	op.Messages = append(op.Messages, `{"routing_key":"billing","value_base64":"AP8=","headers":{"content-type":"image/png"}}`, `{`+v.To+`,"value_base64":""}`)
+	a := v.agent(t)
+	must(t, a.Check(t.Context(), op))
+	must(t, a.Attempt(t.Context(), op))
+	var got []string
+	for _, m := range v.receive(t) {
+		got = append(got, fmt.Sprintf("%s %d %s/%s %s %q", m.MessageId, m.DeliveryMode, m.Exchange, m.RoutingKey, m.ContentType, m.Body))
+	}
+	want := []string{op.ID(0) + ` 2 orders/paid application/json "{\"n\": 1.10}"`, op.ID(1) + ` 2 /billing image/png "\x00\xff"`, op.ID(2) + ` 2 orders/paid  ""`}
+	if !slices.Equal(got, want) {
+		t.Fatalf("got  %q\nwant %q", got, want)
+	}
+	headers := amqp.Table{"type": "Zahlung ✓", "empty": "", "Assent-Message-Id": op.ID(0), "Assent-Token": publishtest.Token}
+	if !reflect.DeepEqual(v.received[0].Headers, headers) {
+		t.Errorf("got headers %v, want %v", v.received[0].Headers, headers)
+	}
+}
+
+func TestRefusals(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	must(t, server.Channel(t, v.name).ExchangeDeclare("inner", "fanout", true, false, true, false, nil))
+	a := v.agent(t)
+	sized := func(n int) *publishtest.Operation { return v.message(`"value":"` + strings.Repeat("x", n-2) + `"`) }
+	to := func(fields string) *publishtest.Operation {
+		return publishtest.NewOperation(`{` + fields + `"value":0}`)
+	}
+	must(t, a.Check(t.Context(), sized(rabbittest.MaxMessageBytes))) // caching this must not let a larger one pass
+	for _, c := range []struct {
+		op         *publishtest.Operation
+		cause, why string
+	}{
+		{sized(rabbittest.MaxMessageBytes + 1), "too_large", "200001"},
+		{to(`"exchange":"odrers",`), "no_destination", "no exchange 'odrers'"},
+		{to(`"routing_key":"biling",`), "no_destination", "biling"},
+		{to(`"exchange":"inner",`), "not_authorized", "internal exchange"},
+		{to(``), "invalid_payload", "set exchange"},
+		{to(`"exchange":"orders","routing_key":"` + strings.Repeat("é", 128) + `",`), "invalid_payload", "at most 255 bytes"},
+		{v.message(`"value":0,"headers":{"CC":"billing"}`), "invalid_payload", "reserved"},
+		{v.message(`"value":0,"headers":{"Content-Type":"` + strings.Repeat("x", 256) + `"}`), "invalid_payload", "at most 255 bytes"},
+	} {
+		if err := errors.Join(refused(a.Check(t.Context(), c.op), c.cause, c.why), refused(a.Attempt(t.Context(), c.op), c.cause, c.why)); err != nil {
+			t.Errorf("%.80s: %v", c.op.Messages[0], err)
+		}
+	}
+	v.holdsOnce(t)
+}
+
+func TestExclusiveQueuePassesValidation(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	_, err := server.Channel(t, v.name).QueueDeclare("replies", false, true, true, false, nil)
+	must(t, err)
+	a := v.agent(t)
+	for _, value := range []string{"1", "22"} { // the second needs a new channel
+		must(t, a.Check(t.Context(), publishtest.NewOperation(`{"routing_key":"replies","value":`+value+`}`)))
+	}
+}
+
+func TestExchangeDeletedAfterValidation(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	a, op := v.agent(t), v.Operation(2)
+	ch := server.Channel(t, v.name)
+	must(t, a.Check(t.Context(), op))
+	must(t, ch.ExchangeDelete("orders", false, false))
+	must(t, refused(a.Attempt(t.Context(), op), "no exchange 'orders'"))
+	must(t, refused(a.Check(t.Context(), op), "no exchange 'orders'"))
+	v.bind(t, "paid")
+	must(t, a.Check(t.Context(), op)) // a refusal is not cached
+	must(t, a.Attempt(t.Context(), op))
+	v.holdsOnce(t, op)
+
+	must(t, ch.ExchangeDelete("orders", false, false))
+	eventually(t, func() error { return refused(a.Check(t.Context(), op), "no exchange 'orders'") }) // the cache expires
+}
+
+// While a message is unroutable, the one before it is not repeated and the one after it is held back.
+func TestUnroutableMessage(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, quorum)
+	a, op := v.agent(t), v.Operation(3)
+	op.Messages[1] = `{"exchange":"orders","routing_key":"shipped","value":1}`
+	must(t, a.Check(t.Context(), op))
+	for range 50 {
+		must(t, refused(a.Attempt(t.Context(), op), "messages[1]", `routes the key "shipped" to no queue`))
+	}
+	v.bind(t, "shipped")
+	must(t, a.Attempt(t.Context(), op))
+	v.holdsOnce(t, op)
+}
+
+func TestAllowUnroutable(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	settings := dsn(server.URL(v.name))
+	settings.AllowUnroutable = true
+	a, op := publishtest.Start(t, settings), v.Operation(1)
+	unroutable := publishtest.NewOperation(`{"exchange":"orders","routing_key":"shipped","value":0}`, `{"routing_key":"absent","value":1}`)
+	must(t, a.Check(t.Context(), unroutable))
+	must(t, a.Attempt(t.Context(), unroutable))
+	must(t, a.Attempt(t.Context(), op))
+	must(t, refused(a.Attempt(t.Context(), publishtest.NewOperation(`{`+v.Missing+`,"value":0}`)), "no exchange"))
+	if n := a.Metric(t, "assent_agent_rabbitmq_unroutable_discarded_total"); n != 2 {
+		t.Errorf("counted %v discarded messages, want 2", n)
+	}
+	v.holdsOnce(t, op)
+}
+
+func TestFullQueue(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, amqp.Table{"x-max-length": int32(2), "x-overflow": "reject-publish"})
+	a, op := v.agent(t), v.Operation(4)
+	for range 3 {
+		must(t, unavailable(a.Attempt(t.Context(), op), "messages[2]", "it is full"))
+		must(t, a.Check(t.Context(), op))
+	}
+	v.receive(t)
+	must(t, a.Attempt(t.Context(), op))
+	v.holdsOnce(t, op)
+}
+
+func TestMoreCallsThanChannels(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	a := publishtest.Start(t, dsn(server.URL(v.name)+"?channel_max=2"))
+	var lists [][]*publishtest.Operation
+	var running sync.WaitGroup
+	for range 20 {
+		op := v.Operation(2)
+		lists = append(lists, []*publishtest.Operation{op})
+		running.Go(func() {
+			if err := a.Attempt(t.Context(), op); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	running.Wait()
+	v.Audit(t, lists...)
+}
+
+// The first host stops responding without closing its connections.
+func TestFailoverToTheNextHost(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	down, silent := brokertest.NewProxy(t, v.Address), brokertest.NewProxy(t, v.Address)
+	down.SetDown(true)
+	a, op := publishtest.Start(t, dsn("amqp://"+down.Address+","+silent.Address+","+v.Address+"/"+v.name+"?heartbeat=2")), v.Operation(2)
+	silent.SetFilter(func(bool, []byte) brokertest.Verdict { return brokertest.Discard })
+	a.Deliver(t, op)
+	v.holdsOnce(t, op)
+}

@@ -1,0 +1,216 @@
+package rabbitmq
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// closeTimeout limits the closing handshake, which a blocked connection never completes.
+const closeTimeout = time.Second
+
+// connection is one AMQP connection with a pool of channels. Each call has a channel to itself, so a return or a
+// channel error always belongs to that call.
+type connection struct {
+	*amqp.Connection
+	socket  net.Conn
+	setUp   func(*amqp.Channel) error // puts a new channel into its mode
+	slots   chan struct{}             // one element per channel in use
+	workers sync.WaitGroup
+
+	closes chan *amqp.Error
+	blocks chan amqp.Blocking
+
+	mu      sync.Mutex
+	idle    []*channel
+	blocked error // not nil while the broker does not read from this connection
+	closed  bool
+}
+
+type channel struct {
+	*amqp.Channel
+	returns chan amqp.Return
+	closes  chan *amqp.Error
+}
+
+// closingConn closes the socket when a read fails. The library closes it only once all writers have returned,
+// so after a missed heartbeat it would wait for a write to a dead peer.
+type closingConn struct {
+	net.Conn
+	socket net.Conn // below TLS
+}
+
+func (c closingConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if err != nil {
+		_ = c.socket.Close()
+	}
+	return n, err
+}
+
+// dial connects to one host. name is shown in the broker's list of connections.
+func dial(ctx context.Context, t *target, host, name string, maxChannels int, setUp func(*amqp.Channel) error) (*connection, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.connectTimeout)
+	defer cancel()
+	socket, err := (&net.Dialer{}).DialContext(ctx, "tcp", host)
+	if err != nil {
+		return nil, err
+	}
+	stream := socket
+	if t.tls != nil {
+		config := t.tls.Clone()
+		if config.ServerName == "" {
+			config.ServerName, _, _ = net.SplitHostPort(host) // valid, since the dial succeeded
+		}
+		secure := tls.Client(socket, config)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			_ = socket.Close()
+			return nil, err
+		}
+		stream = secure
+	}
+	config := t.config
+	config.Properties = amqp.NewConnectionProperties()
+	config.Properties.SetClientConnectionName(name)
+	keep := context.AfterFunc(ctx, func() { _ = socket.Close() })
+	conn, err := amqp.Open(closingConn{stream, socket}, config)
+	if !keep() {
+		err = fmt.Errorf("no AMQP handshake with %s: %w", host, ctx.Err())
+	}
+	if err != nil {
+		_ = socket.Close()
+		return nil, err
+	}
+	return &connection{
+		Connection: conn, socket: socket, setUp: setUp, slots: make(chan struct{}, min(maxChannels, int(conn.Config.ChannelMax))),
+		closes: conn.NotifyClose(make(chan *amqp.Error, 1)), blocks: conn.NotifyBlocked(make(chan amqp.Blocking, 1)),
+	}, nil
+}
+
+// use runs work with a channel. The library's methods ignore contexts and can block for as long as a resource
+// alarm lasts, so work runs in a goroutine that may outlive the call. The slots limit those goroutines.
+func (c *connection) use(ctx context.Context, work func(*channel) error) error {
+	if err := c.blockage(); err != nil {
+		return err
+	}
+	select {
+	case c.slots <- struct{}{}:
+	case <-ctx.Done():
+		return c.timeout(ctx)
+	}
+	result := make(chan error, 1)
+	c.mu.Lock()
+	if c.closed {
+		c.mu.Unlock()
+		<-c.slots
+		return notConnected(amqp.ErrClosed)
+	}
+	c.workers.Go(func() {
+		defer func() { <-c.slots }()
+		ch, err := c.take()
+		if err != nil {
+			result <- fmt.Errorf("open a channel: %w", err)
+			return
+		}
+		if err = work(ch); err == nil {
+			c.put(ch)
+		}
+		result <- err
+		if err != nil { // a confirm or a return may still arrive, so the channel cannot be reused
+			_ = ch.Close()
+		}
+	})
+	c.mu.Unlock()
+	select {
+	case err := <-result:
+		if err == nil || !errors.Is(err, ctx.Err()) {
+			return err
+		}
+	case <-ctx.Done():
+	}
+	return c.timeout(ctx)
+}
+
+func (c *connection) timeout(ctx context.Context) error {
+	if err := c.blockage(); err != nil {
+		return err
+	}
+	return fmt.Errorf("no response from RabbitMQ: %w", ctx.Err())
+}
+
+func (c *connection) take() (*channel, error) {
+	c.mu.Lock()
+	for len(c.idle) > 0 {
+		ch := c.idle[len(c.idle)-1]
+		if c.idle = c.idle[:len(c.idle)-1]; !ch.IsClosed() {
+			c.mu.Unlock()
+			return ch, nil
+		}
+	}
+	c.mu.Unlock()
+	ch, err := c.Channel()
+	if err != nil {
+		return nil, err
+	}
+	if err := c.setUp(ch); err != nil {
+		_ = ch.Close()
+		return nil, err
+	}
+	// One message is in flight at a time, so the library never finds these full.
+	return &channel{ch, ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))}, nil
+}
+
+func (c *connection) put(ch *channel) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.idle = append(c.idle, ch)
+}
+
+func (c *connection) blockage() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.blocked
+}
+
+func (c *connection) setBlocked(b amqp.Blocking) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.blocked = nil; b.Active {
+		c.blocked = fmt.Errorf("a resource alarm in RabbitMQ blocks publishers: %s", b.Reason)
+	}
+}
+
+// close ends the connection, and waits for the work on it.
+func (c *connection) close() {
+	c.mu.Lock()
+	c.closed = true
+	c.mu.Unlock()
+	var draining sync.WaitGroup
+	draining.Go(func() {
+		for range c.blocks { // the library's reader waits for these to be received
+		}
+	})
+	timer := time.AfterFunc(closeTimeout, func() { _ = c.socket.Close() })
+	_ = c.Close() // fails if the connection is already lost
+	timer.Stop()
+	_ = c.socket.Close()
+	draining.Wait()
+	c.workers.Wait()
+}
+
+// cause returns the reason for which the channel was closed, or else err. The library's methods often report only
+// that it is closed.
+func (ch *channel) cause(err error) error {
+	if ch.IsClosed() {
+		if reason := <-ch.closes; reason != nil {
+			return reason
+		}
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+package rabbitmq
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/assent-tx/assent/internal/agent/publish"
+)
+
+// maxShortString is the limit of AMQP for names and most properties, in bytes.
+const maxShortString = 255
+
+type (
+	operation = publish.Operation[destination]
+	message   = publish.Message[destination]
+)
+
+// destination holds the fields of a message that are specific to RabbitMQ.
+type destination struct {
+	Exchange   string `json:"exchange"` // empty for the default exchange, which routes by the name of a queue
+	RoutingKey string `json:"routing_key"`
+}
+
+// Check implements publish.Destination.
+func (d destination) Check() error {
+	switch {
+	case d.Exchange == "" && d.RoutingKey == "":
+		return errors.New("set exchange, or set routing_key to the name of a queue")
+	case len(d.Exchange) > maxShortString || len(d.RoutingKey) > maxShortString:
+		return fmt.Errorf("exchange and routing_key may have at most %d bytes", maxShortString)
+	}
+	return nil
+}
+
+// encode returns a message as it is sent. It refuses headers that make the broker close the channel or, if they
+// exceed frameBytes, the connection. frameBytes is 0 if there is no limit or it is not known.
+func encode(m *message, frameBytes int) (amqp.Publishing, error) {
+	p := amqp.Publishing{Headers: make(amqp.Table, len(m.Headers)), DeliveryMode: amqp.Persistent, MessageId: m.ID, Body: m.Value}
+	if m.JSON {
+		p.ContentType = "application/json"
+	}
+	size := 0
+	for _, h := range m.Headers {
+		switch {
+		case h.Name == "CC" || h.Name == "BCC" || h.Name == "x-death": // the broker expects lists in these
+			return p, publish.Refuse(publish.InvalidPayload, "header %q is reserved for RabbitMQ", h.Name)
+		case !strings.EqualFold(h.Name, "Content-Type"):
+			p.Headers[h.Name] = h.Value
+			size += 1 + len(h.Name) + 1 + 4 + len(h.Value) // with the lengths and the type
+		case len(h.Value) > maxShortString:
+			return p, publish.Refuse(publish.InvalidPayload, "header %q may have at most %d bytes", h.Name, maxShortString)
+		default:
+			p.ContentType = h.Value
+		}
+	}
+	// The frame's envelope, the content header, the length of the table, and the other properties.
+	size += 8 + 14 + 4 + 1 + len(p.ContentType) + 1 + 1 + len(p.MessageId)
+	if frameBytes > 0 && size > frameBytes {
+		return p, publish.Refuse(publish.TooLarge, "the headers need a frame of %d bytes; RabbitMQ's frame_max is %d", size, frameBytes)
+	}
+	return p, nil
+}
+
+// refusalOf converts the error with which the broker closed a channel into a refusal, if it names a cause that
+// lasts. It returns other errors as they are. The same codes are used for outages, so the text matters.
+func refusalOf(err error) error {
+	e, ok := errors.AsType[*amqp.Error](err)
+	if !ok || !e.Server {
+		return err
+	}
+	_, reason, _ := strings.Cut(e.Reason, " - ")
+	switch {
+	case e.Code == amqp.NotFound && (strings.HasPrefix(reason, "no exchange ") || strings.HasPrefix(reason, "no queue ")):
+		// Not "home node … is down", which is the same code.
+		return publish.Refuse(publish.NoDestination, "%s: declare it, or correct the name", reason)
+	case e.Code == amqp.AccessRefused && strings.HasPrefix(reason, "cannot publish to internal "):
+		return publish.Refuse(publish.NotAuthorized, "%s", reason)
+	case e.Code == amqp.AccessRefused && isDenial(reason):
+		return publish.Refuse(publish.NotAuthorized, "%s: give the user write permission", reason)
+	case e.Code == amqp.PreconditionFailed && strings.HasPrefix(reason, "message size "):
+		return publish.Refuse(publish.TooLarge, "%s", reason)
+	}
+	return err
+}
+
+// isDenial distinguishes missing permissions from the failure of an authorization backend, such as an LDAP
+// server that is down. A reason that the broker has truncated could be either.
+func isDenial(reason string) bool {
+	return strings.Contains(reason, " refused for user ") && !strings.Contains(reason, " returned an error") && !strings.HasSuffix(reason, "...")
+}
