@@ -31,6 +31,15 @@ cat >"$work/pom.xml" <<POM
       <artifactId>kafka_2.13</artifactId>
       <version>$version</version>
     </dependency>
+    <!-- The command-line tools, without the dependencies that only other tools need. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-tools</artifactId>
+      <version>$version</version>
+      <exclusions>
+        <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
+      </exclusions>
+    </dependency>
     <!-- A logging backend that starts quickly. -->
     <dependency>
       <groupId>org.slf4j</groupId>

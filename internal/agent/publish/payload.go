@@ -19,7 +19,7 @@ import (
 const (
 	// HeaderMessageID is TRANSACTION/BRANCH/INDEX. It is the same in every copy of a message.
 	HeaderMessageID = "Assent-Message-Id"
-	// HeaderToken rises, as text, from one transaction to the next among those with the same order key.
+	// HeaderToken rises, as text, from one operation to the next among those with the same order key.
 	HeaderToken = "Assent-Token"
 )
 

@@ -1,0 +1,155 @@
+package kafka
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"hash/crc32"
+	"log/slog"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/participant"
+)
+
+const (
+	// maxAttempts bounds the attempts within one call.
+	maxAttempts = 4
+	// maxDeletions bounds the markers that one Kafka transaction deletes, because messages wait behind them.
+	maxDeletions = 2000
+)
+
+// shared is what the lanes have in common.
+type shared struct {
+	options []kgo.Opt
+	topics  *topics
+	metrics *metrics
+	log     *slog.Logger
+
+	fencedWarning, markersWarning rate.Sometimes
+}
+
+// broker implements publish.Broker and participant.FenceStore.
+type broker struct {
+	*shared
+	lanes    [laneCount]*lane
+	fence    *participant.Fence
+	suspects *suspects
+	stop     context.CancelFunc
+}
+
+// Identity is the id of the marker topic, so it changes if the markers are lost.
+func (b *broker) Identity() string { return hex.EncodeToString(b.topics.markerID[:]) }
+
+// Validate implements publish.Broker.
+func (b *broker) Validate(ctx context.Context, op *operation) error {
+	if err := b.fence.CheckIdentity(op.Call); err != nil {
+		return err
+	}
+	_, err := b.topics.route(ctx, op)
+	return err
+}
+
+// Publish implements publish.Broker.
+func (b *broker) Publish(ctx context.Context, op *operation) error {
+	if err := b.fence.Check(ctx, op.Call); err != nil {
+		return err
+	}
+	id, err := txnid.Parse(op.Call.Transaction)
+	if err != nil {
+		return err
+	}
+	m := marker{id, op.Call.Branch}
+	l := b.lanes[laneOf(id)]
+	entries := func() ([]entry, error) {
+		switch published, err := l.markers.has(m); {
+		case err != nil:
+			return nil, err
+		case published:
+			b.metrics.repeats.Inc()
+			return nil, nil
+		case b.fence.Forgotten(op.Call):
+			return nil, participant.ErrForgotten
+		}
+		return []entry{{m.key(), "1"}}, nil
+	}
+	return retry(func() error {
+		// Outside the lane, the markers may be out of date, but one that is found is still proof. This
+		// completes a repeated call even if its topic has been deleted since.
+		if missing, err := entries(); len(missing) == 0 {
+			return err
+		}
+		messages, err := b.topics.route(ctx, op)
+		if err != nil {
+			return err
+		}
+		return b.suspects.try(m, func(alone bool) error {
+			return l.submit(ctx, &job{entries: entries, messages: messages, alone: alone})
+		})
+	})
+}
+
+// laneOf is part of the stored format: it must not change.
+func laneOf(id txnid.ID) uint32 { return crc32.ChecksumIEEE(id[:]) % laneCount }
+
+// retry repeats an attempt whose outcome is unknown. The lane backs off if necessary.
+func retry(attempt func() error) (err error) {
+	for range maxAttempts {
+		err = attempt()
+		if _, unknown := errors.AsType[*attemptError](err); !unknown {
+			break
+		}
+	}
+	return err
+}
+
+// InitIdentity implements participant.FenceStore.
+func (b *broker) InitIdentity(context.Context, string) (string, error) { return b.Identity(), nil }
+
+// RaiseIncarnation implements participant.FenceStore.
+func (b *broker) RaiseIncarnation(ctx context.Context, cluster, incarnation string) (string, error) {
+	l := b.lanes[0]
+	err := retry(func() error {
+		return l.submit(ctx, &job{entries: func() ([]entry, error) {
+			if incarnation <= l.markers.incarnation(cluster) {
+				return nil, nil
+			}
+			return []entry{{incarnationPrefix + cluster, incarnation}}, nil
+		}})
+	})
+	return l.markers.incarnation(cluster), err
+}
+
+// Forget implements participant.FenceStore.
+func (b *broker) Forget(ctx context.Context, shard participant.Shard, below string) error {
+	for _, l := range b.lanes {
+		for len(l.markers.forget(shard, below, 1)) > 0 {
+			err := retry(func() error {
+				return l.submit(ctx, &job{entries: func() ([]entry, error) { return l.markers.forget(shard, below, maxDeletions), nil }})
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (b *broker) markerCount() (n int) {
+	for _, l := range b.lanes {
+		n += l.markers.count()
+	}
+	return n
+}
+
+// Close implements publish.Broker.
+func (b *broker) Close() {
+	b.fence.Close()
+	b.stop()
+	for _, l := range b.lanes {
+		<-l.stopped
+	}
+	b.topics.client.Close()
+}

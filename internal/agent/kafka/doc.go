@@ -1,0 +1,22 @@
+// Package kafka is the agent for Apache Kafka. It publishes each operation exactly once for consumers that
+// read with read_committed, however often the coordinator calls.
+//
+// One Kafka transaction holds an operation's messages and a marker, which is a record in the agent's compacted
+// marker topic. The marker is committed if and only if the messages are, so a repeated call that finds it has
+// nothing to do.
+//
+//	call ──► route (topics.go): check each message, choose its partition
+//	     ──► lane (lane.go), chosen by transaction id: batch the waiting operations that have no marker
+//	     ──► session (session.go): one Kafka transaction for the batch
+//
+// A lane has its own partition of the marker topic and its own fixed transactional.id. The absence of a
+// marker is reliable only because of these rules:
+//
+//  1. A session first initializes the transactional.id. This fences every earlier producer, of this process
+//     or another, and completes its last transaction.
+//  2. Only then does it read the partition, up to a record that it has committed itself.
+//  3. After any error or unknown outcome, the session is discarded. So if another producer has written a
+//     marker since the read, this session cannot commit.
+//  4. A marker is deleted only in or after the transaction that stores a watermark above it, and a call
+//     below a stored watermark publishes nothing.
+package kafka

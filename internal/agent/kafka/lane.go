@@ -1,0 +1,298 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// laneCount is part of the stored format: with another value, markers would be sought in the wrong partition.
+const laneCount = 4
+
+// A batch takes no further jobs once it has reached one of these limits.
+const (
+	maxBatchJobs  = 256
+	maxBatchBytes = 1 << 20
+)
+
+// maxLaneBackoff bounds the delay before a new session. Two agents that both get calls fence each other, and
+// each makes progress while the other backs off.
+const maxLaneBackoff = 2 * time.Second
+
+// manyMarkers take about a third of the 150 MiB that an agent should stay within.
+const manyMarkers = 1_000_000
+
+// job is a write that takes effect atomically.
+type job struct {
+	// entries returns what to write to the marker topic. It is called when the lane's markers are up to date.
+	// If it returns none, the job is complete and its messages are not written.
+	entries  func() ([]entry, error)
+	messages []*kgo.Record // owned by the lane once the job is submitted
+	alone    bool          // the job does not share its Kafka transaction
+
+	canceled <-chan struct{}
+	result   chan error // capacity 1
+}
+
+// attemptError means that a job's outcome is unknown, and that the job may be submitted again.
+type attemptError struct {
+	err   error
+	blame bool // one of the job's own messages failed
+}
+
+func (e *attemptError) Error() string { return e.err.Error() }
+func (e *attemptError) Unwrap() error { return e.err }
+
+// lane is the only writer of one partition of the marker topic. It runs one Kafka transaction at a time; the
+// jobs that arrive meanwhile share the next one.
+type lane struct {
+	*shared
+	partition int32
+	markers   *markers
+	jobs      chan *job
+	stopped   chan struct{}
+
+	// Only the goroutine that runs the lane uses the following.
+	session     *session  // if not nil, markers is complete unless the session has been fenced
+	offset      int64     // markers reflects the partition below this offset
+	failedOpens int       // consecutive
+	fencings    int       // since the last commit
+	notBefore   time.Time // the end of the backoff before the next session
+}
+
+func newLane(s *shared, partition int32) *lane {
+	return &lane{shared: s, partition: partition, markers: newMarkers(), jobs: make(chan *job), stopped: make(chan struct{})}
+}
+
+var errClosed = errors.New("the agent is shutting down")
+
+// submit runs a job. If ctx is done first, the job may still take effect.
+func (l *lane) submit(ctx context.Context, j *job) error {
+	j.canceled, j.result = ctx.Done(), make(chan error, 1)
+	select {
+	case l.jobs <- j:
+	case <-l.stopped:
+		return errClosed
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-j.result:
+		return err
+	case <-l.stopped:
+		return errClosed
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// run serves jobs until ctx is done. An idle lane writes nothing, so an agent that gets no calls does not
+// fence the one that does.
+func (l *lane) run(ctx context.Context) {
+	defer close(l.stopped)
+	defer l.closeSession()
+	for {
+		var first *job
+		select {
+		case first = <-l.jobs:
+		case <-ctx.Done():
+			return
+		}
+		var err error
+		if l.session == nil {
+			err = l.openSession(ctx)
+		}
+		for _, batch := range l.collect(first) {
+			if err != nil {
+				finish(batch, &attemptError{err: err})
+			} else if !l.write(ctx, batch) {
+				// The new session aborts the failed transaction, which would block consumers until its timeout.
+				err = l.openSession(ctx)
+			}
+		}
+	}
+}
+
+// collect groups first and the jobs that are waiting into batches.
+func (l *lane) collect(first *job) [][]*job {
+	batches := [][]*job{nil} // the shared one comes first
+	for j, jobs, size := first, 1, 0; ; jobs++ {
+		if j.alone {
+			batches = append(batches, []*job{j})
+		} else {
+			batches[0] = append(batches[0], j)
+		}
+		for _, r := range j.messages {
+			size += recordSize(r)
+		}
+		if jobs >= maxBatchJobs || size >= maxBatchBytes {
+			return batches
+		}
+		select {
+		case j = <-l.jobs:
+		default:
+			return batches
+		}
+	}
+}
+
+// write commits a batch and completes its jobs. It reports whether the session is still open.
+func (l *lane) write(ctx context.Context, batch []*job) bool {
+	var (
+		records []*kgo.Record
+		entries []entry
+		waiting []*job
+		keys    = make(map[entry]bool)
+	)
+	for _, j := range batch {
+		select {
+		case <-j.canceled:
+			continue
+		default:
+		}
+		own, err := j.entries()
+		if err != nil || len(own) == 0 {
+			j.result <- err
+			continue
+		}
+		waiting = append(waiting, j)
+		if len(j.messages) > 0 && keys[own[0]] {
+			continue // a concurrent call for the same operation, which shares its outcome
+		}
+		keys[own[0]] = true
+		records, entries = append(records, j.messages...), append(entries, own...)
+	}
+	if len(waiting) == 0 {
+		return true
+	}
+	for _, e := range entries {
+		records = append(records, l.record(e))
+	}
+	failed, err := l.session.commit(ctx, records)
+	if err == nil {
+		l.metrics.committed.Inc()
+		l.markers.apply(entries...)
+		l.offset, l.fencings = records[len(records)-1].Offset+1, 0
+		finish(waiting, nil)
+		if l.markers.count() > manyMarkers/laneCount {
+			l.markersWarning.Do(func() {
+				l.log.Warn("markers are accumulating in memory; an old message of this service that is failing or delayed prevents their deletion")
+			})
+		}
+		return true
+	}
+
+	l.metrics.failed.Inc()
+	l.closeSession()
+	if isFenced(err) {
+		l.fencings++
+		l.backOff()
+		l.metrics.fenced.Inc()
+		l.fencedWarning.Do(func() {
+			l.log.Warn("a producer was fenced; if this persists, two agents are serving calls and slowing each other down", "error", err)
+		})
+		failed = nil // no message is to blame
+	}
+	for _, j := range waiting {
+		attempt := &attemptError{err: err}
+		for _, r := range j.messages {
+			l.topics.invalidate(r.Topic)
+			if failed[r] != nil && !attempt.blame {
+				attempt = &attemptError{failed[r], true}
+			}
+		}
+		j.result <- attempt
+	}
+	return false
+}
+
+func finish(jobs []*job, err error) {
+	for _, j := range jobs {
+		j.result <- err
+	}
+}
+
+func (l *lane) record(e entry) *kgo.Record {
+	r := &kgo.Record{Topic: l.topics.marker, Partition: l.partition, Key: []byte(e.key)}
+	if e.value != "" {
+		r.Value = []byte(e.value)
+	}
+	return r
+}
+
+// openSession takes over the lane's transactional id, and then brings the markers up to date.
+func (l *lane) openSession(ctx context.Context) (err error) {
+	if !sleep(ctx, time.Until(l.notBefore)) {
+		return ctx.Err()
+	}
+	defer func() {
+		if err == nil {
+			l.failedOpens = 0
+			return
+		}
+		l.failedOpens++
+		l.backOff()
+		l.closeSession()
+	}()
+	if _, err := l.topics.lookup(ctx, l.topics.marker); err != nil { // fails if the topic has been replaced
+		return fmt.Errorf("look up the marker topic: %w", err)
+	}
+	if l.session, err = newSession(ctx, fmt.Sprintf("%s-%d", l.topics.marker, l.partition), l.options, l.topics); err != nil {
+		return err
+	}
+	// A record of this session marks the end of the partition. An offset from a broker could come from a
+	// deposed leader, or point past records that compaction has removed.
+	end := l.record(entry{sessionKey, "1"})
+	if _, err := l.session.commit(ctx, []*kgo.Record{end}); err != nil {
+		return err
+	}
+	return l.readThrough(ctx, end.Offset)
+}
+
+// readThrough applies the committed records of the partition up to the given offset. Its progress survives
+// an error.
+func (l *lane) readThrough(ctx context.Context, end int64) error {
+	if end < l.offset { // the log was truncated
+		l.offset = 0
+	}
+	client, err := kgo.NewClient(slices.Concat(l.options, []kgo.Opt{
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{l.topics.marker: {l.partition: kgo.NewOffset().At(l.offset)}}),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.DisableFetchSessions(), kgo.FetchMaxWait(100 * time.Millisecond),
+	})...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for l.offset <= end {
+		wait, cancel := context.WithTimeout(ctx, stepTimeout)
+		fetches := client.PollFetches(wait)
+		cancel()
+		if err := fetches.Err(); errors.Is(err, kerr.TopicAuthorizationFailed) {
+			return configErrorf("the agent's Kafka user needs the permission Read on the marker topic %q", l.topics.marker)
+		} else if err != nil {
+			return fmt.Errorf("read the marker topic: %w", err)
+		}
+		for r := range fetches.RecordsAll() {
+			l.markers.apply(entry{string(r.Key), string(r.Value)})
+			l.offset = r.Offset + 1
+		}
+	}
+	return nil
+}
+
+func (l *lane) backOff() {
+	l.notBefore = time.Now().Add(backoff(l.failedOpens+l.fencings, maxLaneBackoff))
+}
+
+func (l *lane) closeSession() {
+	if l.session != nil {
+		l.session.close()
+		l.session = nil
+	}
+}

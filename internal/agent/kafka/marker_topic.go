@@ -1,0 +1,84 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// configError is a problem with Kafka's configuration that waiting does not solve.
+type configError struct{ error }
+
+func configErrorf(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }
+
+// openMarkerTopic creates the marker topic if it is missing, checks that it will keep the markers, and
+// remembers its id.
+func (ts *topics) openMarkerTopic(ctx context.Context) error {
+	t, err := ts.lookup(ctx, ts.marker)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		if err := ts.createMarkerTopic(ctx); err != nil {
+			return err
+		}
+		for attempt := 1; err != nil && attempt < 8; attempt++ { // the brokers learn of it asynchronously
+			if !sleep(ctx, backoff(attempt, time.Second)) {
+				return ctx.Err()
+			}
+			t, err = ts.lookup(ctx, ts.marker)
+		}
+	}
+	switch {
+	case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && (!t.writable || t.settings == nil):
+		return configErrorf("the agent's Kafka user needs the permissions Read, Write and DescribeConfigs on the marker topic %q", ts.marker)
+	case err != nil:
+		return fmt.Errorf("look up the marker topic %q: %w", ts.marker, err)
+	case t.settings["cleanup.policy"] != "compact":
+		return configErrorf("the marker topic %q has cleanup.policy=%s, which loses markers: set it to compact, or choose another --marker-topic", ts.marker, t.settings["cleanup.policy"])
+	case len(t.partitions) < laneCount:
+		return configErrorf("the marker topic %q has %d partitions: give it %d, or choose another --marker-topic", ts.marker, len(t.partitions), laneCount)
+	}
+	ts.markerID = t.id
+	return nil
+}
+
+func (ts *topics) createMarkerTopic(ctx context.Context) error {
+	admin := kadm.NewClient(ts.client)
+	cluster, err := admin.BrokerMetadata(ctx)
+	if err != nil {
+		return fmt.Errorf("list the brokers: %w", err)
+	}
+	if len(cluster.Brokers) == 0 {
+		return errors.New("the cluster has no brokers yet")
+	}
+	// Kafka's default replication factor is 1, even in a cluster.
+	replicas, inSync := min(len(cluster.Brokers), 3), "1"
+	if replicas == 3 {
+		inSync = "2"
+	}
+	_, err = admin.CreateTopic(ctx, laneCount, int16(replicas), map[string]*string{
+		"cleanup.policy": new("compact"), "min.insync.replicas": &inSync, "unclean.leader.election.enable": new("false"),
+		// An agent reads the whole topic when it starts, so compact it soon. The retention of tombstones also
+		// applies to abort records, which a replica that is catching up must not miss.
+		"segment.ms": new("600000"), "segment.bytes": new("67108864"), "delete.retention.ms": new("3600000"),
+	}, ts.marker)
+	switch failure, ok := errors.AsType[*kerr.Error](err); {
+	case err == nil, errors.Is(err, kerr.TopicAlreadyExists):
+		return nil
+	case ok && !failure.Retriable:
+		return configErrorf("cannot create the marker topic %q: %w; create it yourself, with %d partitions and cleanup.policy=compact", ts.marker, err, laneCount)
+	}
+	return fmt.Errorf("create the marker topic %q: %w", ts.marker, err)
+}
+
+// sleep reports whether d has passed before ctx is done.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,303 @@
+package kafka
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/participant"
+	"github.com/assent-tx/assent/rm/rmtest"
+)
+
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.open().close() // waits until the broker is ready for transactions
+	stop := func() {}
+	defer func() { stop() }()
+	start := func(ctx context.Context) (string, error) {
+		stop()
+		log := slog.New(slog.NewTextHandler(&f.logs, nil))
+		s := Kind().Settings().(*Settings)
+		s.DSN = f.kafka.DSN()
+		backend, err := s.Open(ctx, &agent.Environment{Service: f.service, Logger: log, Registerer: prometheus.NewPedanticRegistry()})
+		if err != nil {
+			return "", err
+		}
+		resource := participant.ActionsOnly(backend.(participant.ActionResource))
+		server := httptest.NewServer(participant.NewHandler(f.service, resource, participant.Limits{CallTimeout: testTimeout}, log))
+		stop = func() {
+			server.Close()
+			backend.Close()
+			stop = func() {}
+		}
+		return server.URL, nil
+	}
+	url, err := start(f.ctx())
+	f.must(err)
+	payload := func(topic string) func(string) json.RawMessage {
+		return func(marker string) json.RawMessage {
+			return json.RawMessage(`{"messages":[` + message(f.topic, marker) + `,` + message(topic, "other") + `]}`)
+		}
+	}
+	rmtest.RunActions(t, rmtest.ActionTarget{
+		Service: f.service, BaseURL: url, Action: publish.Action, Cluster: testCluster, Restart: start, StepTimeout: time.Minute,
+		Succeed: payload(f.topic), Refuse: payload("missing"), Invalid: payload("missing"),
+		Effects: func(ctx context.Context, marker string) (int, error) {
+			records, err := f.kafka.Read(ctx, f.topic)
+			return len(slices.DeleteFunc(records, func(r *kgo.Record) bool { return string(r.Key) != marker })), err
+		},
+	})
+}
+
+func TestRecords(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a := f.open()
+	topic := f.createTopic("seven", 7, nil)
+	c := newCall(newID(time.Now(), 0),
+		`{"topic":"`+topic+`","key":"17","value":{"paid": true},"headers":{"type":"OrderPaid"}}`,
+		`{"topic":"`+topic+`","key_base64":"YWJj","value_base64":"AP8="}`,
+		`{"topic":"`+topic+`","key":"17","tombstone":true}`,
+		`{"topic":"`+topic+`","key":"","value_base64":""}`,
+	)
+	f.deliverAll(a, c)
+	type record struct {
+		Partition  int32
+		Key, Value []byte
+		Headers    string
+	}
+	got := map[string]record{}
+	var order []string
+	for _, r := range f.read(topic) {
+		id := strings.TrimPrefix(kafkatest.Header(r, "Assent-Message-Id"), c.Transaction)
+		got[id] = record{r.Partition, r.Key, r.Value, kafkatest.Header(r, "type") + " " + kafkatest.Header(r, "Assent-Token")}
+		if r.Partition == 4 {
+			order = append(order, id)
+		}
+	}
+	want := map[string]record{
+		"/1/0": {4, []byte("17"), []byte(`{"paid": true}`), "OrderPaid " + testToken},
+		"/1/1": {4, []byte("abc"), []byte{0, 0xff}, " " + testToken},
+		"/1/2": {4, []byte("17"), nil, " " + testToken},
+		"/1/3": {2, []byte{}, []byte{}, " " + testToken},
+	}
+	if !reflect.DeepEqual(got, want) || !slices.Equal(order, []string{"/1/0", "/1/1", "/1/2"}) {
+		t.Errorf("got  %#v in the order %q\nwant %#v", got, order, want)
+	}
+	if !strings.Contains(f.logs.String(), "topic="+topic+` because="it has one replica"`) {
+		t.Error("no warning about the topic's replication")
+	}
+}
+
+func TestValidation(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a := f.open()
+	small := f.createTopic("small", 1, map[string]string{"max.message.bytes": "2000", "cleanup.policy": "compact"})
+	sized := func(n int) string {
+		return fmt.Sprintf(`{"topic":%q,"key":"k","value":"%s"}`, small, strings.Repeat("x", n))
+	}
+	validate := func(messages ...string) error { return a.Validate(f.ctx(), newCall(newID(time.Now(), 0), messages...)) }
+	for _, c := range []struct{ message, want string }{
+		{message(f.service+".later", "k"), `no_destination: messages[1]: topic "` + f.service + `.later" does not exist`},
+		{sized(2000), "too_large: messages[1] needs up to"},
+		{`{"topic":"` + small + `","value":1}`, "needs a key"},
+		{message(f.markerTopic(), "k"), "is internal"},
+		{message("__transaction_state", "k"), "is internal"},
+		{message("no spaces", "k"), "not a valid topic name"},
+		{`{"value":1}`, "topic is missing"},
+		{`{"topic":"t","key":17,"value":1}`, `field "key" has the wrong type`},
+		{`{"topic":"t","key":"a","key_base64":"YQ==","value":1}`, "only one of key"},
+		{`{"topic":"t","key_base64":"?","value":1}`, "key_base64: illegal"},
+		{`{"topic":"t","tombstone":true}`, "needs a key"},
+		{`{"topic":"t","partition":1,"value":1}`, `unknown field "partition"`},
+		{`{"topic":"t","value":1,"headers":{"Assent-Message-Id":"x"}}`, "is reserved"},
+	} {
+		err := validate(message(f.topic, "k"), c.message)
+		if wantError(t, err, c.want); errors.Is(err, participant.ErrOverloaded) {
+			t.Errorf("%v is not a refusal", err)
+		}
+	}
+	// A refusal is not cached.
+	f.must(validate(message(f.createTopic("later", 1, nil), "k")))
+
+	// Kafka stores the largest message that validation accepts, also several of them in one operation.
+	n := 2000
+	for ; validate(sized(n)) != nil; n -= 25 {
+	}
+	for ; validate(sized(n+1)) == nil; n++ {
+	}
+	if n < 1700 {
+		t.Errorf("validation accepts only %d of 2000 bytes", n)
+	}
+	c := newCall(newID(time.Now(), 0), sized(n), sized(n), sized(n/2), sized(n/2))
+	f.must(a.do(f.ctx(), c))
+	f.audit(small, c)
+	f.audit(f.topic)
+}
+
+func TestConcurrentCallsShareTransactions(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a := f.open()
+	var calls []*participant.Call
+	for i := range uint32(200) {
+		calls = append(calls, f.pair(i))
+	}
+	f.deliverAll(a, slices.Repeat(calls, 3)...)
+	f.audit(f.topic, calls...)
+	if n := testutil.ToFloat64(a.broker.metrics.committed); n >= float64(len(calls)) {
+		t.Errorf("%v Kafka transactions for %d operations", n, len(calls))
+	}
+}
+
+func TestTopicDeletedAfterValidation(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a := f.open()
+	doomed := f.createTopic("doomed", 1, nil)
+	both := func() *participant.Call {
+		return newCall(newID(time.Now(), 0), message(f.topic, "k"), message(doomed, "k"))
+	}
+	before, waiting, neighbor := both(), both(), f.pair(0)
+	f.deliverAll(a, before)
+	f.must(a.Validate(f.ctx(), waiting))
+	f.deleteTopic(doomed)
+
+	failed := make(chan error)
+	go func() { failed <- a.do(f.ctx(), waiting) }()
+	f.deliverAll(a, neighbor)
+	wantError(t, <-failed, "no_destination")
+	f.must(a.do(f.ctx(), before)) // it was published, so a repeated call must not get stuck
+	f.audit(f.topic, before, neighbor)
+
+	f.createTopic("doomed", 1, nil)
+	f.deliverAll(a, waiting)
+	f.audit(f.topic, before, neighbor, waiting)
+	f.audit(doomed, waiting)
+}
+
+func TestPartitionsAdded(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a := f.open()
+	f.deliverAll(a, f.pair(0))
+	grown, err := f.admin.UpdatePartitions(f.ctx(), 7, f.topic)
+	f.must(errors.Join(err, grown.Error()))
+	f.await("the agent to see the new partitions", func() bool {
+		seen, err := a.broker.topics.lookup(f.Context(), f.topic)
+		return err == nil && len(seen.partitions) == 7
+	})
+	f.deliverAll(a, newCall(newID(time.Now(), 0), message(f.topic, "abc")))
+	if !slices.ContainsFunc(f.read(f.topic), func(r *kgo.Record) bool { return string(r.Key) == "abc" && r.Partition == 4 }) {
+		t.Error("the message is not in its new partition")
+	}
+}
+
+func TestMarkersAreDeletedBelowTheWatermark(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	standby := f.open() // its markers are out of date from here on
+	a := f.open()
+	now := time.Now()
+	inShard := func(shard uint32, at time.Time) *participant.Call {
+		c := newCall(newID(at, 0).At(shard, 2), message(f.topic, "k"))
+		c.Shard, c.Shards = shard, 2
+		return c
+	}
+	var old []*participant.Call
+	for range 40 {
+		old = append(old, inShard(0, now.Add(-time.Hour)))
+	}
+	otherShard, recent := inShard(1, now.Add(-time.Hour)), inShard(0, now)
+	recent.ForgottenBelow = newID(now.Add(-time.Minute), 0).String()
+	f.deliverAll(a, append(old, otherShard)...)
+	f.deliverAll(a, recent)
+	f.await("the deletion of markers", func() bool { return a.broker.markerCount() == 2 })
+
+	// Once Kafka has compacted the topic, only the watermark prevents a second publication.
+	altered, err := f.admin.AlterTopicConfigs(f.ctx(), []kadm.AlterConfig{
+		{Name: "segment.ms", Value: new("100")}, {Name: "delete.retention.ms", Value: new("0")}, {Name: "min.cleanable.dirty.ratio", Value: new("0")},
+	}, f.markerTopic())
+	f.must(errors.Join(err, altered[0].Err))
+	f.await("compaction", func() bool {
+		a.close()
+		a = f.open() // writes to every partition, so that its segment rolls
+		records := slices.DeleteFunc(f.read(f.markerTopic()), func(r *kgo.Record) bool { return !strings.HasPrefix(string(r.Key), publishedPrefix) })
+		return len(records) == 2
+	})
+	for name, a := range map[string]*testAgent{"restarted": f.open(), "standby": standby} {
+		for _, late := range old {
+			if err := a.do(f.ctx(), late); !errors.Is(err, participant.ErrForgotten) {
+				t.Fatalf("%s: a call below the watermark returned %v", name, err)
+			}
+		}
+		f.deliverAll(a, otherShard, recent)
+	}
+	f.audit(f.topic, append(old, otherShard, recent)...)
+}
+
+func TestCallsForOtherDataAreRejected(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a := f.open()
+	restored, replaced, misdirected := f.pair(1), f.pair(2), f.pair(3)
+	restored.Token, restored.Identity = "00000002"+testToken[8:], a.Identity()
+	misdirected.Token, misdirected.Identity = restored.Token, "another"
+	f.deliverAll(a, restored)
+	a.close()
+
+	a = f.open()
+	if err := a.do(f.ctx(), replaced); !errors.Is(err, participant.ErrStale) {
+		t.Errorf("a call of the previous incarnation returned %v", err)
+	}
+	if do, validate := a.do(f.ctx(), misdirected), a.Validate(f.ctx(), misdirected); !errors.Is(do, participant.ErrIdentity) || !errors.Is(validate, participant.ErrIdentity) {
+		t.Errorf("calls for another identity returned %v and %v", do, validate)
+	}
+	f.must(a.do(f.ctx(), restored))
+	f.audit(f.topic, restored)
+}
+
+func TestMarkerTopicReplaced(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	unaware := f.open()
+	a := f.open()
+	c := f.pair(0)
+	f.deliverAll(a, c)
+	f.deleteTopic(f.markerTopic())
+	if err := a.Validate(f.ctx(), newCall(newID(time.Now(), 0), message("missing", "k"))); !errors.Is(err, participant.ErrOverloaded) {
+		t.Errorf("without the marker topic, validation returned %v", err)
+	}
+	if f.open().Identity() == a.Identity() {
+		t.Error("the new marker topic has the same identity")
+	}
+	wantError(t, unaware.do(f.ctx(), c), "was replaced")
+	f.audit(f.topic, c)
+}
+
+func TestUnsuitableMarkerTopic(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	_, err := f.tryOpen(&Settings{MarkerTopic: f.createTopic("expiring", laneCount, map[string]string{"cleanup.policy": "compact,delete"})})
+	wantError(t, err, "cleanup.policy=compact,delete")
+	_, err = f.tryOpen(&Settings{MarkerTopic: f.createTopic("narrow", 1, map[string]string{"cleanup.policy": "compact"})})
+	wantError(t, err, "has 1 partitions")
+}

@@ -1,0 +1,141 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/assent-tx/assent/internal/agent"
+)
+
+// Kind describes the command `assent agent kafka`.
+func Kind() agent.Kind {
+	return agent.Kind{
+		Name: "kafka", Help: "Run an agent that publishes messages to Apache Kafka after the commit.",
+		ActionsOnly: true, DSNExample: "kafka://user:password@host1:9092,host2:9092?sasl=scram-sha-512&tls=true",
+		Detail: `Registers the action "publish", which sends messages to Kafka if, and only if, the
+transaction commits. Consumers with isolation.level=read_committed get them exactly once.
+
+  assent agent kafka --service events --dsn kafka://127.0.0.1:9092
+
+An operation's payload is {"messages":[{"topic":"orders","key":"17","value":{"paid":true}}]}.
+A missing topic, an oversized message or a missing permission aborts the transaction.
+
+The agent records what it has published in a compacted topic, which it creates. It
+creates no other topics. See docs/guides/kafka.md for details.`,
+		Settings: func() agent.Opener { return &Settings{} },
+	}
+}
+
+// Settings holds the Kafka-specific settings of an agent.
+type Settings struct {
+	agent.Connection
+
+	MarkerTopic string `placeholder:"NAME" help:"Compacted topic in which the agent records what it has published; also the prefix of its transactional ids (default: assent-SERVICE)."`
+
+	// Set by tests.
+	clientOptions  []kgo.Opt
+	forgetInterval time.Duration
+}
+
+// Validate implements agent.Opener.
+func (s *Settings) Validate() error {
+	if s.MarkerTopic != "" {
+		if err := checkTopicName(s.MarkerTopic); err != nil {
+			return fmt.Errorf("--marker-topic: %w", err)
+		}
+	}
+	_, err := s.parse()
+	return err
+}
+
+// target is a parsed DSN.
+type target struct {
+	*agent.URL
+	tls  bool
+	sasl sasl.Mechanism // nil without authentication
+}
+
+func (s *Settings) parse() (*target, error) {
+	u, err := s.URL("9092", "kafka")
+	if err != nil {
+		return nil, err
+	}
+	if err := u.CheckQuery("sasl", "tls"); err != nil {
+		return nil, err
+	}
+	if u.Path != "" {
+		return nil, errors.New("the DSN has a path: remove it, because each message names its topic")
+	}
+	t := &target{URL: u, tls: s.UsesTLS()}
+	switch strings.ToLower(u.Query.Get("tls")) {
+	case "":
+		t.tls = t.tls || u.Query.Has("tls")
+	case "true", "1", "yes", "on":
+		t.tls = true
+	case "false", "0", "no", "off":
+		if t.tls {
+			return nil, errors.New("the DSN has tls=false, but --dsn-ca or --dsn-cert is set: remove one of them")
+		}
+	default:
+		return nil, errors.New("the DSN's tls must be true or false")
+	}
+	const mechanisms = "sasl=scram-sha-512, sasl=scram-sha-256 or sasl=plain"
+	switch strings.ReplaceAll(strings.ToLower(u.Query.Get("sasl")), "_", "-") {
+	case "":
+		if u.User != "" || u.Password != "" {
+			return nil, errors.New("the DSN has a user but no mechanism: add " + mechanisms)
+		}
+		return t, nil
+	case "plain":
+		t.sasl = plain.Auth{User: u.User, Pass: u.Password}.AsMechanism()
+	case "scram-sha-256":
+		t.sasl = scram.Auth{User: u.User, Pass: u.Password}.AsSha256Mechanism()
+	case "scram-sha-512":
+		t.sasl = scram.Auth{User: u.User, Pass: u.Password}.AsSha512Mechanism()
+	default:
+		return nil, errors.New("the DSN's SASL mechanism is not supported: use " + mechanisms)
+	}
+	if u.User == "" || u.Password == "" {
+		return nil, errors.New("SASL needs a user and a password: use kafka://user:password@host:port")
+	}
+	return t, nil
+}
+
+// options returns the options that all of the agent's clients share.
+func (s *Settings) options(t *target, log *slog.Logger) ([]kgo.Opt, error) {
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(t.Hosts...), kgo.ClientID("assent"), kgo.DisableClientMetrics(),
+		// Fail within a call's timeout. The lanes and the coordinator do the long-term retrying.
+		kgo.DialTimeout(3 * time.Second), kgo.RequestRetries(4), kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.RetryBackoffFn(func(failures int) time.Duration { return backoff(failures, time.Second) }),
+	}
+	if t.tls {
+		config, err := s.TLS(log)
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.DialTLSConfig(config))
+	}
+	if t.sasl != nil {
+		if t.sasl.Name() == "PLAIN" && !t.tls {
+			log.Warn("SASL PLAIN without TLS sends the password unencrypted: add tls=true to the DSN")
+		}
+		opts = append(opts, kgo.SASL(t.sasl))
+	}
+	return append(opts, s.clientOptions...), nil
+}
+
+// backoff returns a random delay that grows with the number of consecutive failures, up to limit.
+func backoff(failures int, limit time.Duration) time.Duration {
+	d := min(25*time.Millisecond<<min(failures, 10), limit)
+	return d/2 + rand.N(d/2)
+}

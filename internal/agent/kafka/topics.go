@@ -1,0 +1,265 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/assent-tx/assent/internal/agent/publish"
+)
+
+const (
+	topicCacheSize = 4096
+	topicCacheAge  = 5 * time.Second
+	lookupTimeout  = 10 * time.Second
+	// defaultMaxMessageBytes is Kafka's default. It is assumed if the agent may not read a topic's settings.
+	defaultMaxMessageBytes = 1048588
+)
+
+// topic is what the agent knows about a topic. Only stale changes after the lookup.
+type topic struct {
+	id         [16]byte
+	internal   bool
+	writable   bool              // the agent has the permission, or the broker does not say
+	settings   map[string]string // nil if the agent may not read them
+	partitions []bool            // whether each one accepts writes
+	replicas   int
+
+	loaded time.Time
+	stale  atomic.Bool
+}
+
+func (t *topic) number(setting string, fallback int) int {
+	if n, err := strconv.Atoi(t.settings[setting]); err == nil {
+		return n
+	}
+	return fallback
+}
+
+func (t *topic) maxMessageBytes() int { return t.number("max.message.bytes", defaultMaxMessageBytes) }
+
+// minInSync is capped by the replication factor, as it is in the broker.
+func (t *topic) minInSync() int { return min(t.number("min.insync.replicas", 1), t.replicas) }
+
+// weaknesses lists the reasons why the topic may lose messages that Kafka has acknowledged.
+func (t *topic) weaknesses() (found []string) {
+	switch {
+	case t.settings == nil:
+		return []string{"its settings cannot be checked without the permission DescribeConfigs"}
+	case t.replicas < 2:
+		found = append(found, "it has one replica")
+	case t.minInSync() < 2:
+		found = append(found, "min.insync.replicas is below 2")
+	}
+	if t.settings["unclean.leader.election.enable"] == "true" {
+		found = append(found, "unclean.leader.election.enable is true")
+	}
+	return found
+}
+
+// partition chooses a record's partition. A key gets the one that Kafka's Java client would choose. Records
+// without a key stay together, and therefore in order, in an available partition that is chosen by spread.
+func (t *topic) partition(r *kgo.Record, spread uint32) (partition int, available bool) {
+	n := len(t.partitions)
+	if r.Key != nil {
+		partition = kgo.StickyKeyPartitioner(nil).ForTopic(r.Topic).Partition(r, n)
+		return partition, t.partitions[partition]
+	}
+	for i := range n {
+		if partition = (int(spread>>1)%n + i) % n; t.partitions[partition] {
+			return partition, true
+		}
+	}
+	return partition, false
+}
+
+// topics looks up and caches topics. Checking an operation against them keeps most failures out of the Kafka
+// transactions, which it shares with other operations.
+type topics struct {
+	client   *kgo.Client
+	log      *slog.Logger
+	marker   string
+	markerID [16]byte // zero until the marker topic is open; constant afterwards
+	cache    *lru.Cache[string, *topic]
+	lookups  singleflight.Group
+}
+
+func newTopics(client *kgo.Client, marker string, log *slog.Logger) *topics {
+	cache, _ := lru.New[string, *topic](topicCacheSize) // fails only for a size below 1
+	return &topics{client: client, log: log, marker: marker, cache: cache}
+}
+
+// route converts an operation to records with partitions. A cached lookup can only accept an operation: an
+// error always rests on a lookup that began after the call, so that a topic that was just created is found.
+func (ts *topics) route(ctx context.Context, op *operation) ([]*kgo.Record, error) {
+	records, err := ts.routeWith(ctx, op, ts.cached)
+	if _, refused := errors.AsType[*publish.RefusalError](err); refused || errors.Is(err, errPartitionOffline) {
+		return ts.routeWith(ctx, op, ts.lookup)
+	}
+	return records, err
+}
+
+var errPartitionOffline = errors.New("has no leader, or too few in-sync replicas")
+
+func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context.Context, string) (*topic, error)) ([]*kgo.Record, error) {
+	records := make([]*kgo.Record, len(op.Messages))
+	seen := make(map[string]*topic)
+	spread := crc32.ChecksumIEEE([]byte(op.Messages[0].ID))
+	var offline error // reported last, so that an outage does not hide a refusal
+	for i := range op.Messages {
+		r := newRecord(&op.Messages[i])
+		t := seen[r.Topic]
+		var err error
+		if t == nil {
+			t, err = get(ctx, r.Topic)
+		}
+		switch {
+		case errors.Is(err, kerr.UnknownTopicOrPartition):
+			return nil, publish.Refuse(publish.NoDestination, "messages[%d]: topic %q does not exist: check the name, or create it", i, r.Topic)
+		case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && !t.writable:
+			return nil, publish.Refuse(publish.NotAuthorized, "messages[%d]: the agent may not write to topic %q: check the name, or grant its Kafka user the permission Write", i, r.Topic)
+		case err != nil:
+			return nil, fmt.Errorf("look up topic %q: %w", r.Topic, err)
+		case t.internal || r.Topic == ts.marker:
+			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d]: topic %q is internal", i, r.Topic)
+		case recordSize(r) > t.maxMessageBytes():
+			return nil, publish.Refuse(publish.TooLarge, "messages[%d] needs up to %d bytes, but max.message.bytes of topic %q is %d", i, recordSize(r), r.Topic, t.maxMessageBytes())
+		case r.Key == nil && strings.Contains(t.settings["cleanup.policy"], "compact"):
+			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d] needs a key, because topic %q is compacted", i, r.Topic)
+		}
+		partition, available := t.partition(r, spread)
+		if !available {
+			offline = fmt.Errorf("partition %d of topic %q %w", partition, r.Topic, errPartitionOffline)
+		}
+		r.Partition, records[i], seen[r.Topic] = int32(partition), r, t
+	}
+	return records, offline
+}
+
+// cached is like lookup, but may return a recent result or share a lookup with other callers.
+func (ts *topics) cached(ctx context.Context, name string) (*topic, error) {
+	if t, ok := ts.cache.Get(name); ok && !t.stale.Load() && time.Since(t.loaded) < topicCacheAge {
+		return t, nil
+	}
+	select {
+	case r := <-ts.lookups.DoChan(name, func() (any, error) { return ts.lookup(context.WithoutCancel(ctx), name) }):
+		t, _ := r.Val.(*topic)
+		return t, r.Err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// invalidate makes the next use of a topic look it up again.
+func (ts *topics) invalidate(name string) {
+	if t, ok := ts.cache.Peek(name); ok {
+		t.stale.Store(true)
+	}
+}
+
+// batchLimit returns the size up to which a producer may batch the records for one partition.
+func (ts *topics) batchLimit(name string) int32 {
+	limit := defaultMaxMessageBytes
+	if t, ok := ts.cache.Peek(name); ok {
+		limit = t.maxMessageBytes()
+	}
+	return int32(min(max(limit, 512), 1<<30)) // the range that the client accepts
+}
+
+// lookup queries Kafka for a topic and updates the cache.
+func (ts *topics) lookup(ctx context.Context, name string) (*topic, error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	t := &topic{loaded: time.Now()}
+	m, err := ts.metadata(ctx, name)
+	if err == nil {
+		t.settings, err = ts.settings(ctx, name)
+	}
+	if err != nil {
+		ts.invalidate(name)
+		return nil, err
+	}
+	t.id, t.internal, t.replicas = m.TopicID, m.IsInternal, len(m.Partitions[0].Replicas)
+	// The lookup has succeeded, so a broker that denies Describe does not report permissions at all.
+	t.writable = m.AuthorizedOperations&(1<<kmsg.ACLOperationWrite) != 0 || m.AuthorizedOperations&(1<<kmsg.ACLOperationDescribe) == 0
+	t.partitions = make([]bool, len(m.Partitions))
+	for _, p := range m.Partitions {
+		if p.Partition >= 0 && int(p.Partition) < len(t.partitions) {
+			t.partitions[p.Partition] = p.Leader >= 0 && len(p.ISR) >= t.minInSync()
+		}
+	}
+	previous, known := ts.cache.Peek(name)
+	if found := t.weaknesses(); len(found) > 0 && (!known || !slices.Equal(found, previous.weaknesses())) {
+		ts.log.Warn("a broker failure may lose messages of this topic; use 3 replicas, min.insync.replicas=2 and no unclean leader elections",
+			"topic", name, "because", strings.Join(found, "; "))
+	}
+	ts.cache.Add(name, t)
+	return t, nil
+}
+
+// metadata returns the metadata of a topic with at least one partition.
+//
+// The request includes the marker topic. A broker that does not know that one either may still be loading its
+// metadata, and what it says about other topics must not abort a transaction.
+func (ts *topics) metadata(ctx context.Context, name string) (*kmsg.MetadataResponseTopic, error) {
+	req := kmsg.NewPtrMetadataRequest() // does not create topics automatically
+	req.IncludeTopicAuthorizedOperations = true
+	for _, name := range slices.Compact([]string{name, ts.marker}) {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, ts.client)
+	if err != nil {
+		return nil, err
+	}
+	find := func(name string) (*kmsg.MetadataResponseTopic, error) {
+		i := slices.IndexFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool { return t.Topic != nil && *t.Topic == name })
+		if i < 0 || resp.Topics[i].ErrorCode == 0 && len(resp.Topics[i].Partitions) == 0 {
+			return nil, kerr.LeaderNotAvailable
+		}
+		return &resp.Topics[i], kerr.ErrorForCode(resp.Topics[i].ErrorCode)
+	}
+	switch marker, err := find(ts.marker); {
+	case err != nil && name != ts.marker:
+		return nil, fmt.Errorf("the marker topic %q is not available: %s", ts.marker, err.Error()) // not wrapped: it is not about name
+	case err == nil && ts.markerID != [16]byte{} && marker.TopicID != ts.markerID:
+		return nil, fmt.Errorf("the marker topic %q was replaced, and its markers are lost: see docs/guides/kafka.md", ts.marker)
+	}
+	return find(name)
+}
+
+// settings returns a topic's settings, or nil if the agent may not read them.
+func (ts *topics) settings(ctx context.Context, name string) (settings map[string]string, err error) {
+	described, err := kadm.NewClient(ts.client).DescribeTopicConfigs(ctx, name)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return settings, nil
+	} else if err != nil {
+		return nil, err
+	}
+	resource, err := described.On(name, nil)
+	if err = errors.Join(err, resource.Err); err != nil {
+		// Not wrapped: the topic exists, even if this broker has not yet learned of it.
+		return nil, errors.New("read its settings: " + err.Error())
+	}
+	settings = make(map[string]string)
+	for _, c := range resource.Configs {
+		switch c.Key {
+		case "cleanup.policy", "max.message.bytes", "min.insync.replicas", "unclean.leader.election.enable":
+			settings[c.Key] = c.MaybeValue()
+		}
+	}
+	return settings, nil
+}

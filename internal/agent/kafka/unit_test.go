@@ -1,0 +1,176 @@
+package kafka
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/participant"
+)
+
+func TestSettings(t *testing.T) {
+	for _, c := range []struct {
+		dsn, hosts, sasl string
+		tls              bool
+	}{
+		{"kafka://k1", "k1:9092", "", false},
+		{"kafka://k1:1,k2/?tls", "k1:1 k2:9092", "", true},
+		{"kafka://u:secret@k1?sasl=SCRAM-SHA-512&tls=TRUE", "k1:9092", "SCRAM-SHA-512", true},
+		{"kafka://u:secret@k1?sasl=scram_sha_256&tls=false", "k1:9092", "SCRAM-SHA-256", false},
+		{"kafka://u:secret@k1?sasl=plain", "k1:9092", "PLAIN", false},
+	} {
+		got, err := (&Settings{Connection: agent.Connection{DSN: c.dsn}}).parse()
+		if err != nil {
+			t.Errorf("%s: %v", c.dsn, err)
+		} else if strings.Join(got.Hosts, " ") != c.hosts || got.tls != c.tls || (got.sasl == nil) != (c.sasl == "") || got.sasl != nil && got.sasl.Name() != c.sasl {
+			t.Errorf("%s: got %+v", c.dsn, *got)
+		}
+	}
+	for _, c := range []struct{ dsn, ca, marker, want string }{
+		{dsn: "kafka://u:secret@k1", want: "no mechanism"},
+		{dsn: "kafka://u:secret@k1?sasl=gssapi", want: "not supported"},
+		{dsn: "kafka://u@k1?sasl=plain", want: "needs a user and a password"},
+		{dsn: "kafka://k1/orders", want: "has a path"},
+		{dsn: "kafka://k1?tls=secret", want: "true or false"},
+		{dsn: "kafka://k1?tsl=true", want: "tls"},
+		{dsn: "kafka://k1?tls=false", ca: "ca.pem", want: "tls=false"},
+		{dsn: "amqp://u:secret@k1", want: "kafka"},
+		{dsn: "kafka://k1", marker: "a b", want: "--marker-topic"},
+	} {
+		err := (&Settings{Connection: agent.Connection{DSN: c.dsn, DSNCA: c.ca}, MarkerTopic: c.marker}).Validate()
+		if wantError(t, err, c.want); err != nil && strings.Contains(err.Error(), "secret") {
+			t.Errorf("%v reveals the password", err)
+		}
+	}
+}
+
+func TestPartition(t *testing.T) {
+	// These are the results of BuiltInPartitioner.partitionForKey in Kafka's Java client.
+	wide := &topic{partitions: slices.Repeat([]bool{true}, 1000)}
+	for key, want := range map[string]int{"": 681, "1": 159, "17": 268, "abc": 107, "order/17": 665, "Grüße": 359, "0197b0a0-0000-7000-8000-000000000001": 434} {
+		if got, _ := wide.partition(&kgo.Record{Key: []byte(key)}, 0); got != want {
+			t.Errorf("key %q: got partition %d, want %d", key, got, want)
+		}
+	}
+	degraded := &topic{partitions: []bool{false, true, false, true, false, false, false}}
+	if got, available := degraded.partition(&kgo.Record{Key: []byte("17")}, 0); got != 4 || available {
+		t.Errorf("a key left its offline partition: %d, %t", got, available)
+	}
+	used := map[int]bool{}
+	for spread := range uint32(20) {
+		got, available := degraded.partition(&kgo.Record{}, spread)
+		used[got] = available
+	}
+	if len(used) != 2 || !used[1] || !used[3] {
+		t.Errorf("records without a key went to %v", used)
+	}
+}
+
+func TestWeaknesses(t *testing.T) {
+	for want, topic := range map[string]*topic{
+		"":                    {replicas: 3, settings: map[string]string{"min.insync.replicas": "2"}},
+		"one replica":         {replicas: 1, settings: map[string]string{"min.insync.replicas": "2"}},
+		"min.insync.replicas": {replicas: 3, settings: map[string]string{"min.insync.replicas": "1"}},
+		"unclean":             {replicas: 3, settings: map[string]string{"min.insync.replicas": "2", "unclean.leader.election.enable": "true"}},
+		"DescribeConfigs":     {replicas: 3},
+	} {
+		if got := topic.weaknesses(); len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// TestStoredFormat pins what agents of different versions must agree on.
+func TestStoredFormat(t *testing.T) {
+	const prefix = "0197b0a0-0000-7000-8000-00000000000"
+	parse := func(last string) txnid.ID {
+		id, err := txnid.Parse(prefix + last)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	for last, want := range map[string]uint32{"1": 2, "2": 0, "4": 1, "5": 3} {
+		if got := laneOf(parse(last)); got != want {
+			t.Errorf("%s is in partition %d, want %d", prefix+last, got, want)
+		}
+	}
+	ms := newMarkers()
+	ms.apply(
+		entry{"published/" + prefix + "1/1", "1"}, entry{"published/" + prefix + "1/2", "1"}, entry{"published/" + prefix + "5/1", "1"},
+		entry{"incarnation/c", "00000002"}, entry{"incarnation/c", "00000001"},
+		entry{"session", "1"}, entry{"published/x/1", "1"}, entry{"forgotten/0/0", "f"}, entry{"later", "1"},
+	)
+	if ms.count() != 3 || ms.incarnation("c") != "00000002" {
+		t.Fatalf("%d markers, incarnation %q", ms.count(), ms.incarnation("c"))
+	}
+	shard := participant.Shard{Index: 0, Count: 2}
+	for _, want := range [][]entry{
+		{{"forgotten/0/2", prefix + "5"}, {"published/" + prefix + "1/1", ""}},
+		{{"published/" + prefix + "1/2", ""}},
+		nil,
+	} {
+		got := ms.forget(shard, prefix+"5", 2)
+		if !slices.Equal(got, want) {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+		ms.apply(got...)
+	}
+	if _, err := ms.has(marker{parse("1"), 1}); !errors.Is(err, participant.ErrForgotten) {
+		t.Errorf("below the watermark: %v", err)
+	}
+	if published, err := ms.has(marker{parse("5"), 2}); published || err != nil {
+		t.Errorf("at the watermark: %t, %v", published, err)
+	}
+}
+
+func TestSessionIsTaintedBySilentRecovery(t *testing.T) {
+	for _, c := range []struct {
+		key  kmsg.Key
+		err  error
+		want bool
+	}{{kmsg.InitProducerID, nil, true}, {kmsg.EndTxn, io.EOF, true}, {kmsg.EndTxn, nil, false}, {kmsg.Produce, io.EOF, false}} {
+		var s session
+		s.initialized.Store(true)
+		if s.OnBrokerE2E(kgo.BrokerMetadata{}, c.key.Int16(), kgo.BrokerE2E{ReadErr: c.err}); s.tainted.Load() != c.want {
+			t.Errorf("%s with the error %v: tainted is %t", c.key.Name(), c.err, !c.want)
+		}
+	}
+}
+
+func TestSuspects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSuspects()
+		rejected := &attemptError{errors.New("rejected"), true}
+		expect := func(branch uint32, result error, want string) {
+			t.Helper()
+			got := "deferred"
+			_ = s.try(marker{branch: branch}, func(alone bool) error {
+				got = map[bool]string{false: "shared", true: "alone"}[alone]
+				return result
+			})
+			if got != want {
+				t.Fatalf("operation %d was %s, want %s", branch, got, want)
+			}
+		}
+		expect(1, &attemptError{err: io.EOF}, "shared")
+		expect(1, rejected, "shared")
+		expect(2, rejected, "shared") // only because it was in the same batch
+		expect(1, rejected, "alone")
+		expect(1, rejected, "deferred")
+		expect(2, nil, "alone")
+		expect(3, nil, "shared")
+		time.Sleep(minSuspectPause)
+		expect(1, nil, "alone")
+		expect(1, nil, "shared")
+	})
+}
