@@ -1,0 +1,125 @@
+package redis
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+// Prepare implements participant.Resource.
+func (d *database) Prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
+	if err := d.fence.Check(ctx, c); err != nil {
+		return participant.Vote{}, err
+	}
+	call := d.scriptCall(c)
+	call.Digest, call.OnePhase, call.Forgotten = c.Digest, c.OnePhase, d.fence.Forgotten(c)
+	// Even a refusal goes through the script, which stores it, or finds that the branch has voted before.
+	b, err := decodeBranch(c.Operations, d.prefix)
+	switch mismatch := c.Mismatch(); {
+	case c.Executed > 0:
+		call.Refusal, call.Mismatch = participant.ReasonExecutionLost+": this agent executes nothing before the prepare", true
+	case mismatch != "":
+		call.Refusal, call.Mismatch = mismatch, true
+	case err != nil:
+		call.Refusal = participant.No(err.Error()).Error() // truncated to the limit of a reason
+	}
+	commands, err := json.Marshal(b.commands)
+	if err != nil {
+		return participant.Vote{}, err
+	}
+	reply, err := d.run(ctx, prepareScript, call, commands).Slice()
+	if err != nil {
+		return participant.Vote{}, err
+	}
+	if len(reply) != 4 {
+		return participant.Vote{}, fmt.Errorf("the prepare script returned %d values", len(reply))
+	}
+	vote, _ := reply[0].(string)
+	class, _ := reply[1].(string)
+	reason, _ := reply[2].(string)
+	values, _ := reply[3].([]any)
+	v := participant.Vote{Vote: vote, Reason: reason, Results: b.results(values)}
+	if vote == "conflict" {
+		v.Vote, v.Retryable = "no", true
+	}
+	d.metrics.voted(v.Vote, class)
+	if v.Vote != "no" && v.Results == nil && class != "" {
+		d.log.Warn("results of a prepare are omitted: too large", "transaction", c.Transaction, "branch", c.Branch, "limit_bytes", maxResultBytes)
+	}
+	return v, nil
+}
+
+// Finish implements participant.Resource.
+func (d *database) Finish(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
+	if err := d.fence.Check(ctx, c); err != nil {
+		return "", err
+	}
+	call := d.scriptCall(c)
+	call.Commit = c.Phase == participant.PhaseCommit
+	reply, err := d.run(ctx, finishScript, call).StringSlice()
+	switch {
+	case err != nil:
+		return "", err
+	case len(reply) != 2:
+		return "", fmt.Errorf("the finish script returned %d values", len(reply))
+	case reply[1] != "":
+		d.metrics.failedCommits.Inc()
+		d.log.Error("a commit is impossible because another client changed a reserved key: none of the branch's commands was applied; repair the data manually",
+			"transaction", c.Transaction, "branch", c.Branch, "cause", reply[1])
+	}
+	return participant.Outcome(reply[0]), nil
+}
+
+// Status implements participant.Resource. A branch that voted read_only has no outcome of its own. It counts as
+// committed if it was one-phase, and otherwise as prepared, which is compatible with either decision.
+func (d *database) Status(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
+	if err := d.fence.CheckIdentity(c); err != nil {
+		return "", err
+	}
+	reply, err := d.run(ctx, statusScript, d.scriptCall(c)).Slice()
+	switch {
+	case err != nil:
+		return "", err
+	case len(reply) != 2:
+		return "", fmt.Errorf("the status script returned %d values", len(reply))
+	}
+	switch state, onePhase := reply[0], reply[1] == "1"; {
+	case state == nil:
+		return participant.OutcomeUnknown, nil
+	case state == "committed", state == "read_only" && onePhase:
+		return participant.OutcomeCommitted, nil
+	case state == "prepared", state == "read_only":
+		return participant.OutcomePrepared, nil
+	case state == "rolled_back", state == "refused":
+		return participant.OutcomeRolledBack, nil
+	default: // written by a newer version or another program, so draw no conclusion
+		return "", fmt.Errorf("the branch's record has the unknown state %.32q", state)
+	}
+}
+
+// InDoubt implements participant.Resource.
+func (d *database) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]participant.InDoubt, error) {
+	reply, err := d.run(ctx, listScript, scriptCall{ID: branchID(transaction, branch)}, limit).StringSlice()
+	if err != nil {
+		return nil, fmt.Errorf("list in-doubt branches: %w", err)
+	}
+	if len(reply)%3 != 1 {
+		return nil, fmt.Errorf("the list script returned %d values", len(reply))
+	}
+	now, _ := strconv.ParseInt(reply[0], 10, 64) // the script has formatted it
+	var list []participant.InDoubt
+	for rest := reply[1:]; len(rest) > 0; rest = rest[3:] {
+		id, number, _ := strings.Cut(rest[0], "/")
+		n, numberErr := strconv.ParseUint(number, 10, 32)
+		since, sinceErr := strconv.ParseInt(rest[1], 10, 64)
+		if numberErr != nil || sinceErr != nil {
+			return nil, fmt.Errorf("list in-doubt branches: the record of %.64q is damaged", rest[0])
+		}
+		list = append(list, participant.InDoubt{Transaction: id, Branch: uint32(n), SinceMs: since, AgeMs: max(now-since, 0), Cluster: rest[2]})
+	}
+	return list, nil
+}

@@ -1,0 +1,116 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// minVersion is the first major version with script flags, PEXPIRETIME and redis.acl_check_cmd.
+const minVersion = 7
+
+// checkServer rejects a server that could lose a vote. It runs on every new connection, because the server may
+// have been restarted with other settings, or the address may lead to another server by now.
+func checkServer(ctx context.Context, conn *goredis.Conn, trustSettings bool) error {
+	text, err := conn.Info(ctx).Result()
+	if code, _ := serverError(err); code == "NOPERM" {
+		return errors.New("the agent's user may not run INFO, which is needed to check the server: grant +info")
+	} else if err != nil {
+		return err
+	}
+	if err := checkInfo(parseInfo(text)); err != nil {
+		return err
+	}
+	config, err := conn.ConfigGet(ctx, "*appendfsync*").Result()
+	switch code, _ := serverError(err); {
+	case err != nil && code != "NOPERM" && code != "ERR": // ERR: the command is renamed or disabled
+		return err
+	case config["appendfsync"] == "" && trustSettings:
+		return nil
+	case config["appendfsync"] == "":
+		return errors.New("the server does not reveal appendfsync to CONFIG GET: grant +config|get to the agent's user, " +
+			"or make sure of appendfsync always and no-appendfsync-on-rewrite no yourself, and use --trust-settings")
+	case config["appendfsync"] != "always":
+		return unsafeSetting("appendfsync", config["appendfsync"], "always")
+	case config["no-appendfsync-on-rewrite"] == "yes":
+		return unsafeSetting("no-appendfsync-on-rewrite", "yes", "no")
+	}
+	return nil
+}
+
+func unsafeSetting(name, value, required string) error {
+	return fmt.Errorf("the server has %[1]s %.32[2]s, so a crash could lose a vote: run CONFIG SET %[1]s %[3]s, and change its configuration file too", name, value, required)
+}
+
+func parseInfo(text string) map[string]string {
+	info := map[string]string{}
+	for line := range strings.Lines(text) {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), ":"); ok {
+			info[name] = value
+		}
+	}
+	return info
+}
+
+// checkInfo checks what INFO shows. Valkey reports the version of Redis that it is compatible with.
+func checkInfo(info map[string]string) error {
+	major, _, _ := strings.Cut(info["redis_version"], ".")
+	version, _ := strconv.Atoi(major) // 0 if it is missing
+	switch policy := info["maxmemory_policy"]; {
+	case info["redis_mode"] == "sentinel" || info["server_mode"] == "sentinel":
+		return errors.New("the server is a Sentinel: specify the address of the primary in the DSN")
+	case version < minVersion:
+		return fmt.Errorf("the server has version %.32q: Redis %d or later, or Valkey, is required", info["redis_version"], minVersion)
+	case info["cluster_enabled"] == "1":
+		return errClusterMode
+	case info["role"] != "master":
+		return errors.New("the server is a replica: specify the address of the primary in the DSN")
+	case info["aof_enabled"] != "1":
+		return unsafeSetting("appendonly", "no", "yes")
+	case strings.HasPrefix(policy, "allkeys-"):
+		return fmt.Errorf("the server has maxmemory-policy %.32s, which can evict the agent's records: use noeviction or a volatile-* policy", policy)
+	}
+	return nil
+}
+
+var errClusterMode = errors.New("the server is in cluster mode, which the agent does not support: a branch and its record must be on one server")
+
+// rightsScript returns the commands that the user may not run on the keys KEYS[1] and ARGV[1], of those that every
+// branch may need. A missing right to write the data is a no vote instead, so that a user can be restricted.
+var rightsScript = goredis.NewScript(evenWhenFull + `
+local missing = {}
+for _, command in ipairs({
+  'TIME', 'TYPE k', 'GET k', 'STRLEN k', 'UNLINK k', 'PERSIST k', 'PEXPIRETIME k', 'PEXPIREAT k 1',
+  'HGET k f', 'HMGET k f', 'HGETALL k', 'HEXISTS k f', 'HLEN k', 'HSTRLEN k f', 'HSET k f 1', 'HSETNX k f 1', 'HDEL k f',
+  'ZADD k 0 f', 'ZREM k f', 'ZCARD k', 'ZRANGE k 0 1',
+}) do
+  for _, key in ipairs({KEYS[1], ARGV[1]}) do
+    local words = {}
+    for word in command:gmatch('%S+') do table.insert(words, word == 'k' and key or word) end
+    if not redis.acl_check_cmd(unpack(words)) then
+      table.insert(missing, '+' .. words[1]:lower())
+      break
+    end
+  end
+end
+return missing`)
+
+// checkRights rejects a user that could prepare a branch, but not end it.
+func (d *database) checkRights(ctx context.Context) error {
+	keys, args := []string{d.metaKey()}, d.prefix+":branch:"
+	missing, err := rightsScript.Eval(ctx, d.client, keys, args).StringSlice()
+	if err == nil { // the other scripts are sent by their digests
+		err = rightsScript.EvalSha(ctx, d.client, keys, args).Err()
+	}
+	if code, _ := serverError(err); code == "NOPERM" {
+		missing, err = []string{"+eval", "+evalsha"}, nil
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("the agent's user lacks rights: grant ~%s:* and %s", d.prefix, strings.Join(missing, " "))
+	}
+	return err
+}

@@ -1,0 +1,115 @@
+package redis
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// database holds branches in one numbered database of a server.
+type database struct {
+	service, prefix string
+	client          *goredis.Client
+	fence           *participant.Fence
+	metrics         *metrics
+	log             *slog.Logger
+}
+
+var (
+	_ agent.Database         = (*database)(nil)
+	_ participant.FenceStore = (*database)(nil)
+)
+
+// silenceClient stops the client library from writing to standard error. It returns the same errors anyway.
+var silenceClient = sync.OnceFunc(logging.Disable)
+
+// Open implements agent.Opener. It checks the server's settings and the user's rights.
+func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Backend, error) {
+	silenceClient()
+	log := env.Logger.With("service", env.Service)
+	options, err := s.clientOptions(log)
+	if err != nil {
+		return nil, err
+	}
+	options.OnConnect = func(ctx context.Context, conn *goredis.Conn) error { return checkServer(ctx, conn, s.TrustSettings) }
+	d := &database{
+		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix),
+		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
+	}
+	err = d.checkRights(ctx)
+	if err == nil {
+		d.fence, err = participant.NewFence(ctx, d, participant.FenceConfig{Logger: log})
+	}
+	if err == nil {
+		err = d.metrics.register(env.Registerer, d.client)
+	}
+	if err != nil {
+		d.Close()
+		return nil, d.openError(err, options.TLSConfig != nil)
+	}
+	return d, nil
+}
+
+// openError adds advice to an error of Open, and marks it if it may be temporary.
+func (d *database) openError(err error, usesTLS bool) error {
+	code, detail := serverError(err)
+	var certificate *tls.CertificateVerificationError
+	var network *net.OpError
+	var broken net.Error // the client unwraps the errors of a connection's first commands, so this may be an errno
+	switch err = d.redact(err); {
+	case code == "NOAUTH", code == "WRONGPASS":
+		return fmt.Errorf("the server rejected the user name or password in the DSN: %w", err)
+	case strings.Contains(detail, "cluster mode"): // from selecting a database
+		return errClusterMode
+	case strings.Contains(detail, "DB index"):
+		return fmt.Errorf("the server has no database with the number in the DSN: %w", err)
+	case errors.As(err, &certificate):
+		return fmt.Errorf("%w: check the DSN's host name, and specify the server's CA with --dsn-ca", err)
+	case strings.Contains(err.Error(), "tls: ") && strings.Contains(err.Error(), "certificate"): // the server's alert
+		return fmt.Errorf("%w: check --dsn-cert and --dsn-key", err)
+	case code == "LOADING", code == "BUSY", strings.Contains(detail, "max number of clients"), errors.As(err, &network) && network.Op == "dial":
+		return &agent.UnreachableError{Err: err}
+	case errors.As(err, &broken), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		hint := "if the server requires TLS, use rediss://"
+		if usesTLS {
+			hint = "check that the server accepts TLS on this port, and whether it requires --dsn-cert"
+		}
+		return &agent.UnreachableError{Err: fmt.Errorf("%w (%s)", err, hint)}
+	}
+	return err
+}
+
+// redact hides the password, which a server that does not know the command HELLO repeats in its error.
+func (d *database) redact(err error) error { return agent.Redact(err, d.client.Options().Password) }
+
+// Identity returns the identity of the data, for the registration and the in-doubt listing.
+func (d *database) Identity() string { return d.fence.Identity() }
+
+// Registration implements agent.Backend.
+func (d *database) Registration(baseURL string) participant.Registration {
+	return participant.RegistrationFor(d, baseURL)
+}
+
+// Close implements agent.Backend.
+func (d *database) Close() {
+	// Close the client first, which ends a call of Forget that is waiting for the server.
+	if err := d.client.Close(); err != nil {
+		d.log.Warn("failed to close the connections", "error", err)
+	}
+	if d.fence != nil {
+		d.fence.Close()
+	}
+}

@@ -1,0 +1,46 @@
+-- Commits or rolls back a branch, or returns its outcome if it has ended.
+-- Returns {outcome, reason}. A reason means that this call found the commit impossible.
+
+-- restoreExpiry restores each suspended expiry, unless the plan has replaced its key or field. NX keeps an
+-- expiry that another client has set since. A time in the past deletes the key or field.
+local function restoreExpiry(record, plan)
+  for _, e in ipairs(cmsgpack.unpack(record.expiries)) do
+    local at, name, field = e[1], e[2], e[3]
+    local key = plan and plan.byName[name] or {type = redis.call('TYPE', name).ok, fields = {}}
+    if not key.replaced and not field then
+      write('PEXPIREAT', name, at, 'NX')
+    elseif not key.replaced and key.type == 'hash' and not (key.fields[field] or {}).replaced then
+      write('HPEXPIREAT', name, at, 'NX', 'FIELDS', '1', field)
+    end
+  end
+end
+
+local function finishPrepared(record)
+  local commands, plan, class, reason = cjson.decode(record.commands)
+  if call.commit then
+    plan, class, reason = evaluate(commands, true)
+    if class == 'permission' then return redis.error_reply('NOPERM ' .. reason) end -- an operator can fix this
+  end
+  for _, w in ipairs(plan and plan.writes or {}) do table.insert(writes, w) end
+  restoreExpiry(record, plan)
+  for _, c in ipairs(commands) do write('HDEL', reservedKey, c.key) end
+  local outcome = plan and 'committed' or 'rolled_back'
+  update('state', outcome)
+  write('HDEL', recordKey(call.id), 'commands', 'expiries')
+  write('ZREM', preparedKey, call.id)
+  write('ZADD', endedKey(record.scope), '0', call.id)
+  return flush({outcome, reason or ''})
+end
+
+local record = readRecord()
+if not record then
+  if call.commit then return {'unknown', ''} end
+  if not belowWatermark() then create('rolled_back') end -- below it, no prepare can succeed anyway
+  return flush({'rolled_back', ''})
+end
+local stale = admit(record)
+if stale then return stale end
+if record.state == 'prepared' then return finishPrepared(record) end
+if record.state == 'committed' or record.state == 'read_only' and call.commit then return flush({'committed', ''}) end
+if record.state == 'read_only' then update('state', 'rolled_back') end -- so that a late prepare votes no
+return flush({'rolled_back', ''})

@@ -1,0 +1,100 @@
+-- Prepares a branch, or repeats its vote. ARGV[2] holds its commands.
+-- Returns {vote, class, reason, results}. The class is empty for a repeated vote.
+
+local maxResultBytes = 512000
+
+local function no(class, reason) return {'no', class, reason, {}} end
+
+local function repeatVote(record)
+  if record.state == 'refused' then return {record.class == 'reserved' and 'conflict' or 'no', '', record.reason, {}} end
+  if record.state == 'rolled_back' then return no('', 'the branch was rolled back') end
+  if call.mismatch then return no('', call.refusal) end
+  if call.digest ~= record.digest then return no('', 'this branch was prepared with different operations') end
+  if call.one_phase ~= (record.one_phase == '1') then
+    -- A yes would imply the wrong state, and a no would contradict the earlier vote.
+    return redis.error_reply('ASSENT_STALE the branch was prepared with the opposite one_phase')
+  end
+  return {record.state == 'read_only' and 'read_only' or 'yes', '', '', cmsgpack.unpack(record.results)}
+end
+
+local function refuse(class, reason)
+  create('refused', 'class', class, 'reason', reason)
+  return flush({class == 'reserved' and 'conflict' or 'no', class, reason, {}})
+end
+
+-- bounded returns results, or none if they are too large for a response.
+local function bounded(results)
+  local bytes = 0
+  for _, value in ipairs(results) do bytes = bytes + (value and #value or 0) end
+  return bytes <= maxResultBytes and results or {}
+end
+
+-- suspendExpiry keeps the plan's keys and fields from expiring or being evicted before the commit. It returns
+-- {time, key} or {time, key, field} for each, the fields first.
+local function suspendExpiry(plan)
+  local expiries = {}
+  -- The check fails for an unknown command. Fields can expire since Redis 7.4 and Valkey 9.
+  if #plan.fields > 0 and pcall(redis.acl_check_cmd, 'HPEXPIRETIME', metaKey, 'FIELDS', '1', 'identity') then
+    for _, f in ipairs(plan.fields) do
+      local at = redis.call('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2])[1]
+      if at >= 0 and at <= maxInteger then
+        table.insert(expiries, {decimal(at), f[1], f[2]})
+        write('HPERSIST', f[1], 'FIELDS', '1', f[2])
+      end
+    end
+  end
+  for _, key in ipairs(plan.keys) do
+    local at = redis.call('PEXPIRETIME', key.name)
+    if at >= 0 and at <= maxInteger then -- a later time cannot be restored exactly, and never comes
+      table.insert(expiries, {decimal(at), key.name})
+      write('PERSIST', key.name)
+    end
+  end
+  return expiries
+end
+
+if redis.call('HGET', metaKey, 'cluster') ~= call.cluster then
+  return redis.error_reply('ASSENT_CLUSTER')
+end
+local record = readRecord()
+if record then return admit(record) or flush(repeatVote(record)) end
+if call.forgotten or belowWatermark() then -- write no record, because it might never be deleted
+  return no('', 'the transaction has ended and is forgotten (its id is below forgotten_below)')
+end
+if call.refusal then return refuse('payload', call.refusal) end
+
+local commands = cjson.decode(ARGV[2])
+for _, c in ipairs(commands) do
+  -- This includes reads: the holder may have committed, so the stored value may be out of date.
+  local holder = redis.call('HGET', reservedKey, c.key)
+  if holder then
+    return refuse('reserved', c.at .. ': the key is reserved by transaction ' .. holder:sub(1, 36) .. ': declare a lock key to wait for it instead')
+  end
+end
+local plan, class, reason = evaluate(commands, false)
+if not plan then return refuse(class, reason) end
+
+local results = bounded(plan.results)
+local function createWithResults(state, ...)
+  create(state, 'digest', call.digest, 'one_phase', call.one_phase and '1' or '0', 'results', cmsgpack.pack(results), ...)
+end
+if #plan.writes == 0 then
+  createWithResults('read_only')
+  return flush({'read_only', 'read_only', '', results})
+end
+if call.one_phase then
+  writes = plan.writes
+  createWithResults('committed')
+  return flush({'yes', 'yes', '', results})
+end
+
+local expiries = suspendExpiry(plan)
+for _, w in ipairs(writes) do
+  if not redis.acl_check_cmd(unpack(w)) then
+    writes = {}
+    return refuse('permission', "a key has an expiry, and the agent's user may not run " .. w[1] .. ' on it')
+  end
+end
+for _, key in ipairs(plan.keys) do write('HSET', reservedKey, key.name, call.id) end
+createWithResults('prepared', 'cluster', call.cluster, 'since', decimal(nowMs()), 'commands', ARGV[2], 'expiries', cmsgpack.pack(expiries))
+return flush({'yes', 'yes', '', results})

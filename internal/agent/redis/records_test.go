@@ -1,0 +1,197 @@
+package redis
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+func addTo(key string) string { return `{"op":"add","key":"` + key + `","by":1}` }
+
+func TestInDoubtListing(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	start := f.direct.Time(t.Context()).Val().UnixMilli()
+	first, second := newID(), newID()
+	want := []string{first + "/2", first + "/10", second + "/1"}
+	for i, id := range []string{second, first, first} {
+		c := newBranch(commands(addTo(fmt.Sprint("key", i))))
+		c.Transaction, c.Branch = id, []uint32{1, 10, 2}[i]
+		f.vote(c, "yes")
+	}
+	f.commit(f.prepare(addTo("ended")))
+	f.vote(newBranch(commands(`{"op":"get","key":"ended"}`)), "read_only")
+	var got []string
+	for last := (participant.InDoubt{}); len(got) <= len(want); {
+		page, err := f.db.InDoubt(t.Context(), last.Transaction, last.Branch, 1)
+		if err != nil || len(page) > 1 {
+			t.Fatalf("%+v, %v", page, err)
+		}
+		if len(page) == 0 {
+			break
+		}
+		last = page[0]
+		got = append(got, fmt.Sprintf("%s/%d", last.Transaction, last.Branch))
+		if now := f.direct.Time(t.Context()).Val().UnixMilli(); last.Cluster != cluster || last.SinceMs < start || last.SinceMs+last.AgeMs > now {
+			t.Errorf("%+v between %d and %d", last, start, now)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("listed %v, want %v", got, want)
+	}
+}
+
+func TestForgottenRecordsAreDeleted(t *testing.T) {
+	t.Parallel()
+	dsn, direct := newDatabase(t)
+	f := open(t, settingsFor(withDSN(dsn)), direct)
+	otherSettings := settingsFor(withDSN(dsn))
+	otherSettings.Service = "other"
+	otherService := open(t, otherSettings, direct)
+	onShard := func(shard uint32, key string) *participant.Call {
+		c := newBranch(commands(addTo(key)))
+		c.Shard, c.Shards, c.OnePhase = shard, 2, key != "held"
+		return c
+	}
+	ended, held, otherShard, others := onShard(0, "n"), onShard(0, "held"), onShard(1, "n"), onShard(0, "n")
+	for _, c := range []*participant.Call{ended, held, otherShard} {
+		f.vote(c, "yes")
+	}
+	otherService.vote(others, "yes")
+	// More tombstones than one script deletes.
+	f.direct.Eval(t.Context(), `for i = 1, ARGV[2] do
+		redis.call('HSET', 'assent:branch:' .. ARGV[1] .. i, 'state', 'rolled_back')
+		redis.call('ZADD', 'assent:ended:2:0:shop', 0, ARGV[1] .. i)
+	end return 1`, nil, newID()+"/", 2*forgetBatch)
+	records := func() int { return len(f.direct.Keys(t.Context(), "assent:branch:*").Val()) }
+	if records() != 4+2*forgetBatch {
+		t.Fatalf("%d records", records())
+	}
+	raise := func() {
+		c := onShard(0, "n")
+		c.ForgottenBelow = c.Transaction
+		f.vote(c, "yes")
+	}
+	raise()
+	eventually(t, "the forgotten records are deleted", func() bool { return records() == 4 })
+	f.expect("EXISTS assent:branch:"+branchID(ended.Transaction, 1), "0")
+
+	// A process that has never seen the watermark reads it from the server.
+	second := open(t, settingsFor(withDSN(dsn)), direct)
+	second.vote(ended, "no")
+	second.rollback(ended)
+	second.vote(otherShard, "yes")
+	otherService.vote(others, "yes")
+	f.expect("GET n", "4")
+	second.commit(held)
+	raise()
+	eventually(t, "the branch that ended late is deleted", func() bool { return records() == 3 })
+}
+
+func TestCallsForOtherDataAreRejected(t *testing.T) {
+	t.Parallel()
+	dsn, direct := newDatabase(t)
+	f := open(t, settingsFor(withDSN(dsn)), direct)
+	c := newBranch(commands(addTo("n")))
+	c.Token, c.Identity = "00000002-1", f.db.Identity()
+	f.vote(c, "yes")
+	restarted := open(t, settingsFor(withDSN(dsn)), direct)
+	for want, change := range map[error]func(*participant.Call){
+		participant.ErrIdentity: func(c *participant.Call) { c.Identity = "other" },
+		participant.ErrCluster:  func(c *participant.Call) { c.Cluster = strings.Repeat("d", 32) },
+		participant.ErrStale:    func(c *participant.Call) { c.Token = "00000001-9" },
+	} {
+		bad := newBranch(commands(addTo("m")))
+		change(bad)
+		for _, phase := range []participant.Phase{participant.PhasePrepare, participant.PhaseRollback} {
+			if got, err := restarted.deliver(t.Context(), bad, phase); !errors.Is(err, want) {
+				t.Errorf("%s: %q, %v; want %v", phase, got, err, want)
+			}
+		}
+	}
+	restarted.commit(c)
+	prefixed := withDSN(dsn)
+	prefixed.Prefix = "app:assent"
+	other := open(t, settingsFor(prefixed), direct)
+	other.commit(other.prepare(addTo("n")))
+	f.expect("GET n; EXISTS app:assent:meta", "2; 1")
+	if r := f.db.Registration("http://shop"); r.Identity != restarted.db.Identity() || r.Identity == other.db.Identity() || r.HTTP.Execute != "" || !slices.Contains(r.Capabilities, "one_phase") {
+		t.Errorf("registration: %+v", r)
+	}
+}
+
+// withCoordinator opens an agent whose coordinator has the given id and transaction states.
+func withCoordinator(t *testing.T, id string, states map[string]string) *fixture {
+	t.Helper()
+	coordinator := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, `{"cluster":%q,"state":%q}`, id, states[strings.TrimPrefix(r.URL.Path, "/v1/transactions/")])
+	}))
+	t.Cleanup(coordinator.Close)
+	dsn, direct := newDatabase(t)
+	settings := settingsFor(withDSN(dsn))
+	settings.Coordinator, settings.OrphanAfter = coordinator.URL, time.Nanosecond
+	return open(t, settings, direct)
+}
+
+func TestSweepRollsBackOrphans(t *testing.T) {
+	t.Parallel()
+	orphan, active := newBranch(commands(addTo("orphan"))), newBranch(commands(addTo("active")))
+	f := withCoordinator(t, cluster, map[string]string{orphan.Transaction: "aborted", active.Transaction: "preparing"})
+	orphan.Token = "00000001-1"
+	f.vote(orphan, "yes")
+	f.vote(active, "yes")
+	for range 2 {
+		if err := f.agent.Sweep(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.expect("HKEYS assent:reserved; ZCARD assent:ended:1:0:shop", "[active]; 1")
+	f.vote(orphan, "no")
+	if f.metric("orphans_total", "") != 1 || f.metric("prepared", "") != 2 || f.metric("connections_open", "") != 1 {
+		t.Error("the metrics do not show one orphan of two prepared branches, on one connection")
+	}
+}
+
+func TestRebind(t *testing.T) {
+	t.Parallel()
+	next := strings.Repeat("d", 32)
+	f := withCoordinator(t, next, nil)
+	kept := f.prepare(addTo("kept"))
+	f.prepare(addTo("dropped"))
+	if err := f.agent.Run(t.Context()); !errors.Is(err, participant.ErrCluster) {
+		t.Errorf("the agent ran with another coordinator: %v", err)
+	}
+	if err := f.db.Rebind(t.Context(), cluster, next); err == nil {
+		t.Error("the database was rebound with branches in doubt")
+	}
+	binding, err := f.agent.Binding(t.Context())
+	if err != nil || binding.Cluster != cluster || len(binding.InDoubt) != 2 {
+		t.Fatalf("%+v, %v", binding, err)
+	}
+	err = f.agent.Rebind(t.Context(), binding, func(b participant.InDoubt) participant.Phase {
+		if b.Transaction == kept.Transaction {
+			return participant.PhaseCommit
+		}
+		return participant.PhaseRollback
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.expect("MGET kept dropped", "[1 <nil>]")
+	if err := f.db.Rebind(t.Context(), cluster, next); err == nil {
+		t.Error("the database was rebound twice")
+	}
+	c := newBranch(commands(addTo("kept")))
+	if v, err := f.db.Prepare(t.Context(), c); !errors.Is(err, participant.ErrCluster) { // despite the cached binding
+		t.Errorf("a prepare of the old cluster: %+v, %v", v, err)
+	}
+	c.Cluster = next
+	f.vote(c, "yes")
+}
