@@ -49,8 +49,8 @@ func open(ctx context.Context, t *target, log *slog.Logger) (*broker, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if _, err = b.permissions.load(ctx); errors.Is(err, nats.ErrNoResponders) {
-		log.Warn("NATS does not report the user's permissions, so validation cannot check them; use a server of version 2.10 or later")
+	if _, err = b.permissions.load(ctx); isUnreported(err) {
+		log.Warn("NATS did not report the user's permissions, so validation may miss a lack of them; upgrade the server", "error", err)
 		err = nil
 	}
 	if err == nil {

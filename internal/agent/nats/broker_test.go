@@ -130,9 +130,14 @@ func TestServerShutDown(t *testing.T) {
 	publishtest.Crash(t, server.Shutdown, server.Restart, newStream(t, server, jetstream.StreamConfig{}).Queue)
 }
 
-func TestLeaderOfClusterKilled(t *testing.T) {
+func TestCluster(t *testing.T) {
 	t.Parallel()
 	servers := natstest.StartCluster(t)
+	t.Run("full stream", func(t *testing.T) { testFullStream(t, servers[0], 3) })
+	t.Run("leader killed", func(t *testing.T) { testLeaderKilled(t, servers) })
+}
+
+func testLeaderKilled(t *testing.T, servers []*natstest.Server) {
 	s := newStream(t, servers[0], jetstream.StreamConfig{Replicas: 3})
 	var leader int
 	eventually(t, func() error {
@@ -279,20 +284,34 @@ func TestStreamChangesAfterValidation(t *testing.T) {
 	eventually(t, func() error { return refused(a.Check(t.Context(), op), "no stream covers") }) // the cache expires
 }
 
-// A rejected message must not count as a duplicate of itself, and the next one must not overtake it.
 func TestFullStream(t *testing.T) {
 	t.Parallel()
-	s := newStream(t, shared, jetstream.StreamConfig{MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, DiscardNewPerSubject: true})
+	testFullStream(t, shared, 1)
+}
+
+// A rejected message must not count as a duplicate of itself, and the next one must not overtake it.
+func testFullStream(t *testing.T, server *natstest.Server, replicas int) {
+	s := newStream(t, server, jetstream.StreamConfig{Replicas: replicas, MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, DiscardNewPerSubject: true})
 	a, op := s.agent(t), s.Operation(3)
 	op.Messages[2] = `{"subject":"` + s.config.Name + `.other","value":2}`
 	for range 3 {
-		must(t, a.Check(t.Context(), op))
-		must(t, unavailable(a.Attempt(t.Context(), op), "messages[1]", "maximum messages per subject exceeded"))
+		eventually(t, func() error { // a replicated stream may lack a leader at first
+			return errors.Join(a.Check(t.Context(), op), unavailable(a.Attempt(t.Context(), op), "messages[1]", "maximum messages per subject exceeded"))
+		})
 	}
 	s.config.MaxMsgsPerSubject = 2
 	s.apply(t)
-	must(t, s.agent(t).Attempt(t.Context(), op))
+	s.agent(t).Deliver(t, op)
 	s.Audit(t, list(op))
+}
+
+// The stream stores nothing, but must still acknowledge the message and its repeat.
+func TestInterestStreamWithoutConsumers(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{Retention: jetstream.InterestPolicy})
+	a, op := s.agent(t), s.Operation(2)
+	must(t, a.Attempt(t.Context(), op))
+	must(t, a.Attempt(t.Context(), op))
 }
 
 func TestRepeatAfterDuplicateWindowHasTheSameID(t *testing.T) {

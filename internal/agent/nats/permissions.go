@@ -48,7 +48,7 @@ func (p *permissions) check(ctx context.Context, subject string) error {
 	}
 	rules, err := p.load(ctx)
 	switch {
-	case errors.Is(err, nats.ErrNoResponders): // a server before 2.10, or without a system account
+	case isUnreported(err):
 		return nil
 	case err != nil:
 		return err
@@ -58,18 +58,42 @@ func (p *permissions) check(ctx context.Context, subject string) error {
 	return nil
 }
 
-func (p *permissions) load(ctx context.Context) (publishRules, error) {
+// errOtherServer means that a server other than the connected one has responded, which older clusters allow.
+// That server does not know the user's permissions, and reports none or those of its own link.
+var errOtherServer = errors.New("another server responded")
+
+// isUnreported reports whether an error of load is a limitation of the server and not an outage. Servers before
+// 2.10, and those without a system account, do not respond.
+func isUnreported(err error) bool {
+	return errors.Is(err, nats.ErrNoResponders) || errors.Is(err, errOtherServer)
+}
+
+func parseUserInfo(data []byte, serverID string) (publishRules, error) {
 	var response struct {
+		Server struct {
+			ID string `json:"id"`
+		} `json:"server"`
 		Data *struct {
 			Permissions struct {
 				Publish publishRules `json:"publish"`
 			} `json:"permissions"`
 		} `json:"data"`
 	}
+	switch err := json.Unmarshal(data, &response); {
+	case err != nil || response.Data == nil:
+		return publishRules{}, fmt.Errorf("unexpected response %.200q", data)
+	case response.Server.ID != serverID:
+		return publishRules{}, errOtherServer
+	}
+	return response.Data.Permissions.Publish, nil
+}
+
+func (p *permissions) load(ctx context.Context) (publishRules, error) {
+	var rules publishRules
 	err := p.client.call(ctx, userInfoSubject, func(ctx context.Context, s *session) error {
 		m, err := s.conn.RequestWithContext(ctx, userInfoSubject, nil)
-		if err == nil && (json.Unmarshal(m.Data, &response) != nil || response.Data == nil) {
-			err = fmt.Errorf("unexpected response %.200q", m.Data)
+		if err == nil {
+			rules, err = parseUserInfo(m.Data, s.conn.ConnectedServerId())
 		}
 		return err
 	})
@@ -78,7 +102,7 @@ func (p *permissions) load(ctx context.Context) (publishRules, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.rules, p.expires = response.Data.Permissions.Publish, time.Now().Add(cacheLifetime)
+	p.rules, p.expires = rules, time.Now().Add(cacheLifetime)
 	return p.rules, nil
 }
 

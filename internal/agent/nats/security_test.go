@@ -167,6 +167,16 @@ func TestPermissionsForLookupsAreRequired(t *testing.T) {
 	}
 }
 
+func TestPermissionsFromAnotherServerAreIgnored(t *testing.T) {
+	response := []byte(`{"server":{"id":"A"},"data":{"permissions":{"publish":{"deny":[">"]}}}}`)
+	if rules, err := parseUserInfo(response, "A"); err != nil || rules.allows("orders") {
+		t.Errorf("from the connected server: got %+v, %v", rules, err)
+	}
+	if _, err := parseUserInfo(response, "B"); !isUnreported(err) {
+		t.Errorf("from another server: got %v", err)
+	}
+}
+
 func TestAccountWithoutJetStream(t *testing.T) {
 	t.Parallel()
 	server := natstest.Start(t, `accounts { plain { users: [{user: app, password: secret}] } }`)

@@ -114,7 +114,34 @@ func TestPublish(t *testing.T) {
 }
 
 func TestServerKilled(t *testing.T) {
-	publishtest.Crash(t, server.Kill, server.Restart, newVhost(t, nil).Queue, newVhost(t, quorum).Queue)
+	testRestart(t, server.Kill)
+}
+
+func TestServerShutDown(t *testing.T) {
+	testRestart(t, server.Shutdown)
+}
+
+// testRestart also checks that a broker that is stopping or recovering causes no refusal.
+func testRestart(t *testing.T, stop func()) {
+	classic, replicated := newVhost(t, nil), newVhost(t, quorum)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	for _, v := range []*vhost{classic, replicated} {
+		a := v.agent(t)
+		running.Go(func() {
+			for size := 0; ctx.Err() == nil; size++ { // a larger message is not in the cache
+				value := `"value":"` + strings.Repeat("x", size%(rabbittest.MaxMessageBytes/2)) + `"`
+				if err := a.Check(ctx, publishtest.NewOperation(`{`+v.To+`,`+value+`}`, `{"routing_key":"billing",`+value+`}`)); publishtest.IsRefusal(err) {
+					t.Errorf("refused during the restart: %v", err)
+					return
+				}
+				time.Sleep(10 * time.Millisecond) // limits the load
+			}
+		})
+	}
+	publishtest.Crash(t, stop, server.Restart, classic.Queue, replicated.Queue)
 }
 
 func TestResourceAlarm(t *testing.T) {
