@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -23,8 +24,8 @@ import (
 )
 
 var (
-	rounds = flag.Int("kafka.rounds", 1, "how often TestBrokerCrash kills the broker; TestTwoAgents grows with it")
-	serial = flag.Int("kafka.serial", 20, "operations in TestConsecutiveTransactions; above 32767, the producer's epoch overflows")
+	rounds   = flag.Int("kafka.rounds", 1, "how often TestBrokerCrash kills the broker; TestTwoAgents grows with it")
+	overflow = flag.Bool("kafka.overflow", false, "make the producer's epoch overflow in TestConsecutiveTransactions")
 )
 
 // protocol is one of Kafka's two protocols for transactions.
@@ -277,8 +278,21 @@ func TestTwoAgents(t *testing.T) {
 func TestConsecutiveTransactions(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
+	if *overflow {
+		f.open().close() // waits until the broker is ready for transactions
+		client, err := f.kafka.Client()
+		f.must(err)
+		defer client.Close()
+		req := kmsg.NewPtrInitProducerIDRequest()
+		req.TransactionalID, req.TransactionTimeoutMillis = new(f.markerTopic()+"-0"), 1000
+		for epoch := int16(0); epoch < math.MaxInt16-10; {
+			resp, err := req.RequestWith(f.Context(), client)
+			f.must(err)
+			epoch = resp.ProducerEpoch
+		}
+	}
 	a := f.open()
-	calls := make([]*participant.Call, *serial)
+	calls := make([]*participant.Call, 20)
 	for i := range calls {
 		calls[i] = newCall(newID(time.Now(), 0), message(f.topic, "k"))
 		f.deliverAll(a, calls[i])
