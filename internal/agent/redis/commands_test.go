@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/redistest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -247,7 +248,8 @@ func TestReservedKeysDoNotExpire(t *testing.T) {
 	for phase, outcome := range map[participant.Phase]participant.Outcome{
 		participant.PhaseCommit: participant.OutcomeCommitted, participant.PhaseRollback: participant.OutcomeRolledBack,
 	} {
-		f := newFixture(t)
+		server := redistest.Start(t, redistest.Options{})
+		f := openOn(t, server)
 		var c *participant.Call
 		for ttl := 100; c == nil; ttl *= 2 { // until the prepare is in time
 			f.do(fmt.Sprintf("SET stock 10 PX %[1]d; SET witness 1 PX %[1]d", ttl))
@@ -261,6 +263,11 @@ func TestReservedKeysDoNotExpire(t *testing.T) {
 			}
 		}
 		eventually(t, "the witness expires", func() bool { return f.do("EXISTS witness") == "0" })
+		server.Kill() // the log still has the expiry, which has passed
+		if err := server.Restart(); err != nil {
+			t.Fatal(err)
+		}
+		f = openOn(t, server)
 		f.expect("GET stock", "10")
 		f.finish(c, phase, outcome)
 		f.expect("EXISTS stock", "0")

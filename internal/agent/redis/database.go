@@ -75,12 +75,12 @@ func (d *database) openError(err error, usesTLS bool) error {
 	case strings.Contains(detail, "cluster mode"): // from selecting a database
 		return errClusterMode
 	case strings.Contains(detail, "DB index"):
-		return fmt.Errorf("the server has no database with the number in the DSN: %w", err)
+		return fmt.Errorf("the server has no database with the number in the DSN, or is in cluster mode: %w", err)
 	case errors.As(err, &certificate):
 		return fmt.Errorf("%w: check the DSN's host name, and specify the server's CA with --dsn-ca", err)
 	case strings.Contains(err.Error(), "tls: ") && strings.Contains(err.Error(), "certificate"): // the server's alert
 		return fmt.Errorf("%w: check --dsn-cert and --dsn-key", err)
-	case code == "LOADING", code == "BUSY", strings.Contains(detail, "max number of clients"), errors.As(err, &network) && network.Op == "dial":
+	case isTemporary(code), strings.Contains(detail, "max number of clients"), errors.As(err, &network) && network.Op == "dial":
 		return &agent.UnreachableError{Err: err}
 	case errors.As(err, &broken), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		hint := "if the server requires TLS, use rediss://"

@@ -203,6 +203,19 @@ func TestFullServerStillEndsBranches(t *testing.T) {
 	f.expectNothingHeld()
 }
 
+func TestServerThatRejectsWritesForAWhile(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Options{})
+	f := openOn(t, server)
+	c := f.prepare(transfer)
+	f.do("CONFIG SET min-replicas-to-write 1")
+	f.expectAllCallsFail(c, func(err error) bool { return errors.Is(err, participant.ErrOverloaded) })
+	expectUnreachable(t, withDSN(server.DSN(0)), "NOREPLICAS")
+	f.do("CONFIG SET min-replicas-to-write 0")
+	f.commit(c)
+	f.expect("MGET from to", "[-1 1]")
+}
+
 func TestLostDataIsNotMistakenForAbsentRecords(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -143,12 +143,18 @@ func (d *database) explain(err error) error {
 			participant.ErrIdentity, d.metaKey())
 	case code == "OOM":
 		return fmt.Errorf("%w: the server has reached its maxmemory, and prepares no branches until memory is freed", participant.ErrOverloaded)
-	case code == "BUSY", code == "LOADING":
+	case isTemporary(code):
 		return fmt.Errorf("%w: the server responded with %s %s", participant.ErrOverloaded, code, detail)
 	case errors.Is(err, goredis.ErrPoolTimeout):
 		return fmt.Errorf("%w: all connections to the server are in use", participant.ErrOverloaded)
 	}
 	return d.redact(err)
+}
+
+// isTemporary reports whether an error code means that the server cannot run scripts at the moment: it is running
+// a slow one, is loading its data, lacks replicas for min-replicas-to-write, or cannot write a snapshot.
+func isTemporary(code string) bool {
+	return code == "BUSY" || code == "LOADING" || code == "NOREPLICAS" || code == "MISCONF"
 }
 
 // serverError splits an error response into its first word and the rest. It returns "" for any other error.
