@@ -28,7 +28,7 @@ type benchCmd struct {
 	Rounds       int           `default:"5" help:"Number of rounds, alternating between transactions and the floor; medians are reported."`
 	Duration     time.Duration `default:"20s" help:"Total time for the transactions of all rounds; the floor takes about as long again."`
 	Warmup       time.Duration `default:"2s" help:"Warm-up time before the first round; not measured."`
-	Suite        bool          `help:"Measure everything that docs/reference/performance.md promises, in about three minutes. Ignores the settings above."`
+	Suite        bool          `help:"Run the standard set of benchmarks and compare the results with their targets, in about three minutes. Ignores the settings above."`
 	Nodes        int           `default:"1" help:"Number of coordinator nodes; clients call the leader of each transaction's home shard."`
 	Shards       int           `default:"1" help:"Number of shards."`
 	Scaling      bool          `help:"Measure how the cost of a transaction grows with nodes, shards, services and open transactions, in about eight minutes. Ignores the settings above."`

@@ -53,11 +53,25 @@ func (c *txnRetryCmd) Run(ctx context.Context, std *streams) error {
 	}
 	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, r *rest.Retried) {
 		fmt.Fprintf(out, "branch %s %s\n\n", quoteIfNeeded(c.Branch), outcome)
-		if r.Transaction != nil {
-			transactionText(out, r.Transaction)
+		if r.Transaction == nil {
+			return
 		}
+		if r.Answered > 0 && failure == nil {
+			markDelivered(r.Transaction, c.Branch)
+		}
+		transactionText(out, r.Transaction)
 	}); err != nil {
 		return err
 	}
 	return failure
+}
+
+// markDelivered shows a message as done after its retry has succeeded. The coordinator responds before it has
+// logged the delivery, so its response may still describe the earlier failure.
+func markDelivered(t *rest.Transaction, branch string) {
+	for i := range t.Branches {
+		if b := &t.Branches[i]; b.ID == branch && inOutbox(t, b) {
+			b.State, b.LastError, b.FailingSince, b.RetryAt = "done", "", rest.Time{}, rest.Time{}
+		}
+	}
 }

@@ -52,3 +52,15 @@ func TestRetryWithoutAResponseYet(t *testing.T) {
 	_, url := startFake(t, response{200, `{"transaction":` + committedTx + `,"asked":1,"answered":0}`})
 	operator{t, url}.says("txn retry "+someID+" 1", exitUnknown, "has not responded yet")
 }
+
+func TestSuccessfulRetryIsNotShownAsFailing(t *testing.T) {
+	const stale = `{"transaction":{"id":"x","state":"committed","branches":[` +
+		`{"id":"1","service":"mail","action":"send","when":"after_commit","state":"acting","last_error":"status 500","failing_since":"2026-01-02T03:04:05Z"},` +
+		`{"id":"2","service":"sms","action":"send","when":"after_commit","state":"acting","last_error":"status 502","failing_since":"2026-01-02T03:04:05Z"}]},`
+	_, url := startFake(t, response{200, stale + `"asked":1,"answered":1}`})
+	if text := (operator{t, url}).says("txn retry x 1", exitOK, "mail/send done", "FAILING sms/send:"); strings.Contains(text, "status 500") {
+		t.Errorf("the earlier failure is still shown: %s", text)
+	}
+	_, url = startFake(t, response{200, stale + `"asked":1,"answered":0,"error":"status 500"}`})
+	operator{t, url}.says("txn retry x 1", exitFailed, "FAILING mail/send, sms/send:")
+}
