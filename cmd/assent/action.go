@@ -22,6 +22,7 @@ import (
 type actionFlags struct {
 	Action        []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"Name of an action and the URL that performs it; repeatable, as are the flags below."`
 	Undo          []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"URL that undoes (compensates) the action. An action with an undo runs before the decision; one without runs after the commit."`
+	ValidateURL   []string `group:"actions" name:"validate" sep:"none" placeholder:"ACTION=URL" help:"URL that checks the payload of an after-commit action before the decision. Status 422 aborts the transaction; any other response, or none, lets it proceed."`
 	Refused       []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean the action is refused, in addition to 422."`
 	Retry         []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that are retried and never count as a refusal, even 422."`
 	Done          []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean success (default: 2xx except 202)."`
@@ -42,6 +43,7 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 	}{
 		{"--action", "URL", f.Action, func(a *rest.Action, v string) error { a.Do = v; return nil }},
 		{"--undo", "URL", f.Undo, func(a *rest.Action, v string) error { a.Undo = v; return nil }},
+		{"--validate", "URL", f.ValidateURL, func(a *rest.Action, v string) error { a.Validate = v; return nil }},
 		{"--credential", "NAME", f.Credential, func(a *rest.Action, v string) error { a.Credential = v; return nil }},
 		{"--refused", "STATUS", f.Refused, func(a *rest.Action, v string) error { return setStatuses(&a.Refused, v) }},
 		{"--retry", "STATUS", f.Retry, func(a *rest.Action, v string) error { return setStatuses(&a.Retry, v) }},
@@ -123,6 +125,9 @@ func actionsText(out io.Writer, s *rest.Service) {
 	for _, name := range actionNames(s) {
 		a := s.Actions[name]
 		var notes []string
+		if a.Validate != "" {
+			notes = append(notes, "validated at "+a.Validate)
+		}
 		if a.Tombstone {
 			notes = append(notes, "tombstone")
 		}
@@ -160,6 +165,9 @@ func backlogRows(w io.Writer, s *rest.Service) {
 		row(w, "FAILING", fmt.Sprintf("%d of them, the oldest since %s: %sfailing", h.FailingMessages, h.MessagesFailingSince.Format(time.RFC3339), list))
 		optional(w, "MESSAGE ERROR", h.MessageError)
 	}
+	if s.Health.QueuedMessages > 0 {
+		row(w, "QUEUED", fmt.Sprintf("%d behind earlier messages with the same order key", s.Health.QueuedMessages))
+	}
 	if s.Health.Stuck > 0 {
 		row(w, "STUCK", fmt.Sprintf("%d to undo: %sstuck", s.Health.Stuck, list))
 	}
@@ -173,6 +181,9 @@ func actionsSummary(s *rest.Service) string {
 	}
 	if s.Health.FailingMessages > 0 {
 		text += fmt.Sprintf("; %d FAILING", s.Health.FailingMessages)
+	}
+	if s.Health.QueuedMessages > 0 {
+		text += fmt.Sprintf("; %d queued", s.Health.QueuedMessages)
 	}
 	if s.Health.Stuck > 0 {
 		text += fmt.Sprintf("; %d STUCK", s.Health.Stuck)
@@ -193,7 +204,7 @@ type unfinishedGroup struct {
 }
 
 func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
-	var stuck, inDoubt, held, failing, outbox []string
+	var stuck, inDoubt, held, failing, queued, outbox []string
 	for _, b := range t.Branches {
 		switch name := target(b.Service, b.Action); {
 		case b.State == "stuck":
@@ -204,6 +215,8 @@ func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
 			held = append(held, name)
 		case inOutbox(t, &b) && !b.FailingSince.IsZero():
 			failing = append(failing, name)
+		case inOutbox(t, &b) && b.Queued:
+			queued = append(queued, name)
 		case inOutbox(t, &b):
 			outbox = append(outbox, name)
 		}
@@ -213,6 +226,7 @@ func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
 		{"DOUBTED", "refused, but an earlier attempt may have taken effect; retried for a minute, then a hazard", inDoubt},
 		{"HELD", "on hold until the hazard is resolved", held},
 		{"FAILING", "retried until it succeeds or is dropped", failing},
+		{"QUEUED", "waiting for an earlier message with the same order key", queued},
 		{"OUTBOX", "still pending", outbox},
 	}, func(l unfinishedGroup) bool { return len(l.names) == 0 })
 }
@@ -232,6 +246,13 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 			fmt.Fprintf(out, "\n%s is not done yet. To retry it now: %s\n", name, retry)
 			fmt.Fprintf(out, "To drop it: %s undone --reason ...\n", settle)
 			fmt.Fprintf(out, "If you have done it manually: %s done --reason ...\n", settle)
+			if b.Order != "" {
+				fmt.Fprintf(out, "Later messages with the order key %s wait until it succeeds or is settled.\n", quoteIfNeeded(b.Order))
+			}
+		case inOutbox(t, &b) && b.Queued:
+			fmt.Fprintf(out, "\n%s is sent after the earlier messages with the order key %s.\n", name, quoteIfNeeded(b.Order))
+			fmt.Fprintf(out, "To find them: assent txn list --service %s --state outbox --oldest-first\n", quoteIfNeeded(b.Service))
+			fmt.Fprintf(out, "To cancel it: %s undone --reason ...\n", settle)
 		case inOutbox(t, &b) && !b.RetryAt.IsZero():
 			fmt.Fprintf(out, "\n%s is not due yet. To cancel it: %s undone --reason ...\n", name, settle)
 		}

@@ -16,6 +16,7 @@ type operationFlags struct {
 	Op          []string      `sep:"none" placeholder:"SERVICE=JSON" help:"An operation and its payload, or an action as SERVICE/ACTION=JSON; repeatable."`
 	AfterCommit []string      `sep:"none" placeholder:"SERVICE/ACTION=JSON" help:"An action to run after the commit, even if it has an undo; repeatable."`
 	Delay       time.Duration `placeholder:"D" help:"How long after the commit the --after-commit actions run."`
+	Order       []string      `sep:"none" placeholder:"SERVICE=KEY" help:"Order key for the service's actions, which must run after the commit; SERVICE/ACTION=KEY for one of them; repeatable. Actions with the same service and key are delivered one at a time, in commit order."`
 }
 
 // afterCommit is the API's "when" value for an action that runs after the commit.
@@ -42,7 +43,35 @@ func (f *operationFlags) operations() ([]rest.OperationBody, error) {
 		o.When, o.Delay = afterCommit, rest.NonZero(f.Delay)
 		list = append(list, o)
 	}
+	for _, text := range f.Order {
+		if err := setOrder(list, text); err != nil {
+			return nil, fmt.Errorf("--order %s: %w", text, err)
+		}
+	}
 	return list, nil
+}
+
+// setOrder gives an order key to every action that text names.
+func setOrder(list []rest.OperationBody, text string) error {
+	name, key, _ := strings.Cut(text, "=")
+	if name == "" || key == "" {
+		return errors.New("expected SERVICE=KEY or SERVICE/ACTION=KEY")
+	}
+	found := false
+	for i := range list {
+		o := &list[i]
+		if o.Action == "" || name != o.Service && name != target(o.Service, o.Action) {
+			continue
+		}
+		if o.Order != "" && o.Order != key {
+			return fmt.Errorf("%s already has the order key %q; to give operations of one action different keys, write the request as a file", target(o.Service, o.Action), o.Order)
+		}
+		o.Order, found = key, true
+	}
+	if !found {
+		return fmt.Errorf("no --op or --after-commit names an action of %q", name)
+	}
+	return nil
 }
 
 func parseOperation(text string) (o rest.OperationBody, ok bool) {

@@ -168,6 +168,9 @@ func branchNote(b *rest.Branch) string {
 	case "check":
 		notes = append(notes, "decides if the client is silent")
 	}
+	if b.Order != "" {
+		notes = append(notes, "order key "+quoteIfNeeded(b.Order))
+	}
 	if b.Hazard != "" && b.Action == "" && (b.Settlement == nil || b.Settlement.Outcome != b.Hazard) { // do not attribute an operator's settlement to the service
 		notes = append(notes, "reports "+b.Hazard)
 	}

@@ -55,7 +55,7 @@ func (*servicePutCmd) Help() string {
   assent service put bank-b --prepare http://b/p --commit http://b/c --rollback http://b/r --max-in-flight 64
   assent service put bank-c --base http://c/assent --execute http://c/assent/execute --in-doubt http://c/assent/in-doubt
   assent service put hotel --action book=http://h/book --undo book=http://h/cancel --action mail=http://h/mail
-  assent service put mail --action send=http://m/send --done send=200,202
+  assent service put mail --action send=http://m/send --done send=200,202 --validate send=http://m/check
 
 A service prepares operations, has actions, or both.
 

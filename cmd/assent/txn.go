@@ -55,6 +55,7 @@ func (*txnSubmitCmd) Help() string {
   assent txn submit request.json
   echo '{"operations":[{"service":"bank-a","payload":{}}]}' | assent txn submit -
   assent txn submit --op hotel/book='{"room":12}' --op hotel/mail='{"to":"guest@example.com"}'
+  assent txn submit --op events/publish='{"messages":[{"topic":"orders","value":"paid"}]}' --order events=order/17
 
 Actions with an undo run in the order given, after the prepares, and are undone if the
 transaction aborts. Those without one run after the commit. For another order (name,
