@@ -15,7 +15,7 @@ func urlsOf(s *wire.ServiceSpec) []*string {
 	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL, &s.InDoubtURL}
 	s.Actions = slices.Clone(s.Actions) // the slice may be shared with other readers
 	for i := range s.Actions {
-		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL)
+		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL, &s.Actions[i].ValidateURL)
 	}
 	return slices.DeleteFunc(urls, func(u *string) bool { return originOf(*u) == "" })
 }

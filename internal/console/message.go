@@ -48,6 +48,9 @@ func previewDrop(ctx context.Context, v *pageRequest) (view, error) {
 	} else if b.State != "acting" {
 		f.Lead = "It is waiting in the outbox."
 	}
+	if b.Order != "" {
+		f.Lead += " Later messages with the same order key are sent without it."
+	}
 	_, err = v.api.Settle(ctx, t.ID, b.ID, wire.Settlement{Outcome: "undone", Reason: "preview", DryRun: true})
 	if hasReason(err, reason.StillAnswers) {
 		f.Questions = []question{forceQuestion}

@@ -165,3 +165,40 @@ func TestDoubtedAction(t *testing.T) {
 	b.see("Aborted, but pay may have executed its action", "earlier attempt got no definite response")
 	b.inspect("doubted")
 }
+
+func TestQueuedMessagesAreShownAndFreed(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	mail := w.service("mail")
+	mail.answers.Store("/do", func(w http.ResponseWriter) {
+		w.Header().Set("Retry-After", "3600")
+		w.WriteHeader(http.StatusUnprocessableEntity)
+	})
+	ordered := message("mail")
+	ordered.Order = hostile
+	head := w.submit("committed", ordered)
+	w.awaitFailures(head)
+	next := w.submit("committed", ordered)
+
+	b := newTab(t)
+	b.arrive(w.console+"services", "1 message behind earlier ones")
+	b.arrive(w.console+"transaction?id="+next, "queued behind an earlier one", "Order key", hostile)
+	b.inspect("queued-message")
+	mail.answer("do", 200, `{}`)
+	b.open(w.console + "drop?branch=1&id=" + head)
+	b.see("Later messages with the same order key are sent without it")
+	b.confirm("typo")
+	w.reachBranch(next, 1, "done")
+}
+
+func TestChangeOfAddressMovesTheValidateURL(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	old, moved := w.service("mail").URL, w.service("spare").URL
+	_, err := w.PutService(t.Context(), wire.ServiceSpec{Name: "mail", Actions: []wire.Action{{Name: "send", DoURL: old + "/do", ValidateURL: old + "/validate"}}})
+	must(t, err)
+	r := w.request("address?service=mail", url.Values{"reason": {"moved"}, old: {moved}})
+	if s, err := w.Service(t.Context(), "mail"); err != nil || s.Actions[0].ValidateURL != moved+"/validate" {
+		t.Errorf("%+v, %v after status %d", s.Actions, err, r.status)
+	}
+}

@@ -48,6 +48,9 @@ func (b branch) Doubtful() bool {
 	return b.State == "doubted" || b.openHazard() && findings.Doubtful(b.Branch)
 }
 
+// IsQueued reports whether a message waits only for earlier ones with the same order key.
+func (b branch) IsQueued() bool { return b.Queued && b.State == "waiting" }
+
 func (b branch) openHazard() bool { return b.State == "hazard" && b.Resolution == "" }
 
 // Badge renders the branch's state.
@@ -64,6 +67,8 @@ func (b branch) Badge() template.HTML {
 		return badge("run", "In progress")
 	case b.Owes():
 		class = "run"
+	case b.IsQueued():
+		return badge("wait", "Queued")
 	case b.State == "waiting", b.State == "held", b.State == "prepared":
 		class = "wait"
 	case b.State == "committed", b.State == "done", b.State == "read_only":
@@ -128,6 +133,8 @@ func summarizeStatus(t *wire.Transaction) statusSummary {
 		return s
 	case t.Abort != nil:
 		class, s.Why, s.Said = "off", "Aborted: "+abortText(t.Abort), t.Abort.Message
+	case firstBranch(t, branch.IsQueued) != nil:
+		class, s.Why, s.Said = "wait", "Committed, with a message queued behind an earlier one", firstBranch(t, branch.IsQueued).Order
 	case t.Terminal() && firstBranch(t, func(b branch) bool { return b.State == "waiting" }) != nil:
 		class, s.Why = "done", "Committed, with actions still to run"
 	case t.Terminal():

@@ -294,3 +294,34 @@ func TestNoWaitingWithoutALeader(t *testing.T) {
 		}
 	})
 }
+
+func TestFindingsCountQueuedMessages(t *testing.T) {
+	held := func(order string) func(*world) {
+		return func(w *world) {
+			w.byState["hazard"] = []wire.Transaction{{ID: "h", Hazard: true, Branches: []wire.Branch{
+				{Service: "b", Hazard: "rolled_back"}, {Service: "a", When: "after_commit", State: "held", Order: order},
+			}}}
+		}
+	}
+	failing := func(w *world) { w.failingMessages(time.Hour, "status 422") }
+	for name, c := range map[string]struct {
+		change func(*world)
+		queued int
+		want   bool
+	}{
+		"a message keeps failing":     {failing, 7, true},
+		"nothing waits for it":        {failing, 0, false},
+		"its service is down":         {func(w *world) { w.silent(time.Hour); failing(w) }, 7, true},
+		"a hazard holds it back":      {held("order/17"), 7, true},
+		"the held message has no key": {held(""), 7, false},
+	} {
+		w := calm()
+		c.change(w)
+		w.a.Health.QueuedMessages = c.queued
+		found := NewCache(w).Get().Findings
+		text := fmt.Sprint(found)
+		if len(found) != 1 || strings.Contains(text, "7 messages to a are queued behind") != c.want || strings.Contains(text, "frees those") != c.want {
+			t.Errorf("%s: %s", name, text)
+		}
+	}
+}

@@ -69,8 +69,31 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	if held {
 		f.Affected = append(f.Affected, Affected{Text: "After-commit actions are on hold."})
 	}
+	if queued := s.queuedBehindHeld(list); len(queued) > 0 {
+		f.Affected = append(f.Affected, queued...)
+		remedy.Advice += " Resolving runs or drops the held messages, which frees those that are queued behind them."
+	}
 	f.NotAffected = "These branches no longer hold locks."
 	remedy.Target, remedy.Command = first.ID, "assent txn resolve "+first.ID+" --note TEXT"
 	f.Since, f.Ways = first.Decided, append(lookUp, remedy)
 	return f
+}
+
+// queuedBehindHeld returns the queued messages of each service at which one of the transactions holds back a
+// message with an order key.
+func (s *Snapshot) queuedBehindHeld(list []*wire.Transaction) (all []Affected) {
+	blocked := map[string]bool{}
+	for _, t := range list {
+		for i := range t.Branches {
+			if b := &t.Branches[i]; b.State == "held" && b.Order != "" {
+				blocked[b.Service] = true
+			}
+		}
+	}
+	for i := range s.Services {
+		if v := &s.Services[i]; blocked[v.Name] {
+			all = append(all, queuedMessages(v)...)
+		}
+	}
+	return all
 }

@@ -22,7 +22,7 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 	f := Finding{
 		Kind: MessageFailing, Severity: Warning, Subject: name, Since: h.MessagesFailingSince, Said: h.MessageError,
 		Cause:       count(h.FailingMessages, "message") + " to " + name + plural(h.FailingMessages, " keeps", " keep") + " failing",
-		Affected:    []Affected{failingMessages(v)},
+		Affected:    append([]Affected{failingMessages(v)}, queuedMessages(v)...),
 		NotAffected: "Their transactions are committed and hold no locks.",
 		Outlook:     "Assent retries each one until it succeeds or you drop it.",
 	}
@@ -35,7 +35,7 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 	}
 	f.Ways = append(configRemedies(cause),
 		Way{Case: "The service can be fixed", Advice: "Fix it, then retry the message.", Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name},
-		Way{Case: "It can never succeed", Advice: "Drop the message.", Command: "assent txn settle ID BRANCH undone --reason TEXT", Action: Settle, Target: name},
+		Way{Case: "It can never succeed", Advice: "Drop the message." + freesQueue(v), Command: "assent txn settle ID BRANCH undone --reason TEXT", Action: Settle, Target: name},
 	)
 	return []Finding{f}
 }
@@ -43,4 +43,25 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 func failingMessages(v *wire.Service) Affected {
 	n := v.Health.FailingMessages
 	return Affected{What: count(n, "message"), Text: plural(n, "has", "have") + " not been delivered.", Filter: Filter{List: Transactions, Service: v.Name, State: "failing"}}
+}
+
+// queuedMessages returns the consequence for messages that wait for earlier ones, if the service has any. The
+// count covers all of the service's order keys, so it may include messages behind one that is merely in flight.
+func queuedMessages(v *wire.Service) []Affected {
+	n := v.Health.QueuedMessages
+	if n == 0 {
+		return nil
+	}
+	return []Affected{{
+		What: count(n, "message") + " to " + v.Name, Text: plural(n, "is queued behind an earlier one", "are queued behind earlier ones") + " with the same order key.",
+		Filter: Filter{List: Transactions, Service: v.Name, State: "outbox"},
+	}}
+}
+
+// freesQueue returns a sentence to append to the advice to drop a message, if other messages may wait for it.
+func freesQueue(v *wire.Service) string {
+	if v.Health.QueuedMessages == 0 {
+		return ""
+	}
+	return " Dropping a message frees those that are queued behind it."
 }

@@ -107,6 +107,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	if h.FailingMessages > 0 {
 		f.Affected = append(f.Affected, failingMessages(v))
 	}
+	f.Affected = append(f.Affected, queuedMessages(v)...)
 	checks := s.checks[name]
 	if n := len(checks.Transactions); n > 0 {
 		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: "active"}).lowerBoundIfMore(checks.NextPageToken))
@@ -149,7 +150,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	}
 	f.Ways = append(append(configRemedies(h.Cause), f.Ways...), moved)
 	if h.FailingMessages > 0 {
-		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages.", Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
+		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages." + freesQueue(v), Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
 	}
 	if len(checks.Transactions) > 0 {
 		id := checks.Transactions[0].ID
