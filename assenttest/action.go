@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -21,9 +22,12 @@ type Action struct {
 	t        testing.TB
 	name     string
 	undoable bool
+	service  *Service
+	key      string // its name in the service's registration
 
 	mu       sync.Mutex
 	do, undo Answer
+	validate Answer // nil until the action is registered with a validation
 	requests []*request
 	changed  chan struct{} // closed when a request changes
 }
@@ -66,7 +70,7 @@ func (s *Service) add(name string, undoable bool) *Action {
 	if _, has := s.registration.Actions[name]; has {
 		s.t.Fatalf("assenttest: %s already has an action %s", s.name, name)
 	}
-	a := &Action{t: s.t, name: s.name + "/" + name, undoable: undoable, do: Yes(nil), undo: Yes(nil), changed: make(chan struct{})}
+	a := &Action{t: s.t, name: s.name + "/" + name, undoable: undoable, service: s, key: name, do: Yes(nil), undo: Yes(nil), changed: make(chan struct{})}
 	base := s.c.serve(http.HandlerFunc(a.serve))
 	at := participant.ActionEndpoints{Do: base + "/do", AnyBody: true} // as with the SDK, a result may be any JSON
 	if undoable {
@@ -84,6 +88,23 @@ func (a *Action) Answer(answer Answer) { a.change(func() { a.do = answer }) }
 // AnswerUndo sets how the undo responds. The answer receives the action's payload. The coordinator retries
 // after any error.
 func (a *Action) AnswerUndo(answer Answer) { a.change(func() { a.undo = answer }) }
+
+// AnswerValidate registers a validation for the action, and sets how it responds from now on. The coordinator
+// calls it before the decision whenever the action is to run after the commit. A refusal, such as No, aborts
+// the transaction. Any other error, or no response within a second, lets it proceed. Validations do not appear
+// in Requests.
+func (a *Action) AnswerValidate(answer Answer) {
+	a.t.Helper()
+	a.change(func() { a.validate = answer })
+	s := a.service
+	s.registering.Lock()
+	defer s.registering.Unlock()
+	if at := s.registration.Actions[a.key]; at.Validate == "" {
+		at.Validate = strings.TrimSuffix(at.Do, "/do") + "/validate"
+		s.registration.Actions[a.key] = at
+		s.c.register(s.name, s.registration)
+	}
+}
 
 // Requests returns the requests so far, in order of first arrival.
 func (a *Action) Requests() []Request {
@@ -147,10 +168,13 @@ func (a *Action) serve(w http.ResponseWriter, call *http.Request) {
 	var result json.RawMessage
 	// A refusal after the commit does not count, so storing it would block the action permanently.
 	stores := a.undoable && call.URL.Path == "/do" && call.Header.Get("Assent-When") != "after_commit"
-	if r := a.requestOf(call.Header); call.URL.Path == "/do" {
-		result, err = a.perform(call.Context(), r, body, stores)
-	} else {
-		err = a.revert(call.Context(), r)
+	switch call.URL.Path {
+	case "/do":
+		result, err = a.perform(call.Context(), a.requestOf(call.Header), body, stores)
+	case "/validate":
+		err = a.check(call.Context(), body)
+	default:
+		err = a.revert(call.Context(), a.requestOf(call.Header))
 	}
 	w.Header().Set("Content-Type", "application/json")
 	switch _, no := refused(err); {
@@ -209,6 +233,16 @@ func (a *Action) perform(ctx context.Context, r *request, payload json.RawMessag
 	}
 	a.change(func() { r.Done = true })
 	return r.result, nil
+}
+
+func (a *Action) check(ctx context.Context, payload json.RawMessage) error {
+	a.mu.Lock()
+	answer := a.validate
+	a.mu.Unlock()
+	if _, err := answer(ctx, payload); !errors.Is(err, participant.ReadOnly) {
+		return err
+	}
+	return nil
 }
 
 func (a *Action) revert(ctx context.Context, r *request) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -88,4 +89,31 @@ func TestActionsBesideVotes(t *testing.T) {
 	if r := book.Done(1)[0]; r.Undone {
 		t.Errorf("booked %+v", r)
 	}
+}
+
+func TestOnlyARefusalInValidationAborts(t *testing.T) {
+	c := assenttest.Start(t)
+	charge, publish := c.Service("payments").Action("charge"), c.Service("events").AfterCommit("publish")
+	submit := func(topic string) error {
+		_, err := c.Client.Submit(t.Context(), assent.Submission{Completed: true, Operations: []assent.Operation{
+			{Service: "payments", Action: "charge", Payload: 30},
+			{Service: "events", Action: "publish", Payload: topic, Order: "order/17"},
+		}})
+		return err
+	}
+	publish.AnswerValidate(assenttest.No("no such topic"))
+	var aborted *assent.AbortedError
+	if err := submit("odrers"); !errors.As(err, &aborted) || aborted.Service != "events" || !strings.Contains(err.Error(), "no such topic") {
+		t.Fatalf("after a refusal: %v", err)
+	}
+	if len(charge.Requests())+len(publish.Requests()) > 0 {
+		t.Errorf("charged %+v, published %+v", charge.Requests(), publish.Requests())
+	}
+	for _, answer := range []assenttest.Answer{assenttest.Yes(nil), assenttest.Broken} {
+		publish.AnswerValidate(answer)
+		if err := submit("orders"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	publish.Done(2)
 }
