@@ -18,14 +18,19 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/kafka"
+	"github.com/assent-tx/assent/internal/agent/mysql"
+	"github.com/assent-tx/assent/internal/agent/nats"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/internal/agent/rabbitmq"
+	"github.com/assent-tx/assent/internal/agent/redis"
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/rm/local"
 )
 
-// databases lists the kinds of database that have an agent. Each gets a subcommand of `assent agent`,
+// databases lists the kinds of database and queue that have an agent. Each gets a subcommand of `assent agent`,
 // and settings in the configuration file of `assent serve`.
-var databases = config.Databases{postgres.Kind()}
+var databases = config.Databases{postgres.Kind(), mysql.Kind(), redis.Kind(), kafka.Kind(), nats.Kind(), rabbitmq.Kind()}
 
 // agentCmd is `assent agent`.
 type agentCmd struct {

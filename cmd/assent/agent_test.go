@@ -75,7 +75,7 @@ type openTally struct {
 }
 
 // Open implements agent.Opener.
-func (s *tallySettings) Open(context.Context, *agent.Environment) (agent.Database, error) {
+func (s *tallySettings) Open(context.Context, *agent.Environment) (agent.Backend, error) {
 	return &openTally{s.tallies[s.DSN], s.Limit}, nil
 }
 

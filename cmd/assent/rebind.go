@@ -15,9 +15,15 @@ import (
 
 type agentRebindCmd struct {
 	Kind        string `default:"postgres" help:"Kind of database, as named in its agent command."`
-	DSN         string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Connection string of the database, as for assent agent postgres."`
+	DSN         string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Connection string of the database, as for its agent."`
 	DSNFile     string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
-	Coordinator string `placeholder:"URL" help:"Coordinator to bind the database to (default: as for assent agent postgres)."`
+	DSNCA       string `name:"dsn-ca" placeholder:"FILE" help:"CA that issued the server's certificate (PEM)."`
+	DSNCert     string `name:"dsn-cert" placeholder:"FILE" help:"Client certificate to present to the server (PEM)."`
+	DSNKey      string `name:"dsn-key" placeholder:"FILE" help:"Private key of --dsn-cert (PEM)."`
+	Coordinator string `placeholder:"URL" help:"Coordinator to bind the database to (default: as for an agent)."`
+
+	Prefix        string `placeholder:"NAME" help:"With --kind redis: the agent's --prefix."`
+	TrustSettings bool   `help:"With --kind redis: as for the agent."`
 
 	Credentials discovery.Credentials `embed:""`
 
@@ -28,13 +34,14 @@ type agentRebindCmd struct {
 
 // Help is shown by --help.
 func (*agentRebindCmd) Help() string {
-	return `A PostgreSQL database belongs to the first coordinator that uses it and rejects all
+	return `A database belongs to the first coordinator that uses it and rejects all
 others, because only that coordinator knows the outcome of the branches that it
 prepared. If it is permanently lost (its data directories are gone and there is no
 backup), this command binds the database to the current coordinator:
 
   assent agent rebind --dry-run
   assent agent rebind --rollback all
+  assent agent rebind --kind mysql --dsn-file bank.dsn --dry-run
 
 You must decide every in-doubt transaction yourself. Check its other participants: if
 any of them has committed, it must be committed here too. The old coordinator must
@@ -52,8 +59,16 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 			return &exitError{exitUsage, fmt.Errorf("--commit and --rollback both name %s", id)}
 		}
 	}
+	if slices.ContainsFunc(databases, func(k agent.Kind) bool { return k.Name == c.Kind && k.ActionsOnly }) {
+		return &exitError{exitUsage, fmt.Errorf("the %s agent has no prepared branches, so there is nothing to rebind", c.Kind)}
+	}
 	flags := []string{"--service=(rebind)"}
-	for name, value := range map[string]string{"dsn": c.DSN, "dsn-file": c.DSNFile, "coordinator": c.Coordinator} {
+	if c.TrustSettings {
+		flags = append(flags, "--trust-settings")
+	}
+	for name, value := range map[string]string{
+		"dsn": c.DSN, "dsn-file": c.DSNFile, "dsn-ca": c.DSNCA, "dsn-cert": c.DSNCert, "dsn-key": c.DSNKey, "coordinator": c.Coordinator, "prefix": c.Prefix,
+	} {
 		if value != "" {
 			flags = append(flags, "--"+name+"="+value)
 		}
