@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -38,8 +39,10 @@ type benchCmd struct {
 	Token        bool          `help:"Measure the cost of token authentication and signed calls in the same way; with --tls, all three, with and without TLS to participants."`
 	Viewers      int           `placeholder:"N" help:"Measure the cost of N users keeping the console open. Takes four times --duration."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
-	Participants string        `enum:"http,postgres,postgres-agents" default:"http" help:"Kind of participants: http (services that respond immediately), postgres (databases with agents in the coordinator's process) or postgres-agents (one process per agent). With databases, the floor is a hand-written loop that does the same work."`
-	DSN          []string      `name:"dsn" placeholder:"DSN" help:"PostgreSQL database to transfer money between; specify one per participant. Recreates the schema assent_bench in it."`
+	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
+	DSN          []string      `name:"dsn" placeholder:"DSN" help:"Database to transfer money between, once for each participant; or the broker. Replaces the schema assent_bench in PostgreSQL, the databases assent_bench_1, assent_bench_2, ... in MySQL, and the keys with those prefixes in Redis. In a broker it creates and deletes a topic, stream or queue."`
+	Outbox       string        `placeholder:"DSN" help:"With a broker: the PostgreSQL database for the updated rows and the outbox table. Recreates the schema assent_bench in it."`
+	PollInterval time.Duration `default:"100ms" help:"With a broker: how long the outbox's relay sleeps after a poll that finds nothing."`
 	URL          string        `help:"Use a running coordinator instead of starting one. It must be able to reach this machine's loopback addresses."`
 	Dir          string        `type:"path" help:"Data directory; the benchmark measures the disk that it is on (default: a temporary directory)."`
 	Output       string        `enum:"text,json" default:"text" help:"Output format: text or json."`
@@ -61,7 +64,20 @@ of the same number and size to the same kind of log. ratio_to_floor is the trans
 rate divided by the rate that the slower of the two would allow.
 
 With --actions, each participant gets one call, also in the floor. The audit checks
-that every action ran exactly once and in order, and that none was undone.`
+that every action ran exactly once and in order, and that none was undone.
+
+With databases, the floor is a hand-written loop that prepares and commits the same
+writes, without a coordinator or a log. MySQL and Redis participants may share a server.
+
+  assent bench --participants mysql --concurrency 16 --dsn mysql://root@db1 --dsn mysql://root@db2
+  assent bench --participants nats --concurrency 16 --dsn nats://mq --outbox postgres://app@db/app
+
+With a broker, Assent is compared with an outbox table in PostgreSQL and a relay that
+polls it. Transactions publish one event on one of 1,000 order keys, with and without
+a row update. Throughput is measured at full load, up to the consumer. The delay from
+commit to consumer is measured at the same load for both: half the slower one's
+throughput. The audit checks that the consumer gets every event, in order. The
+benchmark connects to brokers without TLS, and to Kafka without SASL.`
 }
 
 // Run runs the benchmark.
@@ -83,6 +99,9 @@ func (c *benchCmd) Run() error {
 	}
 	if err := c.checkProtection(); err != nil {
 		return err
+	}
+	if err := c.checkQueue(); err != nil {
+		return &exitError{exitUsage, err}
 	}
 	if c.Suite {
 		return c.print(bench.RunSuite(ctx, self, c.Dir, os.Stderr))
@@ -109,7 +128,14 @@ func (c *benchCmd) Run() error {
 		}
 		return err
 	}
+	kind := c.Participants
+	if kind == "http" || kind == "postgres-agents" {
+		kind = "postgres"
+	}
 	for i := range c.DSN {
+		if kind != "postgres" {
+			break // the benchmark parses the others
+		}
 		if err := readDSN("--dsn", &c.DSN[i]); err != nil {
 			return err
 		}
@@ -117,7 +143,7 @@ func (c *benchCmd) Run() error {
 	cfg := bench.Config{
 		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
 		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
-		Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
+		Agent: kind, Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
 	}
 	if c.TLS || c.Token {
 		return c.print(bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr))
@@ -138,8 +164,13 @@ func (c *benchCmd) Run() error {
 		return c.print(bench.RunByHand(ctx, cfg, c.ByHand, os.Stderr))
 	}
 	switch {
-	case c.Participants == "http" && len(c.DSN) > 0:
-		c.Participants = "postgres"
+	case bench.IsQueue(kind):
+		if err := readDSN("--outbox", &c.Outbox); err != nil {
+			return err
+		}
+		// The flag's parser splits a list of hosts at its commas.
+		cfg.DSNs = []string{strings.Join(c.DSN, ",")}
+		return c.print(bench.RunQueue(ctx, bench.QueueConfig{Config: cfg, Outbox: c.Outbox, PollInterval: c.PollInterval}, os.Stderr))
 	case c.Participants != "http" && len(c.DSN) == 0:
 		return &exitError{exitUsage, errors.New("--participants " + c.Participants + " needs databases: specify --dsn once for each participant")}
 	}
@@ -170,6 +201,23 @@ func (c *benchCmd) checkProtection() error {
 		return &exitError{exitUsage, errors.New("authentication in a cluster requires TLS between its nodes: add --tls")}
 	}
 	return c.checkStandalone("--tls or --token")
+}
+
+// checkQueue rejects the flags that are missing from, or do not apply to, a comparison with an outbox table.
+func (c *benchCmd) checkQueue() error {
+	switch queue := bench.IsQueue(c.Participants); {
+	case !queue && c.Outbox != "":
+		return errors.New("--outbox is for a broker: add --participants kafka, nats or rabbitmq")
+	case !queue:
+		return nil
+	case len(c.DSN) == 0 || c.Outbox == "":
+		return errors.New("--participants " + c.Participants + " needs the broker in --dsn, and a PostgreSQL database in --outbox")
+	case c.Suite || c.Scaling || c.URL != "":
+		return errors.New("--participants " + c.Participants + " is a separate measurement with its own coordinator: omit --suite, --scaling and --url")
+	case c.PollInterval <= 0:
+		return errors.New("--poll-interval must be greater than 0")
+	}
+	return nil
 }
 
 func readDSN(flag string, text *string) error {

@@ -13,7 +13,7 @@ import (
 )
 
 // verbatimFlags take payloads, lock keys, notes and DSNs, in which every character counts.
-var verbatimFlags = []string{"op", "after-commit", "check", "lock", "shared", "update", "key", "reason", "note", "tables", "dsn", "by-hand"}
+var verbatimFlags = []string{"op", "after-commit", "check", "lock", "shared", "update", "key", "order", "reason", "note", "tables", "dsn", "by-hand", "outbox"}
 
 // spellings returns a value for a flag, and the same value as a person might type it.
 func spellings(v *kong.Value) (plain, asTyped string) {

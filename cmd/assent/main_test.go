@@ -223,6 +223,12 @@ func TestUsage(t *testing.T) {
 		{"bad wait", "txn list --request-wait 1ms", "--request-wait is 1ms"},
 		{"bad output", "txn list -o yaml", "--output"},
 		{"sagas of databases", "bench --actions --participants postgres", "--actions is a separate measurement"},
+		{"broker without an outbox", "bench --participants nats --dsn nats://127.0.0.1:1", "--outbox"},
+		{"outbox without a broker", "bench --outbox postgres://127.0.0.1:1/a", "add --participants"},
+		{"relay that never sleeps", "bench --participants nats --dsn nats://127.0.0.1:1 --outbox postgres://127.0.0.1:1/a --poll-interval 0s", "--poll-interval"},
+		{"rebind of a queue", "agent rebind --kind nats --dsn nats://127.0.0.1:1", "nothing to rebind"},
+		{"rebind passes on the prefix", "agent rebind --kind redis --dsn redis://127.0.0.1:1 --trust-settings --prefix a:", "without a colon"},
+		{"rebind passes on TLS files", "agent rebind --kind mysql --dsn mysql://a@127.0.0.1:1/b --dsn-cert c.pem", "must be set together"},
 		{"contention elsewhere", "bench --contention --url http://127.0.0.1:1", "omit --url"},
 		{"resolve without note", "txn resolve " + someID, "--note"},
 	} {

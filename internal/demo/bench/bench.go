@@ -11,6 +11,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,11 +48,19 @@ type Config struct {
 	Warmup      time.Duration // before the first round, not counted
 	ServeFlags  []string      // additional flags for the started coordinator
 	NoFloor     bool          // do not measure the floor
-	DSNs        []string      // PostgreSQL participants, behind agents; empty means HTTP services
-	Apart       bool          // run each agent in its own process instead of the coordinator's
+	DSNs        []string      // databases, behind agents; empty means HTTP services
+	Agent       string        // the databases' kind of agent; empty means postgres
+	Apart       bool          // run each PostgreSQL agent in its own process, as the other kinds always do
 
 	Credentials discovery.Credentials // for the coordinator at URL
 	secrets     secrets               // for the started coordinator
+}
+
+func (c *Config) checkDSNs() error {
+	if len(c.DSNs) != c.Branches {
+		return fmt.Errorf("%d databases for %d participants: specify --dsn once for each", len(c.DSNs), c.Branches)
+	}
+	return nil
 }
 
 // Report holds the results of a run. Rates are per second, and latencies are in milliseconds.
@@ -67,6 +76,9 @@ type Report struct {
 	Rounds      int `json:"rounds"`
 
 	Actions bool `json:"actions,omitempty"` // whether the transactions were sagas
+
+	Agent    string  `json:"agent,omitempty"`         // the kind of agent, if the participants were databases
+	AgentRSS float64 `json:"agent_rss_mib,omitempty"` // peak of the largest agent that had its own process
 
 	Transactions int64   `json:"transactions"` // committed and audited
 	Refused      int64   `json:"refused"`      // rejected because of overload; not in Transactions
@@ -109,6 +121,16 @@ func Run(ctx context.Context, cfg Config, progress io.Writer) (report *Report, e
 
 // withCoordinator starts a coordinator and its participants, calls measure, and then stops them.
 func withCoordinator(ctx context.Context, cfg Config, measure func(*run) error) error {
+	switch {
+	case len(cfg.DSNs) == 0:
+		return withWorkload(ctx, cfg, &httpWorkload{cfg: cfg, path: "/assent"}, measure)
+	case bankKinds[cfg.Agent] != nil:
+		return withWorkload(ctx, cfg, &bankWorkload{cfg: cfg}, measure)
+	}
+	return withWorkload(ctx, cfg, &postgresWorkload{cfg: cfg}, measure)
+}
+
+func withWorkload(ctx context.Context, cfg Config, work workload, measure func(*run) error) error {
 	if cfg.URL != "" && (cfg.Open > 0 || cfg.Nodes > 1 || cfg.Shards > 1) {
 		return errors.New("open transactions, multiple nodes and multiple shards require a coordinator that the benchmark starts: omit either --url or those settings")
 	}
@@ -120,14 +142,9 @@ func withCoordinator(ctx context.Context, cfg Config, measure func(*run) error) 
 		}
 		defer os.RemoveAll(dir)
 	}
-	b := &run{cfg: cfg, coord: &coordinator{}, dir: dir, http: newClient(cfg.Concurrency)}
+	b := &run{cfg: cfg, coord: &coordinator{}, dir: dir, http: newClient(cfg.Concurrency), work: work}
 	b.http.Transport.(*http.Transport).TLSClientConfig = cfg.secrets.tls
 	defer b.http.CloseIdleConnections()
-	if len(cfg.DSNs) > 0 {
-		b.work = &postgresWorkload{cfg: cfg}
-	} else {
-		b.work = &httpWorkload{cfg: cfg, path: "/assent"}
-	}
 	defer b.work.stop()
 	flags, err := b.work.setUp(ctx, dir)
 	if err != nil {
@@ -243,7 +260,15 @@ func (b *run) rounds(ctx context.Context, progress io.Writer) (*Report, error) {
 	if err := b.work.audit(ctx, total); err != nil {
 		return nil, err
 	}
-	return b.report(rounds, used, total), nil
+	report := b.report(rounds, used, total)
+	agents, ok := b.work.(interface{ agentPeakMiB() (float64, error) })
+	if !ok {
+		return report, nil
+	}
+	var err error
+	report.Agent = cmp.Or(cfg.Agent, "postgres")
+	report.AgentRSS, err = agents.agentPeakMiB()
+	return report, err
 }
 
 // warmUp submits transactions until Config.Warmup has elapsed and at least Config.Ended have committed.
@@ -317,6 +342,10 @@ func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 // Print writes the report in human-readable form.
 func (r *Report) Print(w io.Writer) {
+	if r.Agent != "" {
+		r.printDatabases(w)
+		return
+	}
 	s := shapeOf(r.Branches, r.Actions)
 	fmt.Fprintf(w, `
 %d clients, %d %s, %d keys each, payloads of %d bytes; %d nodes, %d shards; medians of %d rounds
@@ -333,4 +362,23 @@ coordinator memory  %9.0f MiB
 		r.FloorTxnPerSecond, s.calls, r.FloorCalls, r.AppendsPerTxn, r.FloorAppends, r.RatioToFloor, r.Ratios,
 		r.P50ToFloor, s.awaitedCalls, r.FloorCallP50, s.awaitedAppends, r.FloorAppendP50, r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU,
 		r.AppendsPerTxn, r.CommandsPerAppend, r.BytesPerTxn, r.FsyncsPerTxn, r.CoordinatorRSS)
+}
+
+// printDatabases is Print for a run whose floor is a hand-written loop.
+func (r *Report) printDatabases(w io.Writer) {
+	fmt.Fprintf(w, `
+%d clients, %d %s databases, %d keys each; %d nodes, %d shards; medians of %d rounds
+transactions        %9.0f /s     %d committed, each exactly once in every database; %d rejected
+latency             %9.2f ms p50   %.2f ms p99   %.2f ms p99.9
+floor               %9.0f txn/s  (a hand-written loop without a coordinator or a log, %.2f ms p50)
+ratio_to_floor      %9.2f        rounds: %v
+CPU per transaction %9.0f us     coordinator; %.0f us separate agents, %.0f us clients
+log per transaction %9.2f appends of %.1f commands, %.0f bytes, %.2f fsyncs
+coordinator memory  %9.0f MiB
+`, r.Concurrency, r.Branches, r.Agent, r.Keys, r.Nodes, r.Shards, r.Rounds, r.TxnPerSecond, r.Transactions, r.Refused, r.P50, r.P99, r.P999,
+		r.FloorTxnPerSecond, r.FloorCallP50, r.RatioToFloor, r.Ratios, r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU,
+		r.AppendsPerTxn, r.CommandsPerAppend, r.BytesPerTxn, r.FsyncsPerTxn, r.CoordinatorRSS)
+	if r.AgentRSS > 0 {
+		fmt.Fprintf(w, "agent memory        %9.0f MiB\n", r.AgentRSS)
+	}
 }

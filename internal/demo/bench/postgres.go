@@ -4,15 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -26,11 +22,11 @@ import (
 // Its floor is a hand-written loop without a coordinator or a log. The loop sends the same statements and
 // PREPARE TRANSACTION in one round trip to all databases in parallel, then COMMIT PREPARED in parallel.
 type postgresWorkload struct {
-	cfg    Config
-	pools  []*pgxpool.Pool
-	agents []*exec.Cmd
-	base   int // transfers that existed at the last reset
-	loops  int // transfers made by the floor since then
+	agentProcesses
+	cfg   Config
+	pools []*pgxpool.Pool
+	base  int // transfers that existed at the last reset
+	loops int // transfers made by the floor since then
 }
 
 const benchSchema = "assent_bench"
@@ -44,8 +40,8 @@ const (
 )
 
 func (w *postgresWorkload) setUp(ctx context.Context, dir string) ([]string, error) {
-	if len(w.cfg.DSNs) != w.cfg.Branches {
-		return nil, fmt.Errorf("%d databases for %d participants: specify --dsn once for each", len(w.cfg.DSNs), w.cfg.Branches)
+	if err := w.cfg.checkDSNs(); err != nil {
+		return nil, err
 	}
 	for i, dsn := range w.cfg.DSNs {
 		cfg, err := pgxpool.ParseConfig(inSchema(dsn))
@@ -97,30 +93,12 @@ func (w *postgresWorkload) embeddedAgentFlags(dir string) ([]string, error) {
 
 func (w *postgresWorkload) start(ctx context.Context, b *run) error {
 	for i, dsn := range w.cfg.DSNs {
-		if !w.separateAgents() {
-			break
+		var err error
+		if w.separateAgents() {
+			err = w.startAgent(ctx, b, "postgres", service(i), inSchema(dsn), "--isolation", "read committed", "--max-connections", w.connections())
+		} else {
+			err = b.awaitService(ctx, service(i))
 		}
-		agent := exec.Command(w.cfg.Binary, "agent", "postgres", "--service", service(i), "--listen", "127.0.0.1:0",
-			"--coordinator", b.coord.urls[0], "--isolation", "read committed", "--max-connections", w.connections(), "--log-level", "warn")
-		agent.Env = append(os.Environ(), "ASSENT_AGENT_DSN="+inSchema(dsn))
-		agent.Stderr = os.Stderr
-		if err := agent.Start(); err != nil {
-			return err
-		}
-		w.agents = append(w.agents, agent)
-	}
-	for i := range w.cfg.Branches {
-		err := eventually(ctx, func() error {
-			req, err := http.NewRequestWithContext(ctx, http.MethodGet, b.coord.urls[0]+"/v1/services/"+service(i), nil)
-			if err != nil {
-				return err
-			}
-			status, answer, err := b.do(req, nil)
-			if err == nil && status != http.StatusOK {
-				err = fmt.Errorf("the agent of database %d did not register: status %d: %s", i+1, status, answer)
-			}
-			return err
-		})
 		if err != nil {
 			return err
 		}
@@ -141,33 +119,16 @@ func inSchema(dsn string) string {
 }
 
 func (w *postgresWorkload) stop() {
-	for _, a := range w.agents {
-		_ = a.Process.Signal(syscall.SIGTERM)
-		killer := time.AfterFunc(5*time.Second, func() { _ = a.Process.Kill() })
-		_ = a.Wait()
-		killer.Stop()
-	}
+	w.stopAgents()
 	for _, p := range w.pools {
 		p.Close()
 	}
 }
 
-func (w *postgresWorkload) cpuUs() (float64, error) {
-	var sum float64
-	for _, a := range w.agents {
-		us, err := cpuUs(a.Process.Pid)
-		if err != nil {
-			return 0, err
-		}
-		sum += us
-	}
-	return sum, nil
-}
-
 func amount(branch int) int { return 1 - 2*(branch%2) } // money leaves one and reaches the other
 
 func (w *postgresWorkload) operation(dst *strings.Builder, branch int, id string) string {
-	account := 1 + rand.IntN(benchAccounts)
+	account := randomAccount()
 	fmt.Fprintf(dst, `{"statements":[{"sql":%q,"args":[%d,%d],"expect":{"rows":1}},{"sql":%q,"args":[%q]}]}`,
 		updateAccount, amount(branch), account, insertTransfer, id)
 	return "accounts/" + strconv.Itoa(account)
@@ -187,7 +148,7 @@ func (w *postgresWorkload) manualTransfer(ctx context.Context, id string) error 
 	return errors.Join(w.onAll(ctx, func(c *pgconn.PgConn, branch int) error {
 		p := c.StartPipeline(ctx)
 		p.SendQueryParams(`BEGIN`, nil, nil, nil, nil)
-		p.SendQueryParams(updateAccount, [][]byte{[]byte(strconv.Itoa(amount(branch))), []byte(strconv.Itoa(1 + rand.IntN(benchAccounts)))}, nil, nil, nil)
+		p.SendQueryParams(updateAccount, [][]byte{[]byte(strconv.Itoa(amount(branch))), []byte(strconv.Itoa(randomAccount()))}, nil, nil, nil)
 		p.SendQueryParams(insertTransfer, [][]byte{[]byte(id)}, nil, nil, nil)
 		p.SendQueryParams(`PREPARE TRANSACTION '`+id+`'`, nil, nil, nil, nil)
 		if err := p.Sync(); err != nil {
