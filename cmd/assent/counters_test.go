@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,6 +26,8 @@ func TestCountersFromTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	named := regexp.MustCompile(`assent_[a-z_]+_total`).FindAllString(string(manual)+string(rules), -1)
+	// A node exports the agents' metrics only if it runs agents.
+	named = slices.DeleteFunc(named, func(name string) bool { return strings.HasPrefix(name, "assent_agent_") })
 	if len(named) < 15 {
 		t.Fatalf("the manual names %q alone", named)
 	}

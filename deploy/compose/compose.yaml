@@ -44,6 +44,17 @@ x-agent: &agent
     n2: {condition: service_healthy}
     n3: {condition: service_healthy}
 
+x-optional-agent: &optional-agent
+  <<: *assent
+  profiles: [agents]
+  command: --listen :7081 --service-key-file /keys/service.key --tls-cert /keys/tls.pem --tls-key /keys/tls.key
+  extra_hosts: ["host.docker.internal:host-gateway"]
+  restart: unless-stopped
+  depends_on:
+    n1: {condition: service_healthy}
+    n2: {condition: service_healthy}
+    n3: {condition: service_healthy}
+
 services:
   # Setup needs both assent and a shell. A new volume is populated from the image that first mounts it.
   program:
@@ -68,6 +79,11 @@ services:
       - bank-a-keys:/keys/bank-a
       - bank-b-keys:/keys/bank-b
       - postgres-keys:/keys/postgres
+      - mysql-keys:/keys/mysql
+      - redis-keys:/keys/redis
+      - kafka-keys:/keys/kafka
+      - nats-keys:/keys/nats
+      - rabbitmq-keys:/keys/rabbitmq
       - prometheus-keys:/keys/prometheus
       - grafana-keys:/keys/grafana
       - admin-keys:/keys/admin
@@ -120,6 +136,42 @@ services:
       <<: *health
       test: [CMD, assent, service, get, bank-b]
     volumes: ["bank-b-keys:/keys:ro"]
+
+  # Agents for servers of your own. Each starts only when it is named: see "More agents" in README.md.
+  mysql-agent:
+    <<: *optional-agent
+    entrypoint: assent agent mysql --isolation 'read committed' --service mysql --advertise https://mysql-agent:7081
+    environment: {<<: *login, ASSENT_AGENT_DSN: "${MYSQL_DSN:-}"}
+    healthcheck: {<<: *health, test: [CMD, assent, service, get, mysql]}
+    volumes: ["mysql-keys:/keys:ro"]
+
+  redis-agent:
+    <<: *optional-agent
+    entrypoint: assent agent redis --service redis --advertise https://redis-agent:7081
+    environment: {<<: *login, ASSENT_AGENT_DSN: "${REDIS_DSN:-}"}
+    healthcheck: {<<: *health, test: [CMD, assent, service, get, redis]}
+    volumes: ["redis-keys:/keys:ro"]
+
+  kafka-agent:
+    <<: *optional-agent
+    entrypoint: assent agent kafka --service kafka --advertise https://kafka-agent:7081
+    environment: {<<: *login, ASSENT_AGENT_DSN: "${KAFKA_DSN:-}"}
+    healthcheck: {<<: *health, test: [CMD, assent, service, get, kafka]}
+    volumes: ["kafka-keys:/keys:ro"]
+
+  nats-agent:
+    <<: *optional-agent
+    entrypoint: assent agent nats --service nats --advertise https://nats-agent:7081
+    environment: {<<: *login, ASSENT_AGENT_DSN: "${NATS_DSN:-}"}
+    healthcheck: {<<: *health, test: [CMD, assent, service, get, nats]}
+    volumes: ["nats-keys:/keys:ro"]
+
+  rabbitmq-agent:
+    <<: *optional-agent
+    entrypoint: assent agent rabbitmq --service rabbitmq --advertise https://rabbitmq-agent:7081
+    environment: {<<: *login, ASSENT_AGENT_DSN: "${RABBITMQ_DSN:-}"}
+    healthcheck: {<<: *health, test: [CMD, assent, service, get, rabbitmq]}
+    volumes: ["rabbitmq-keys:/keys:ro"]
 
   prometheus:
     image: docker.io/prom/prometheus:v3.5.0
@@ -178,6 +230,11 @@ volumes:
   bank-b-keys:
   postgres-keys:
   postgres-data:
+  mysql-keys:
+  redis-keys:
+  kafka-keys:
+  nats-keys:
+  rabbitmq-keys:
   prometheus-keys:
   prometheus-data:
   grafana-keys:

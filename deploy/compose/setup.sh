@@ -1,14 +1,9 @@
 #!/bin/sh
-# Generates all keys, tokens and passwords on the first "docker compose up".
+# Generates the keys, tokens and passwords that are missing, which is all of them on the first "docker compose up".
 # Each directory in /keys is a volume that only one other container mounts.
 set -eu
 umask 077
-
 cd /authority
-if [ -e complete ]; then
-	exit
-fi
-rm -rf secure # left by an interrupted run; no container has used it
 
 password() { od -An -N16 -tx1 /dev/urandom | tr -d ' \n'; }
 
@@ -18,38 +13,60 @@ identity() {
 	cp secure/ca.pem "/keys/$1"
 }
 
+# certificate NAME HOST
 certificate() {
-	assent secure cert secure --service "$1=$1" >/dev/null
+	assent secure cert secure --service "$1=$2" >/dev/null
 	cp "secure/services/$1.pem" "/keys/$1/tls.pem"
 	cp "secure/services/$1.key" "/keys/$1/tls.key"
 }
 
-# The identities below replace the one whose token this prints.
-assent secure init secure --nodes n1=n1,n2=n2,n3=n3 --data /var/lib/assent >/dev/null
-identity admin admin
-identity prometheus read
-for node in n1 n2 n3; do
-	identity $node read # for its health check
-done
+# agent SERVICE HOST
+agent() {
+	identity "$1" "register:$1"
+	certificate "$1" "$2"
+	assent service key "$1" --signing-keys secure/n1/signing.keys >"/keys/$1/service.key"
+}
 
-for bank in bank-a bank-b; do
-	identity $bank register:$bank
-	certificate $bank
-	assent service key $bank --signing-keys secure/n1/signing.keys >/keys/$bank/service.key
-	password >/keys/postgres/$bank
-	echo "postgres://$bank:$(cat /keys/postgres/$bank)@postgres/$bank?sslmode=verify-full&sslrootcert=/keys/ca.pem" >/keys/$bank/dsn
-done
+if [ ! -e complete ]; then
+	rm -rf secure # left by an interrupted run; no container has used it
 
-for node in n1 n2 n3; do
-	cp secure/identities.yaml secure/$node
-	cp secure/$node/* /keys/$node
-done
-certificate postgres
-password >/keys/postgres/password
-password >/keys/grafana/password
+	# The identities below replace the one whose token this prints.
+	assent secure init secure --nodes n1=n1,n2=n2,n3=n3 --data /var/lib/assent >/dev/null
+	identity admin admin
+	identity prometheus read
+	for node in n1 n2 n3; do
+		identity $node read # for its health check
+	done
 
-chown -R 65532:65532 /keys/admin /keys/n? /keys/bank-?
-chown -R 999:999 /keys/postgres
-chown -R 65534:65534 /keys/prometheus
-chown -R 472:0 /keys/grafana
-touch complete
+	for bank in bank-a bank-b; do
+		agent $bank $bank
+		password >/keys/postgres/$bank
+		echo "postgres://$bank:$(cat /keys/postgres/$bank)@postgres/$bank?sslmode=verify-full&sslrootcert=/keys/ca.pem" >/keys/$bank/dsn
+	done
+
+	for node in n1 n2 n3; do
+		cp secure/identities.yaml secure/$node
+		cp secure/$node/* /keys/$node
+	done
+	certificate postgres postgres
+	password >/keys/postgres/password
+	password >/keys/grafana/password
+
+	chown -R 65532:65532 /keys/admin /keys/n? /keys/bank-?
+	chown -R 999:999 /keys/postgres
+	chown -R 65534:65534 /keys/prometheus
+	chown -R 472:0 /keys/grafana
+	touch complete
+fi
+
+# These have markers of their own, so that a new kind of agent can join existing volumes.
+for kind in mysql redis kafka nats rabbitmq; do
+	if [ ! -e complete-$kind ]; then
+		agent $kind $kind-agent
+		chown -R 65532:65532 /keys/$kind
+		for node in n1 n2 n3; do
+			cp secure/identities.yaml /keys/$node # keeps the file's owner
+		done
+		touch complete-$kind
+	fi
+done

@@ -53,6 +53,7 @@ type manifests struct {
 	settings core.ConfigMap
 	budget   policy.PodDisruptionBudget
 	services []*core.Service
+	agents   []*apps.Deployment
 }
 
 func render(t *testing.T, release string, flags ...string) *manifests {
@@ -84,6 +85,9 @@ func decode(t *testing.T, text string) *manifests {
 		case [2]any{"v1", "Service"}:
 			service := &core.Service{}
 			into, m.services = service, append(m.services, service)
+		case [2]any{"apps/v1", "Deployment"}:
+			agent := &apps.Deployment{}
+			into, m.agents = agent, append(m.agents, agent)
 		default:
 			t.Fatal("no type for", kind)
 		}

@@ -10,12 +10,23 @@ replicas: 3
 # The Secret with certificates, keys and identities. Default: the name of the release.
 secretName: ""
 
-# The nodes' configuration file: flags of `assent serve` by name. Agents need separate pods.
+# The nodes' configuration file: flags of `assent serve` by name.
 settings:
   log-format: json
   participant-ca: /etc/assent/secret/ca.pem
   participant-cert: /etc/assent/secret/peer.pem
   participant-key: /etc/assent/secret/peer.key
+
+# Agents by service name, each in a pod of its own. See "Agents" in README.md.
+agents: {}
+#  bank:
+#    kind: mysql       # postgres, mysql, redis, kafka, nats or rabbitmq
+#    settings: {}      # further flags of `assent agent KIND` by name
+#    secretName: ""    # default: RELEASE-agent-bank
+#    resources: {}     # default: a request of 100m CPU, and a limit of 512Mi of memory
+#    podAnnotations: {}
+#    nodeSelector: {}
+#    tolerations: []
 
 # Time for in-flight requests when a pod terminates. The grace period is derived from it.
 shutdownSeconds: 10
@@ -42,7 +53,7 @@ kubernetesLogins: false
 # Lets the upgrade to this revision of the release proceed while a pod is down. See "Upgrade" in README.md.
 unsafeUpgradeRevision: 0
 
-# These are copied into the pod unchanged.
+# These are copied into the nodes' pods unchanged.
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

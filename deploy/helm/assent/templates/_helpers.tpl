@@ -45,3 +45,26 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 - --peer-ca=/etc/assent/secret/peer-ca.pem
 - --signing-keys=/etc/assent/secret/signing.keys
 {{- end }}
+
+{{/* The name differs from the nodes', so that their Services, disruption budget and rollout guard ignore agents. */}}
+{{- define "assent.agentLabels" -}}
+app.kubernetes.io/name: assent-agent
+app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
+app.kubernetes.io/component: {{ .service | quote }}
+{{- end }}
+
+{{- define "assent.agentArgs" -}}
+{{- $domain := printf "$(POD_NAMESPACE).svc.%s" .root.Values.clusterDomain -}}
+- agent
+- {{ .agent.kind }}
+- --service={{ .service }}
+- --listen=:7081
+- --advertise=https://{{ .name }}.{{ $domain }}:7081
+- --coordinator=https://{{ .root.Release.Name }}.{{ $domain }}:7070
+- --dsn-file=/etc/assent/secret/dsn
+- --ca=/etc/assent/secret/ca.pem
+- --token-file=/etc/assent/secret/token
+- --service-key-file=/etc/assent/secret/service.key
+- --tls-cert=/etc/assent/secret/tls.pem
+- --tls-key=/etc/assent/secret/tls.key
+{{- end }}

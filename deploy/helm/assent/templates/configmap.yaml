@@ -1,5 +1,5 @@
 {{- if .Values.settings.agents }}
-  {{- fail "settings.agents would have every pod register the same service: run 'assent agent' in a pod of its own instead" }}
+  {{- fail "settings.agents would have every pod register the same service: use the chart's agents instead, which get pods of their own" }}
 {{- end }}
 {{- range keys .Values.settings }}
   {{- if contains (printf "- --%s=" .) (include "assent.args" $) }}

@@ -1,0 +1,79 @@
+//go:build deploy
+
+package kubernetes_test
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	core "k8s.io/api/core/v1"
+)
+
+func selects(selector, labels map[string]string) bool {
+	for name, value := range selector {
+		if labels[name] != value {
+			return false
+		}
+	}
+	return true
+}
+
+func TestAgents(t *testing.T) {
+	m := render(t, "tx", "--values=testdata/agents.yaml")
+	kinds, pods := map[string]string{}, map[string]core.PodTemplateSpec{}
+	for _, d := range m.agents {
+		service, pod := strings.TrimPrefix(d.Name, "tx-agent-"), d.Spec.Template
+		c := pod.Spec.Containers[0]
+		kinds[service], pods[service] = c.Args[1], pod
+		var routes []string
+		for _, s := range m.services {
+			if selects(s.Spec.Selector, pod.Labels) {
+				routes = append(routes, s.Name)
+			}
+		}
+		for what, holds := range map[string]bool{
+			"only its own Service selects it": slices.Equal(routes, []string{d.Name}),
+			"it is not counted as a node":     !selects(m.budget.Spec.Selector.MatchLabels, pod.Labels),
+			"it registers its Service":        slices.Contains(c.Args, "--service="+service) && slices.Contains(c.Args, "--advertise=https://"+d.Name+".$(POD_NAMESPACE).svc.cluster.local:7081"),
+			"it can pull the nodes' image":    c.Image == m.set.Spec.Template.Spec.Containers[0].Image && len(pod.Spec.ImagePullSecrets) == 1,
+			"it is as restricted as a node":   reflect.DeepEqual(c.SecurityContext, m.set.Spec.Template.Spec.Containers[0].SecurityContext) && *pod.Spec.SecurityContext.RunAsNonRoot,
+			"it lacks the nodes' keys":        len(pod.Spec.Volumes) == 1 && pod.Spec.Volumes[0].Secret.SecretName != "tx",
+		} {
+			if !holds {
+				t.Errorf("%s: not true: %s", service, what)
+			}
+		}
+	}
+	if want := (map[string]string{"bank": "postgres", "billing": "mysql", "coupons": "redis", "events": "kafka", "audit": "nats", "mail": "rabbitmq"}); !maps.Equal(kinds, want) {
+		t.Fatalf("agents %v, want %v", kinds, want)
+	}
+	args := pods["billing"].Spec.Containers[0].Args
+	if want := []string{"--isolation=read committed", "--max-in-flight=2000000", "--require-keys=true"}; !slices.Equal(args[len(args)-3:], want) {
+		t.Errorf("settings became %q", args)
+	}
+	if p := pods["coupons"]; p.Spec.Volumes[0].Secret.SecretName != "keys" || p.Spec.Containers[0].Resources.Limits.Memory().String() != "128Mi" ||
+		len(p.Annotations) != 1 || len(p.Spec.NodeSelector) != 1 || len(p.Spec.Tolerations) != 1 {
+		t.Errorf("not as the values say: %+v", p)
+	}
+	if !reflect.DeepEqual(m.set, render(t, "tx", "--set=imagePullSecrets[0].name=registry").set) {
+		t.Error("adding agents restarts the nodes")
+	}
+}
+
+func TestBadAgentsAreRejected(t *testing.T) {
+	for value, named := range map[string]string{
+		"agents.a.kind=oracle":                              "kind",
+		"agents.a.secretName=keys":                          "kind",
+		"agents.Bank_1.kind=mysql":                          "Bank_1",
+		"agents." + strings.Repeat("a", 60) + ".kind=mysql": "longer than 63",
+		"agents.a.kind=redis,agents.a.settings.dsn=x":       "the agent's Secret",
+		"agents.a.kind=redis,agents.a.settings.listen=:1":   "agents.a.settings.listen",
+	} {
+		if _, err := helm(t, "template", "assent", chart, "--set", value); err == nil || !strings.Contains(err.Error(), named) {
+			t.Errorf("%s: %v", value, err)
+		}
+	}
+}
