@@ -24,6 +24,7 @@ const (
 	ReasonInvalidService   = "INVALID_SERVICE"   // invalid service name or contradictory registration
 	ReasonIdentityMismatch = "IDENTITY_MISMATCH" // the service is registered with another data identity
 	ReasonServiceDraining  = "SERVICE_DRAINING"  // being removed; accepts no new transactions
+	ReasonLastInstance     = "LAST_INSTANCE"     // the only instance of a service cannot be removed
 	ReasonOverloaded       = "OVERLOADED"        // a limit is reached; retry later
 	ReasonNotReady         = "NOT_READY"         // starting, without a leader, or shutting down
 	ReasonNotLeader        = "NOT_LEADER"        // this node does not lead the shard; try another

@@ -187,6 +187,7 @@ func (n *Node) service(spec *wire.ServiceSpec) (*txn.Service, error) {
 		FinishTimeoutMs:  uint32(spec.FinishTimeout.Milliseconds()),
 		Actions:          serviceActions(spec.Actions),
 		InDoubtURL:       spec.InDoubtURL,
+		Instance:         spec.Instance, Exclusive: spec.Exclusive, Operations: encodeDeclarations(spec.Declarations()),
 	}
 	if spec.Capabilities == nil {
 		v.Capabilities = txn.Tombstone
@@ -231,6 +232,7 @@ func describeService(v *shard.ServiceView) wire.Service {
 		},
 		Generation: s.Generation, State: "active", OpenTransactions: v.Open, Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
 	}
+	describeInstances(&out, s)
 	if s.Isolated {
 		out.Isolation = "participant"
 	}

@@ -244,7 +244,7 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 		if !found {
 			at = len(c.Branches)
 			enlisted[v.Name] = at
-			c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Name, Generation: v.Generation, Isolated: v.Isolated})
+			c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Name, Generation: v.Generation, Version: v.Version, Isolated: v.Isolated})
 		}
 		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After})
 		if len(op.Locks) == 0 && locked[v.Name] {

@@ -162,6 +162,9 @@ const (
 // fingerprint returns a hash that distinguishes the registrations of a service.
 func fingerprint(v *txn.Service) string {
 	text := txn.AppendPutService(nil, v)
+	if v.Version > 0 { // earlier versions, which compute the rest, have no declarations
+		text = fmt.Appendf(text, " %d %d", v.Version, v.SettledVersion)
+	}
 	text = fmt.Appendf(text, " %d %t", v.Generation, v.Draining)
 	h := sha256.Sum256(text)
 	return hex.EncodeToString(h[:16])
@@ -200,7 +203,7 @@ func (reg *registry) is(services, prints []string) bool {
 func fromRegistry(code reason.Code) bool {
 	switch code {
 	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.KeysRequired,
-		reason.UnknownAction, reason.CannotPrepare, reason.InvalidAction, reason.InvalidOrder:
+		reason.UnknownAction, reason.CannotPrepare, reason.InvalidAction, reason.InvalidOrder, reason.UnknownOperation, reason.InvalidParameter:
 		return true
 	}
 	return false

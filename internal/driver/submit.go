@@ -193,7 +193,7 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 		only = v
 		isolated = isolated || v.Isolated
 		at := branchIndex[i]
-		b.Branches[at].Generation, b.Branches[at].Isolated = v.Generation, v.Isolated
+		b.Branches[at].Generation, b.Branches[at].Version, b.Branches[at].Isolated = v.Generation, v.Version, v.Isolated
 		if b.Branches[at].Act, err = actionOf(op, false, v, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}

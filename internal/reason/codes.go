@@ -45,6 +45,8 @@ const (
 	AlreadySettled       Code = "ALREADY_SETTLED"        // settle of a branch settled with the other outcome
 	StillAnswers         Code = "STILL_ANSWERS"          // settle of a branch whose participant still responds
 	UnknownAction        Code = "UNKNOWN_ACTION"         // the service is registered without this action
+	UnknownOperation     Code = "UNKNOWN_OPERATION"      // the service declares no such operation
+	InvalidParameter     Code = "INVALID_PARAMETER"      // a payload does not match its declared parameters
 	CannotPrepare        Code = "CANNOT_PREPARE"         // operation without an action at an action-only service
 	InvalidAction        Code = "INVALID_ACTION"         // an option does not apply to when the action runs
 	InvalidOrder         Code = "INVALID_ORDER"          // "after" names an operation that is missing or cannot run first
@@ -57,6 +59,9 @@ const (
 	IdentityMismatch     Code = "IDENTITY_MISMATCH"      // the service is registered with another data identity
 	ServiceDraining      Code = "SERVICE_DRAINING"       // being removed; accepts no new transactions
 	TooManyServices      Code = "TOO_MANY_SERVICES"      // the registry is full
+	TooManyInstances     Code = "TOO_MANY_INSTANCES"     // the service has too many instances
+	LastInstance         Code = "LAST_INSTANCE"          // the only instance of a service cannot be removed
+	OperationsPending    Code = "OPERATIONS_PENDING"     // too many versions of a service's operations apply; retry later
 	Overloaded           Code = "OVERLOADED"             // a limit is reached; retry later
 	TooManyWaiters       Code = "TOO_MANY_WAITERS"       // a lock key's queue is full
 	NotReady             Code = "NOT_READY"              // starting, without a leader, or shutting down

@@ -258,6 +258,16 @@ rejections:
       grpc: FAILED_PRECONDITION
       summary: the service is registered without this action
       doc: Name an action that the service has registered.
+    - code: UNKNOWN_OPERATION
+      http: 400
+      grpc: FAILED_PRECONDITION
+      summary: the service declares no such operation
+      doc: Set the payload's `op` to one of the operations in the hint.
+    - code: INVALID_PARAMETER
+      http: 400
+      grpc: INVALID_ARGUMENT
+      summary: a payload does not match its declared parameters
+      doc: Give each declared parameter once, with a value of its type.
     - code: CANNOT_PREPARE
       http: 400
       grpc: FAILED_PRECONDITION
@@ -323,6 +333,22 @@ rejections:
       grpc: FAILED_PRECONDITION
       summary: the registry is full
       doc: Remove a service.
+    - code: TOO_MANY_INSTANCES
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: the service has too many instances
+      doc: Remove instances that no longer run, or wait until they expire. A restarted instance should keep its name.
+    - code: LAST_INSTANCE
+      http: 409
+      grpc: FAILED_PRECONDITION
+      client: true
+      summary: the only instance of a service cannot be removed
+      doc: Register another instance first, or remove the service.
+    - code: OPERATIONS_PENDING
+      http: 429
+      grpc: RESOURCE_EXHAUSTED
+      summary: too many versions of a service's operations apply; retry later
+      doc: Finish the deployment in progress, and let the transactions that began before it end.
     - code: OVERLOADED
       http: 429
       grpc: RESOURCE_EXHAUSTED

@@ -77,8 +77,20 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectServicePut:
 		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
 		s.notice(Notice{Kind: NoticeService, Service: e.Name, Text: "registered"})
+		if e.Instance != "" {
+			s.renew(e.Name, e.Instance)
+		}
+		s.instancesChanged(e.Name)
+		s.settleVersion(e.Name)
 		s.restartReminders(e.Name)
 		s.wakeService(e.Name, 8*s.cfg.RecoveryWakeups)
+	case txn.EffectInstanceRemoved:
+		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
+		s.instancesChanged(e.Name)
+		s.settleVersion(e.Name)
+	case txn.EffectFenced:
+		s.proposals.flushLazy()
+		s.reportFence(e.Name, e.Generation, e.Token)
 	case txn.EffectServiceRefused:
 		s.serviceDone(e.Name, Reply{Err: rejection(e.Reason, e.Name)})
 	case txn.EffectServiceDraining:
@@ -322,7 +334,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	b.unpause()
 	b.calling, b.notBeforeUs = true, 0
 	c := Call{
-		Phase: phase, Service: rec.Service, Generation: rec.Generation, ID: t.ID, Branch: uint32(i),
+		Phase: phase, Service: rec.Service, Generation: rec.Generation, Version: rec.Version, Instance: b.instance, ID: t.ID, Branch: uint32(i),
 		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, i), Forgotten: s.st.ForgottenAt(rec.Service),
 		TraceParent: t.TraceParent, Timeouts: b.timeouts,
 	}
@@ -403,7 +415,7 @@ func (s *Shard) callDone(ev *CallDone) {
 		}
 		return
 	}
-	b.failures, b.lastError = 0, ""
+	b.failures, b.lastError, b.instance = 0, "", ev.Instance
 	s.stopAwaiting(r, int(ev.Branch))
 	switch ev.Phase {
 	case PhaseExecute:

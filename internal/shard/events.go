@@ -228,6 +228,7 @@ type CallDone struct {
 	Unmasked []byte // with Executed: the result for the undo, if secrets were hidden in Results
 
 	Generation uint64 // of the registration that was called, which may not be the branch's; 0 if unknown
+	Instance   string // identifies the instance that responded; the shard only passes it on to Call
 }
 
 // maxDeadlocks is how many deadlocks a replica remembers.
@@ -355,6 +356,11 @@ type Call struct {
 	Result []byte // undo only: the result of do; nil if it is empty or unknown
 
 	AfterCommit bool // do and validate only: the action runs after the commit
+
+	// Version is the version of the declarations from which the branch's locks were derived. Instance is the
+	// CallDone.Instance of the branch's latest definite response under this leader, or empty.
+	Version  uint64
+	Instance string
 
 	Timeouts uint32 // how many earlier attempts of this call timed out; each extends the next timeout
 

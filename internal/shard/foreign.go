@@ -14,8 +14,8 @@ import (
 // This file handles locks that span shards; see package txn. Every request is resent at intervals of ResendUs
 // until the state shows that it is no longer needed, or until its shard is away (link.go).
 
-// foreign is the leader's volatile state for its exchanges with other shards. It is empty in a cluster of one
-// shard.
+// foreign is the leader's volatile state for its exchanges with other shards. In a cluster of one shard, it
+// has only the resends that repeat a check of that shard itself.
 type foreign struct {
 	// resends are the scheduled retransmissions, which are skipped if no longer needed. All have the same
 	// delay, so appending keeps them sorted by time.
@@ -64,6 +64,7 @@ const (
 	resendInquiry
 	resendDrain
 	resendReserve
+	resendFence
 )
 
 type resend struct {
@@ -148,6 +149,8 @@ func (s *Shard) resendNow(r resend) {
 		s.inquireAboutBlockers(r.id)
 	case resendDrain:
 		s.drainOthers(r.service)
+	case resendFence:
+		s.resendFence(r.service, r.atUs)
 	case resendReserve:
 		s.resendReservations(r.id, r.atUs)
 	}
@@ -244,6 +247,12 @@ func (s *Shard) message(m *Message) {
 		s.handleDrain(m)
 	case MessageDrained:
 		s.drained(m)
+	case MessageFence:
+		s.handleFence(m)
+	case MessageFenced:
+		s.handleFenced(m)
+	case MessageServiceBack:
+		s.serviceBack(m.Service)
 	case MessageReserve:
 		s.handleReserve(m)
 	case MessageReserved:

@@ -36,6 +36,8 @@ type leadership struct {
 	levels       levels
 	outbox       outbox
 	ordering     ordering
+	leases       leases
+	settling     map[string]*settling // by service
 	kept         keptResults
 
 	// forgetProposed is true while a FORGET is in flight. There is at most one at a time.
@@ -63,6 +65,8 @@ func newLeadership(shards uint32) leadership {
 		},
 		foreign:        newForeign(shards),
 		outbox:         newOutbox(),
+		leases:         leases{renewedUs: map[string]map[string]int64{}},
+		settling:       map[string]*settling{},
 		ordering:       ordering{turns: map[turn]uint64{}, heads: map[string]*announcement{}},
 		kept:           keptResults{byID: map[txnid.ID]keptResult{}},
 		blockedSinceMs: map[txnid.ID]uint64{},
@@ -226,7 +230,9 @@ func (s *Shard) resume() {
 	s.resumeReminders("")
 	for _, v := range s.st.Services() {
 		s.removeIfDrained(v.Name)
+		s.settleVersion(v.Name)
 	}
+	s.leases.sinceUs = s.now.MonoUs
 	s.timers.forgetUs = s.now.MonoUs + s.cfg.ForgetCheckIntervalUs
 	s.timers.verifyUs = s.now.MonoUs + s.cfg.HashCheckIntervalUs
 	s.notice(Notice{Kind: NoticeLeading, N: len(live)})

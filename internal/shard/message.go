@@ -26,12 +26,16 @@ const (
 	MessageTurn                               // order shard: the transaction is the head of the queue Key, with the ticket Token
 	MessageDequeue                            // home: the transaction leaves the queues Keys
 	MessageRepeatTurns                        // home: it has a new leader, which knows of no turns
+	MessageFence                              // registry: reject versions of Service's declarations below Token
+	MessageFenced                             // other shard: it does; Open is 0 if no branch below that version remains
+	MessageServiceBack                        // registry: Service has registered again without a change
 )
 
 var messageNames = [...]string{
 	MessageAsk: "ask", MessageGranted: "granted", MessageBlocked: "blocked", MessageRefused: "refused", MessageRelease: "release",
 	MessageReleased: "released", MessageGiveWay: "give way", MessageInquire: "inquire", MessageDrain: "drain", MessageDrained: "drained",
 	MessageReserve: "reserve", MessageReserved: "reserved", MessageTurn: "turn", MessageDequeue: "dequeue", MessageRepeatTurns: "repeat turns",
+	MessageFence: "fence", MessageFenced: "fenced", MessageServiceBack: "service back",
 }
 
 // Valid reports whether the kind is one of the above.

@@ -43,6 +43,16 @@ func rejection(code reason.Code, subject string) *reason.Error {
 			"service %q is registered with a different data identity", subject)
 	case reason.TooManyServices:
 		return reason.New(code, "remove services that are no longer used", "the registry has reached its limit of %d services", txn.MaxServices)
+	case reason.TooManyInstances:
+		return reason.New(code, "remove instances that no longer run: assent service get "+subject, "service %q has reached its limit of %d instances", subject, txn.MaxInstances)
+	case reason.LastInstance:
+		return reason.New(code, "register another instance first, or remove the service", "this is the only instance of service %q", subject)
+	case reason.NotFound:
+		return reason.New(code, "register it with PUT /v1/services/"+subject, "service %q has no such instance", subject)
+	case reason.OperationsPending:
+		err := reason.New(code, "finish the deployment in progress, and let older transactions end", "%d versions of the operations of service %q apply already", txn.MaxDeclarations, subject)
+		err.RetryAfterMs = 1000
+		return err
 	case reason.NotAHazard:
 		return reason.New(code, "list open hazards with GET /v1/transactions?state=hazard", "the transaction has no open hazard")
 	}

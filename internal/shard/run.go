@@ -85,6 +85,8 @@ type branchRun struct {
 	// describes the latest of them.
 	failures  uint32
 	lastError string
+	// instance is the instance that gave the latest definite response, and so may hold the branch.
+	instance string
 	// timeouts counts the calls of this phase that timed out.
 	timeouts uint32
 	// notBeforeUs is the earliest time for a retry, from Retry-After or from the backoff of a doubted

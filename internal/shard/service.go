@@ -9,6 +9,9 @@ func (s *Shard) putService(ev *PutService) {
 	if !s.admit(ev.Token) {
 		return
 	}
+	if s.renewedByPut(ev) {
+		return
+	}
 	v := ev.Service
 	if v.Identity != "" && s.st.Level() < txn.LevelIdentity { // it is sent again, and stored once every node supports it
 		plain := *v
@@ -83,6 +86,8 @@ func (s *Shard) removeIfDrained(name string) {
 }
 
 func (s *Shard) removed(name string) {
+	s.instancesChanged(name)
+	s.settleVersion(name)
 	delete(s.drains.removing, name)
 	delete(s.drains.services, name)
 	s.notice(Notice{Kind: NoticeService, Service: name, Text: "removed"})

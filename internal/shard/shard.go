@@ -70,6 +70,7 @@ type Config struct {
 	MaxOutboxActions      int    // limit on one service's pending after-commit actions
 	MaxOutboxBytes        int    // limit on the payloads of those actions
 	SweepUs               int64  // initial interval of inquiries about another shard's uncontended claim
+	InstanceLifetimeUs    int64  // a named instance expires if it does not renew for this long; 0 means never
 }
 
 // DefaultConfig returns the documented defaults.
@@ -101,6 +102,7 @@ func DefaultConfig() Config {
 		ResendUs:              200_000,
 		SweepUs:               5_000_000,
 		MaxPreparedUs:         5_000_000,
+		InstanceLifetimeUs:    120_000_000,
 		StuckUs:               60_000_000,
 		DoubtUs:               60_000_000,
 		MaxUndoBytes:          64 << 20,
@@ -229,8 +231,11 @@ func (s *Shard) take(ev Event) {
 	case *Message:
 		s.message(ev)
 	case *ServiceBack:
-		s.wakeService(ev.Name, 8*s.cfg.RecoveryWakeups)
-		s.restartReminders(ev.Name)
+		s.serviceBack(ev.Name)
+	case *RenewInstance:
+		s.renewInstance(ev)
+	case *RemoveInstance:
+		s.removeInstance(ev)
 	case *Hashed:
 		s.hashed(ev)
 	case *Lead:

@@ -159,8 +159,9 @@ func (s *Shard) fireTimers() {
 		}
 	}
 	s.fireOutbox()
-	if s.cfg.Shards > 1 {
-		s.fireResends()
+	s.fireResends()
+	if s.cfg.Shard == 0 && s.cfg.InstanceLifetimeUs > 0 && s.now.MonoUs >= s.leases.checkUs {
+		s.expireInstances() // the check of retention wakes the shard often enough
 	}
 	if s.now.MonoUs >= s.timers.forgetUs {
 		s.timers.forgetUs = s.now.MonoUs + s.cfg.ForgetCheckIntervalUs
@@ -250,9 +251,7 @@ func (s *Shard) nextWakeUs() int64 {
 	if s.cfg.HashCheckIntervalUs > 0 {
 		dueUs = min(dueUs, s.timers.verifyUs)
 	}
-	if s.cfg.Shards > 1 {
-		dueUs = min(dueUs, s.nextResendUs())
-	}
+	dueUs = min(dueUs, s.nextResendUs())
 	if len(s.timers.heap) > 0 {
 		dueUs = min(dueUs, s.timers.heap[0].atUs)
 	}

@@ -135,7 +135,7 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 	c := r.begin(true, intern)
 	for i := range c.Branches {
 		b := &c.Branches[i]
-		b.Act, b.After = r.action(i, k == kindBeginOrdered)
+		b.Act, b.After = r.action(i, k == kindBeginExtended)
 		if b.Act != nil && len(b.Ops) != 1 {
 			r.fail("an action without its payload")
 		}
@@ -148,13 +148,18 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 			return c
 		}
 	}
+	if k == kindBeginExtended {
+		for i := range c.Branches {
+			c.Branches[i].Version = r.uint()
+		}
+	}
 	return c
 }
 
 func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	c := r.enlist(true, intern)
 	for i := range c.Ops {
-		if c.Ops[i].Act, c.Ops[i].After = r.action(i, k == kindEnlistOrdered); r.err != nil {
+		if c.Ops[i].Act, c.Ops[i].After = r.action(i, k == kindEnlistExtended); r.err != nil {
 			return c
 		}
 		for _, j := range c.Ops[i].After {
@@ -162,6 +167,11 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 				r.fail("an operation that comes after a later one")
 				return c
 			}
+		}
+	}
+	if k == kindEnlistExtended {
+		for i := range c.Branches {
+			c.Branches[i].Version = r.uint()
 		}
 	}
 	return c

@@ -70,24 +70,28 @@ const (
 	EffectTicketed                   // Txn has its ticket
 	EffectReserved                   // ID of another home has a place in this shard's order queues
 	EffectNewHead                    // Name is an order key whose queue has another head, or none
+	EffectInstanceRemoved            // Service
+	EffectFenced                     // Name, Generation; Token is the version of the declarations
 )
 
 // Effect describes one change made by an applied command.
 type Effect struct {
-	Kind    EffectKind
-	ID      txnid.ID
-	Txn     *Txn
-	Branch  uint32
-	Reason  reason.Code
-	Name    string
-	Service *Service
-	Step    uint32
-	Cycle   []lock.Wait
-	Shard   uint32
-	Request uint32
-	Token   uint64
-	Waiting bool // EffectReleased: its wait was cancelled; EffectWounded: it was itself waiting for a lock
-	Capture *Capture
+	Kind       EffectKind
+	ID         txnid.ID
+	Txn        *Txn
+	Branch     uint32
+	Reason     reason.Code
+	Name       string
+	Service    *Service
+	Instance   string // EffectServicePut: the instance that registered
+	Step       uint32
+	Cycle      []lock.Wait
+	Shard      uint32
+	Request    uint32
+	Token      uint64
+	Generation uint64
+	Waiting    bool // EffectReleased: its wait was cancelled; EffectWounded: it was itself waiting for a lock
+	Capture    *Capture
 }
 
 // Apply applies one committed entry and appends its effects to eff, in the order in which they happened. An
@@ -147,7 +151,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.begin(k == kindBeginSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
-	case kindBeginActions, kindBeginOrdered:
+	case kindBeginActions, kindBeginExtended:
 		if c := r.beginActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
@@ -198,7 +202,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
-	case kindEnlistActions, kindEnlistOrdered:
+	case kindEnlistActions, kindEnlistExtended:
 		if c := r.enlistActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
@@ -224,10 +228,16 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if v := r.extended(); r.err == nil {
 			s.applyPutService(v)
 		}
-	case kindPutValidating:
-		if v := r.validating(); r.err == nil {
+	case kindPutInstance:
+		if v := r.instance(); r.err == nil {
 			s.applyPutService(v)
 		}
+	case kindRemoveInstance:
+		if name, instance := r.string(), r.string(); r.err == nil {
+			s.applyRemoveInstance(name, instance)
+		}
+	case kindFence, kindSettleVersion:
+		s.applyVersion(k, r)
 	case kindTicket, kindReserve, kindDequeue:
 		s.applyOrder(k, r)
 	case kindSeal:
@@ -347,7 +357,7 @@ func (s *State) applyBegin(c *Begin) {
 		return
 	}
 	for i := range c.Branches {
-		if why := s.Admits(c.Branches[i].Service, c.Branches[i].Generation); why != "" {
+		if why := s.admitsVersion(c.Branches[i].Service, c.Branches[i].Generation, c.Branches[i].Version); why != "" {
 			s.emit(Effect{Kind: EffectBeginRefused, ID: c.ID, Reason: why, Name: c.Branches[i].Service})
 			return
 		}
@@ -360,7 +370,7 @@ func (s *State) applyBegin(c *Begin) {
 	for i := range c.Branches {
 		b := &c.Branches[i]
 		t.Branches[i] = Branch{
-			Service: s.serve(b.Service, b.Generation).name, Generation: b.Generation, Isolated: b.Isolated,
+			Service: s.serveVersion(b.Service, b.Generation, b.Version).name, Generation: b.Generation, Version: b.Version, Isolated: b.Isolated,
 			Ops: b.Ops, Count: uint32(len(b.Ops)), Digest: b.Digest, Fate: FateOpen, Act: b.Act, After: b.After,
 		}
 		s.trackBranch(t, i)
@@ -421,7 +431,7 @@ func (s *State) serve(service string, generation uint64) *served {
 		if s.level >= LevelClocks && s.shard > 0 && v.generation > 0 {
 			s.retiredGenerations = addTo(s.retiredGenerations, v.generation)
 		}
-		v.generation, v.drained = generation, false
+		v.generation, v.version, v.drained = generation, 0, false
 	}
 	return v
 }

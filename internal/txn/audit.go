@@ -96,7 +96,7 @@ func (r *reader) audit() Audit {
 // audited reads an AUDITED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) audited() (Audit, kind) {
 	return r.audit(), r.within(kindSettle, kindResolve, kindResolvePosted, kindAbort, kindDrainService, kindPutMember, kindReplicas,
-		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing, kindPutExtended, kindPutValidating, kindReleaseHold)
+		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing, kindPutExtended, kindPutInstance, kindRemoveInstance, kindReleaseHold)
 }
 
 func (s *State) applyAudited(term uint64, r *reader) {
@@ -118,7 +118,11 @@ func (s *State) subject(a *Audit) []byte {
 		if known := s.services[a.Subject]; known != nil {
 			v := *known
 			v.UpdatedMs = 0 // services re-register routinely, which is not a change
-			return appendValidating(nil, &v)
+			v.Instances = slices.Clone(v.Instances)
+			for i, instance := range v.Instances {
+				v.Instances[i] = instance.asRegistered()
+			}
+			return AppendServiceState(nil, &v)
 		}
 	case DeedDrain, DeedUndrain, DeedRemove:
 		if m := s.members[a.Subject]; m != nil {

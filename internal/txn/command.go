@@ -75,14 +75,17 @@ const (
 	kindActedMasked
 	kindDoubt
 	kindReleaseHold
-	kindBeginOrdered // level 9; like kindBeginActions, but an action may have an order key or a validation
-	kindEnlistOrdered
-	kindPutValidating
+	kindBeginExtended // level 9; like kindBeginActions, with order keys, validations and the versions of declarations
+	kindEnlistExtended
+	kindPutInstance
 	kindTicket
 	kindReserve
 	kindDequeue
+	kindRemoveInstance
+	kindFence
+	kindSettleVersion
 
-	lastKind = kindDequeue
+	lastKind = kindSettleVersion
 )
 
 // ErrFormat is wrapped by every decoding error. A replica that gets one must halt.
@@ -133,6 +136,7 @@ type Begin struct {
 type BeginBranch struct {
 	Service    string
 	Generation uint64
+	Version    uint64 // of the declarations from which its locks were derived
 	Isolated   bool
 	Ops        [][]byte
 	Digest     [32]byte
@@ -167,6 +171,7 @@ type Enlist struct {
 type EnlistBranch struct {
 	Service    string
 	Generation uint64
+	Version    uint64 // of the declarations from which the step's locks were derived
 	Isolated   bool
 }
 
@@ -249,8 +254,8 @@ func AppendLead(dst []byte, c Lead) []byte { return str(append(dst, byte(kindLea
 func AppendBegin(dst []byte, c *Begin) []byte {
 	k := kindBegin
 	switch {
-	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return b.Act.needsLevelOrder() }):
-		k = kindBeginOrdered
+	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return b.Version > 0 || b.Act.needsLevelOrder() }):
+		k = kindBeginExtended
 	case c.hasActions():
 		k = kindBeginActions
 	case len(c.Foreign) > 0:
@@ -278,9 +283,14 @@ func AppendBegin(dst []byte, c *Begin) []byte {
 	if k != kindBegin {
 		dst = appendParts(dst, c.Foreign)
 	}
-	if k == kindBeginActions || k == kindBeginOrdered {
+	if k == kindBeginActions || k == kindBeginExtended {
 		for i := range c.Branches {
 			dst = appendAction(dst, c.Branches[i].Act, c.Branches[i].After)
+		}
+	}
+	if k == kindBeginExtended {
+		for i := range c.Branches {
+			dst = uv(dst, c.Branches[i].Version)
 		}
 	}
 	return dst
@@ -307,8 +317,9 @@ func appendOpen(dst []byte, c *Open) []byte {
 func AppendEnlist(dst []byte, c *Enlist) []byte {
 	k := kindEnlist
 	switch {
-	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Act.needsLevelOrder() }):
-		k = kindEnlistOrdered
+	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Act.needsLevelOrder() }),
+		slices.ContainsFunc(c.Branches, func(b EnlistBranch) bool { return b.Version > 0 }):
+		k = kindEnlistExtended
 	case c.hasActions():
 		k = kindEnlistActions
 	case len(c.Foreign) > 0:
@@ -336,9 +347,14 @@ func AppendEnlist(dst []byte, c *Enlist) []byte {
 	if k != kindEnlist {
 		dst = appendParts(dst, c.Foreign)
 	}
-	if k == kindEnlistActions || k == kindEnlistOrdered {
+	if k == kindEnlistActions || k == kindEnlistExtended {
 		for i := range c.Ops {
 			dst = appendAction(dst, c.Ops[i].Act, c.Ops[i].After)
+		}
+	}
+	if k == kindEnlistExtended {
+		for i := range c.Branches {
+			dst = uv(dst, c.Branches[i].Version)
 		}
 	}
 	return dst
@@ -405,8 +421,8 @@ func AppendForget(dst []byte, c Forget) []byte {
 // AppendPutService appends a PUT_SERVICE command. Apply sets Generation, the times and Draining.
 func AppendPutService(dst []byte, v *Service) []byte {
 	switch { // use the oldest kind that can hold v, so that older versions can read it
-	case v.validates():
-		return appendValidating(append(dst, byte(kindPutValidating)), v)
+	case v.needsLevelInstances():
+		return appendInstance(append(dst, byte(kindPutInstance)), v)
 	case v.extended():
 		return appendExtended(append(dst, byte(kindPutExtended)), v)
 	case len(v.Actions) > 0:

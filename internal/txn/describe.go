@@ -15,7 +15,8 @@ var kindNames = [...]string{
 	kindPutIdentified: "PUT_SERVICE", kindSettle: "SETTLE", kindBeginActions: "BEGIN", kindEnlistActions: "ENLIST", kindOpenChecked: "OPEN", kindStart: "START", kindActed: "ACTED",
 	kindResolvePosted: "RESOLVE", kindPutActing: "PUT_SERVICE", kindOwned: "OWNED", kindAudited: "AUDITED", kindAudit: "AUDIT",
 	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED", kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
-	kindBeginOrdered: "BEGIN", kindEnlistOrdered: "ENLIST", kindPutValidating: "PUT_SERVICE", kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
+	kindBeginExtended: "BEGIN", kindEnlistExtended: "ENLIST", kindPutInstance: "PUT_SERVICE", kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
+	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
 }
 
 // Describe returns one line for each command of an entry, such as "COMMIT 0199…".
@@ -127,9 +128,9 @@ func (r *reader) describe(k kind) string {
 	case kindSettle:
 		c := r.settle()
 		return fmt.Sprintf("%s branch %d %s", c.ID, c.Branch+1, map[bool]string{true: "committed", false: "rolled back"}[c.Committed])
-	case kindBeginActions, kindBeginOrdered:
+	case kindBeginActions, kindBeginExtended:
 		return r.beginActions(k, func(s string) string { return s }).ID.String()
-	case kindEnlistActions, kindEnlistOrdered:
+	case kindEnlistActions, kindEnlistExtended:
 		c := r.enlistActions(k, func(s string) string { return s })
 		return fmt.Sprintf("%s step %d", c.ID, c.Step)
 	case kindOpenChecked:
@@ -142,8 +143,12 @@ func (r *reader) describe(k kind) string {
 		return fmt.Sprintf("%s branch %d", c.ID, c.Branch+1)
 	case kindPutExtended:
 		return r.extended().Name
-	case kindPutValidating:
-		return r.validating().Name
+	case kindPutInstance:
+		return r.instance().Name
+	case kindRemoveInstance:
+		return fmt.Sprintf("%s %q", r.string(), r.string())
+	case kindFence, kindSettleVersion:
+		return fmt.Sprintf("%s generation %d version %d", r.string(), r.uint(), r.uint())
 	case kindTicket:
 		return fmt.Sprintf("%s from %d", r.id(), r.uint())
 	case kindReserve, kindDequeue:

@@ -48,6 +48,8 @@ const (
 
 	// LevelOrder adds order keys (order_queue.go) and the validation of after-commit actions.
 	LevelOrder = 9
+	// LevelInstances adds instances of services (instance.go) and declared operations (declaration.go).
+	LevelInstances = LevelOrder
 
 	levelTop = LevelOrder // the highest in this source; a binary may support less, see Level
 )
@@ -55,7 +57,7 @@ const (
 // needs returns the lowest level at which a kind of record may be written.
 func (k kind) needs() uint32 {
 	switch {
-	case k >= kindBeginOrdered:
+	case k >= kindBeginExtended:
 		return LevelOrder
 	case k >= kindPutExtended:
 		return LevelDoubt

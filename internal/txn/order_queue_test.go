@@ -38,6 +38,7 @@ func level9OfEach() [][]byte {
 		AppendEnlist(nil, &Enlist{ID: open, Step: 1, Branches: []EnlistBranch{{Service: "bus", Generation: 9}}, Ops: []EnlistOp{{Payload: []byte("1"), Act: publish(localKey).Act}}}),
 		AppendReserve(nil, &Reservation{ID: other, Keys: []string{"bus/" + localKey, "bus/z"}}),
 		AppendDequeue(nil, other, []string{"bus/z"}),
+		AppendRemoveInstance(nil, "bus", "none"), AppendFence(nil, "other", 12, 3), AppendSettleVersion(nil, "bus", 1, 1),
 	}
 }
 
@@ -50,7 +51,7 @@ func TestLevel9InSnapshots(t *testing.T) {
 		}
 		withEntry(t, s, c)
 	}
-	for k := kindBeginOrdered; k <= lastKind; k++ {
+	for k := kindBeginExtended; k <= lastKind; k++ {
 		if !seen[k] {
 			t.Errorf("no record of kind %d", k)
 		}

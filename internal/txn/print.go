@@ -16,6 +16,12 @@ func (s *State) String() string {
 		if v.Identity != "" {
 			fmt.Fprintf(&b, " identity=%s", v.Identity)
 		}
+		if v.Version > 0 {
+			fmt.Fprintf(&b, " version=%d settled=%d retired=%d", v.Version, v.SettledVersion, len(v.Retired))
+		}
+		for _, instance := range v.Instances {
+			fmt.Fprintf(&b, " instance=%q", instance.Instance)
+		}
 		if v.Draining {
 			b.WriteString(" draining")
 		}

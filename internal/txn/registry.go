@@ -28,6 +28,8 @@ func (s *State) applyPutService(v *Service) {
 	old := s.services[v.Name]
 	v.Draining = false
 	v.UpdatedMs = s.NowMs()
+	instance := v.asRegistered()
+	instance.RegisteredMs, instance.UpdatedMs = v.UpdatedMs, v.UpdatedMs
 	reject := func(why reason.Code) { s.emit(Effect{Kind: EffectServiceRefused, Name: v.Name, Reason: why}) }
 	if old != nil && old.Identity != "" {
 		switch v.Identity {
@@ -38,6 +40,10 @@ func (s *State) applyPutService(v *Service) {
 			reject(reason.IdentityMismatch)
 			return
 		}
+	}
+	if why := v.addInstance(old, instance); why != "" {
+		reject(why)
+		return
 	}
 	if old == nil {
 		if len(s.services) >= MaxServices {
@@ -65,10 +71,14 @@ func (s *State) applyPutService(v *Service) {
 			v.Generation = s.lastGeneration
 		}
 	}
+	s.storeService(v)
+	s.emit(Effect{Kind: EffectServicePut, Name: v.Name, Service: v, Instance: instance.Instance})
+}
+
+func (s *State) storeService(v *Service) {
 	s.services[v.Name] = v
 	s.registryVersion++
-	s.serve(v.Name, v.Generation)
-	s.emit(Effect{Kind: EffectServicePut, Name: v.Name, Service: v})
+	s.serveVersion(v.Name, v.Generation, v.Version)
 }
 
 func (s *State) applyDrainService(name string) {

@@ -56,6 +56,7 @@ func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewrit
 		return nil, 0, err
 	}
 	s.rebuildQueues(c.Reservations)
+	s.restartVersions()
 	if shard == 0 {
 		s.lastGeneration += lostGenerations
 	}

@@ -1,6 +1,9 @@
 package txn
 
-import "slices"
+import (
+	"bytes"
+	"slices"
+)
 
 // This file encodes registrations with actions. Each encoding extends the one before it.
 
@@ -53,23 +56,78 @@ func (r *reader) extended() *Service {
 	return v
 }
 
-// validates reports whether a registration has a field that needs LevelOrder.
-func (v *Service) validates() bool {
-	return slices.ContainsFunc(v.Actions, func(a ServiceAction) bool { return a.ValidateURL != "" })
+// needsLevelInstances reports whether a registration has a field that earlier levels cannot store.
+func (v *Service) needsLevelInstances() bool {
+	return v.Instance != "" || v.Exclusive || len(v.Operations) > 0 ||
+		slices.ContainsFunc(v.Actions, func(a ServiceAction) bool { return a.ValidateURL != "" })
 }
 
-func appendValidating(dst []byte, v *Service) []byte {
+// appendInstance appends everything that an instance registers.
+func appendInstance(dst []byte, v *Service) []byte {
+	return bin(appendUndeclared(dst, v), v.Operations)
+}
+
+func (r *reader) instance() *Service {
+	v := r.undeclared()
+	v.Operations = r.result()
+	return v
+}
+
+// appendUndeclared is like appendInstance, without the declarations.
+func appendUndeclared(dst []byte, v *Service) []byte {
 	dst = appendExtended(dst, v)
 	for i := range v.Actions {
 		dst = str(dst, v.Actions[i].ValidateURL)
 	}
-	return dst
+	return flag(str(dst, v.Instance), v.Exclusive)
 }
 
-func (r *reader) validating() *Service {
+func (r *reader) undeclared() *Service {
 	v := r.extended()
 	for i := range v.Actions {
 		v.Actions[i].ValidateURL = r.string()
+	}
+	v.Instance, v.Exclusive = r.string(), r.bool()
+	return v
+}
+
+// AppendServiceState appends a service with its instances and versions, as a snapshot has it. Each distinct
+// declaration is stored once.
+func AppendServiceState(dst []byte, v *Service) []byte {
+	declarations := v.Declarations()
+	dst = appendList(appendList(dst, declarations), v.Retired)
+	dst = uv(uv(uv(dst, v.Version), v.SettledVersion), uint64(len(v.Instances)))
+	for _, o := range slices.Concat([]*Service{v}, v.Instances) {
+		at := slices.IndexFunc(declarations, func(d []byte) bool { return bytes.Equal(d, o.Operations) })
+		dst = uv(uv(appendUndeclared(dst, o), uint64(at)), o.SinceVersion)
+	}
+	return dst
+}
+
+func (r *reader) serviceState() *Service {
+	declarations, retired, version, settled := r.list(), r.list(), r.uint(), r.uint()
+	read := func() *Service {
+		v := r.undeclared()
+		if at := r.uint(); at < uint64(len(declarations)) {
+			v.Operations = declarations[at]
+		} else {
+			r.fail("an instance without its declarations")
+		}
+		v.SinceVersion = r.uint()
+		return v
+	}
+	n := r.count(MaxInstances, "instances")
+	v := read()
+	v.Version, v.SettledVersion, v.Retired = version, settled, retired
+	for ; n > 0 && r.err == nil; n-- {
+		instance := read()
+		if last := len(v.Instances) - 1; last >= 0 && v.Instances[last].Instance >= instance.Instance {
+			r.fail("instances that are not sorted")
+		}
+		v.Instances = append(v.Instances, instance)
+	}
+	if !hasDeclaration(v.Declarations(), v.Operations) {
+		r.fail("a service with declarations that none of its instances has")
 	}
 	return v
 }

@@ -21,7 +21,7 @@ import (
 //	 8  actions
 //	 9  owners and the audit trail
 //	10  everything in LevelDoubt
-//	11  order queues and validation
+//	11  order queues, validation, instances and declared operations
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -150,7 +150,7 @@ func (s *State) appendHead(dst []byte) []byte {
 	for _, v := range services {
 		switch {
 		case s.level >= LevelOrder:
-			dst = appendValidating(dst, v)
+			dst = AppendServiceState(dst, v)
 		case s.level >= LevelDoubt:
 			dst = appendExtended(dst, v)
 		case s.level >= LevelActions:
@@ -171,6 +171,9 @@ func (s *State) appendHead(dst []byte) []byte {
 		dst = str(dst, name)
 		dst = uv(dst, s.served[name].generation)
 		dst = flag(dst, s.served[name].drained)
+		if s.level >= LevelInstances {
+			dst = uv(dst, s.served[name].version)
+		}
 	}
 	live := s.LiveIDs()
 	dst = uv(dst, uint64(len(live)))
@@ -247,6 +250,9 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 		}
 		if level >= LevelActions {
 			dst = appendActed(dst, b, level)
+		}
+		if level >= LevelInstances {
+			dst = uv(dst, b.Version)
 		}
 	}
 	if level >= LevelActions {
@@ -368,6 +374,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		if version >= snapshotVersion8 {
 			r.actedBranch(version, i, b)
 		}
+		if version >= snapshotVersion11 {
+			b.Version = r.uint()
+		}
 		if r.err != nil {
 			return t
 		}
@@ -480,6 +489,9 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 	}
 	for n := r.count(len(r.b), "served services"); n > 0 && r.err == nil; n-- {
 		v := &served{name: r.string(), generation: r.uint(), drained: r.bool()}
+		if version >= snapshotVersion11 {
+			v.version = r.uint()
+		}
 		s.served[v.name] = v
 	}
 	for n := r.count(len(r.b), "open transactions"); n > 0 && r.err == nil; n-- {
@@ -563,7 +575,7 @@ func (r *reader) registration(version byte) func() *Service {
 	case snapshotVersion10:
 		return r.extended
 	}
-	return r.validating
+	return r.serviceState
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

@@ -161,7 +161,7 @@ func (s *State) stepRejection(t *Txn, c *Enlist) (why reason.Code, name string) 
 	}
 	for i := range c.Branches {
 		b := &c.Branches[i]
-		if why := s.Admits(b.Service, b.Generation); why != "" {
+		if why := s.admitsVersion(b.Service, b.Generation, b.Version); why != "" {
 			return why, b.Service
 		}
 		if at := t.branchAt(b.Service); at >= 0 && t.Branches[at].Generation != b.Generation {
@@ -231,7 +231,8 @@ func (s *State) enlistAction(t *Txn, c *EnlistBranch, op *EnlistOp) uint32 {
 }
 
 func (s *State) addBranch(t *Txn, c *EnlistBranch, b Branch) uint32 {
-	b.Service, b.Generation, b.Isolated, b.Fate = s.serve(c.Service, c.Generation).name, c.Generation, c.Isolated, FateOpen
+	b.Service, b.Generation, b.Version = s.serveVersion(c.Service, c.Generation, c.Version).name, c.Generation, c.Version
+	b.Isolated, b.Fate = c.Isolated, FateOpen
 	t.Branches = append(t.Branches, b)
 	s.trackBranch(t, len(t.Branches)-1)
 	return uint32(len(t.Branches) - 1)

@@ -91,6 +91,8 @@ type Branch struct {
 	// Generation identifies the registration that the branch was computed from. The service cannot be removed
 	// while it has an open branch.
 	Generation uint64
+	// Version is the version of the service's declarations from which the branch's first locks were derived.
+	Version uint64
 	// Isolated is true if the participant isolates transactions itself, so the coordinator holds no locks for
 	// it.
 	Isolated bool
@@ -265,6 +267,27 @@ type Service struct {
 	UpdatedMs        uint64
 	Draining         bool
 	Actions          []ServiceAction // sorted by name
+
+	// Instance is the name of the instance that registered this; see instance.go. It is empty for the nameless
+	// instance, and in a service's own entry.
+	Instance string
+	// Exclusive is true if calls go to one instance at a time.
+	Exclusive bool
+	// Operations are the declared operations, in an encoding that only the driver reads; see declaration.go.
+	Operations []byte
+
+	// Apply sets the fields below.
+
+	// Instances is sorted by name. It is empty if the nameless instance is the only one, and in each of its own
+	// elements. See EachInstance.
+	Instances []*Service
+	// SinceVersion, in an instance, is the version from which its Operations have applied.
+	SinceVersion uint64
+	// Version rises whenever the set of the instances' declarations changes. No open transaction has a branch
+	// below SettledVersion, and SettledVersion <= Version.
+	Version, SettledVersion uint64
+	// Retired are the declarations that no instance has any longer, but that apply until Version is settled.
+	Retired [][]byte
 }
 
 // ServiceAction describes how to call one action of a service.
@@ -441,6 +464,9 @@ type served struct {
 	// rejected, and if drained is set, so are those of this one.
 	generation uint64
 	drained    bool
+	// version is the highest version of that generation's declarations that the shard has seen. New branches of
+	// a lower one are rejected.
+	version uint64
 	// open is the number of transactions that have a branch at the service and have not ended, or that still
 	// have an after-commit action to deliver to it. It is derived.
 	open int

@@ -32,6 +32,8 @@ type Action struct {
 	AnyBody bool     `json:"AnyBody,omitzero"` // a successful status counts even if the body looks like an error
 
 	ValidateURL string `json:"ValidateURL,omitzero"` // called before the decision if the action runs after the commit
+
+	Declaration Declaration `json:"Declaration,omitzero"` // only for an action with an undo
 }
 
 // Check is the action that is called to decide whether to commit when a transaction's client is silent.

@@ -34,6 +34,11 @@ func (s *ServiceSpec) Check() error {
 	if err := CheckServiceName(s.Name); err != nil {
 		return reason.InField(err, "name")
 	}
+	if s.Instance != "" {
+		if err := CheckInstanceName(s.Instance); err != nil {
+			return err
+		}
+	}
 	for _, u := range []struct {
 		field, url string
 		optional   bool

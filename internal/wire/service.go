@@ -26,6 +26,10 @@ type ServiceSpec struct {
 	Actions []Action `json:"Actions,omitempty"` // sorted by name
 
 	InDoubtURL string `json:"InDoubtURL,omitzero"` // optional; lists its prepared branches for the sweep
+
+	Instance   string                 `json:"Instance,omitzero"`    // the instance that registers; empty for the nameless one
+	Exclusive  bool                   `json:"Exclusive,omitzero"`   // calls go to one instance at a time
+	Operations map[string]Declaration `json:"Operations,omitempty"` // by the "op" of the payload
 }
 
 // Service is a registered service.
@@ -37,6 +41,13 @@ type Service struct {
 	Registered       time.Time     `json:"Registered"`
 	Updated          time.Time     `json:"Updated"`
 	Health           ServiceHealth `json:"Health"`
+
+	// Instances is sorted by name. It is empty if the service has only its nameless instance.
+	Instances []Instance `json:"Instances,omitempty"`
+	// OperationsVersion rises when the instances' declarations change. OperationsPending is true until every
+	// shard has it, and no open transaction has derived its locks from an earlier one.
+	OperationsVersion uint64 `json:"OperationsVersion,omitzero"`
+	OperationsPending bool   `json:"OperationsPending,omitzero"`
 }
 
 // ServiceHealth describes how a service has been responding to calls from the shard leaders.

@@ -52,6 +52,8 @@ const (
 	ReasonAlreadySettled       Reason = "ALREADY_SETTLED"        // settle of a branch settled with the other outcome
 	ReasonStillAnswers         Reason = "STILL_ANSWERS"          // settle of a branch whose participant still responds
 	ReasonUnknownAction        Reason = "UNKNOWN_ACTION"         // the service is registered without this action
+	ReasonUnknownOperation     Reason = "UNKNOWN_OPERATION"      // the service declares no such operation
+	ReasonInvalidParameter     Reason = "INVALID_PARAMETER"      // a payload does not match its declared parameters
 	ReasonCannotPrepare        Reason = "CANNOT_PREPARE"         // operation without an action at an action-only service
 	ReasonInvalidAction        Reason = "INVALID_ACTION"         // an option does not apply to when the action runs
 	ReasonInvalidOrder         Reason = "INVALID_ORDER"          // "after" names an operation that is missing or cannot run first
@@ -64,6 +66,9 @@ const (
 	ReasonIdentityMismatch     Reason = "IDENTITY_MISMATCH"      // the service is registered with another data identity
 	ReasonServiceDraining      Reason = "SERVICE_DRAINING"       // being removed; accepts no new transactions
 	ReasonTooManyServices      Reason = "TOO_MANY_SERVICES"      // the registry is full
+	ReasonTooManyInstances     Reason = "TOO_MANY_INSTANCES"     // the service has too many instances
+	ReasonLastInstance         Reason = "LAST_INSTANCE"          // the only instance of a service cannot be removed
+	ReasonOperationsPending    Reason = "OPERATIONS_PENDING"     // too many versions of a service's operations apply; retry later
 	ReasonOverloaded           Reason = "OVERLOADED"             // a limit is reached; retry later
 	ReasonTooManyWaiters       Reason = "TOO_MANY_WAITERS"       // a lock key's queue is full
 	ReasonNotReady             Reason = "NOT_READY"              // starting, without a leader, or shutting down

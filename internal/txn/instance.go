@@ -1,0 +1,133 @@
+package txn
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/reason"
+)
+
+// A service may run as several instances that share its data. Each has its own registration, with its own
+// URLs and declared operations. The settings that transactions depend on belong to the service, and come from
+// the latest registration of any instance. A registration without a name is the nameless instance.
+
+// MaxInstances limits the instances of one service.
+const MaxInstances = 128
+
+// EachInstance returns the registrations of the service's instances, sorted by name. The caller must not modify
+// them.
+func (v *Service) EachInstance() []*Service {
+	if len(v.Instances) > 0 {
+		return v.Instances
+	}
+	return []*Service{v}
+}
+
+// FindInstance returns the registration of an instance, or nil.
+func (v *Service) FindInstance(name string) *Service {
+	list := v.EachInstance()
+	if i, found := slices.BinarySearchFunc(list, name, byInstance); found {
+		return list[i]
+	}
+	return nil
+}
+
+func byInstance(v *Service, name string) int { return strings.Compare(v.Instance, name) }
+
+// Renews reports whether a registration repeats that of a named instance, so that recording it would change
+// nothing.
+func (v *Service) Renews(put *Service) bool {
+	known := v.FindInstance(put.Instance)
+	return put.Instance != "" && known != nil && bytes.Equal(appendInstance(nil, known.asRegistered()), appendInstance(nil, put.asRegistered()))
+}
+
+// asRegistered returns a copy without the fields that Apply sets.
+func (v *Service) asRegistered() *Service {
+	c := *v
+	c.Generation, c.RegisteredMs, c.UpdatedMs, c.Draining = 0, 0, 0, false
+	c.Instances, c.SinceVersion, c.Version, c.SettledVersion, c.Retired = nil, 0, 0, 0, nil
+	return &c
+}
+
+// sameAddress reports whether two registrations are reached at the same URL.
+func (v *Service) sameAddress(o *Service) bool {
+	if v.CommitURL != "" || o.CommitURL != "" {
+		return v.CommitURL == o.CommitURL
+	}
+	return slices.ContainsFunc(v.Actions, func(a ServiceAction) bool {
+		other := o.Action(a.Name)
+		return other != nil && other.DoURL == a.DoURL
+	})
+}
+
+// addInstance completes the new registration v of a service with the instances of the old one, which may be nil.
+// instance is v as it was registered. It replaces the instance of the same name, and any other at its address.
+func (v *Service) addInstance(old, instance *Service) reason.Code {
+	list := []*Service{instance}
+	if old != nil {
+		for _, other := range old.EachInstance() {
+			if other.Instance != instance.Instance && !other.sameAddress(instance) {
+				if other == old { // it was the only instance, and so had no entry of its own
+					other = old.asRegistered()
+					other.RegisteredMs, other.UpdatedMs, other.SinceVersion = old.RegisteredMs, old.UpdatedMs, old.SinceVersion
+				}
+				list = append(list, other)
+			}
+		}
+	}
+	if len(list) > MaxInstances {
+		return reason.TooManyInstances
+	}
+	slices.SortFunc(list, func(a, b *Service) int { return byInstance(a, b.Instance) })
+	v.setInstances(list)
+	return v.advanceVersion(old, instance)
+}
+
+// setInstances stores the instances, and derives the service's own endpoints from them: those of the nameless
+// instance, which is all that earlier clients know, or else of the latest one. Its actions are those of any.
+func (v *Service) setInstances(list []*Service) {
+	primary := list[0]
+	for _, instance := range list {
+		if primary.Instance != "" && instance.UpdatedMs > primary.UpdatedMs {
+			primary = instance
+		}
+	}
+	v.PrepareURL, v.CommitURL, v.RollbackURL, v.StatusURL = primary.PrepareURL, primary.CommitURL, primary.RollbackURL, primary.StatusURL
+	v.ExecuteURL, v.InDoubtURL, v.Operations, v.Actions = primary.ExecuteURL, primary.InDoubtURL, primary.Operations, primary.Actions
+	if v.Instance, v.Instances = "", list; len(list) == 1 && primary.Instance == "" {
+		v.Instances, v.SinceVersion = nil, primary.SinceVersion
+		return
+	}
+	v.Actions, v.SinceVersion = slices.Clone(v.Actions), 0
+	for _, instance := range list {
+		for _, a := range instance.Actions {
+			if v.Action(a.Name) == nil && len(v.Actions) < MaxActions {
+				v.Actions = append(v.Actions, a)
+			}
+		}
+	}
+	slices.SortFunc(v.Actions, func(a, b ServiceAction) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// AppendRemoveInstance appends a REMOVE_INSTANCE command.
+func AppendRemoveInstance(dst []byte, service, instance string) []byte {
+	return str(str(append(dst, byte(kindRemoveInstance)), service), instance)
+}
+
+// applyRemoveInstance removes an instance, unless it is the last: open transactions need somewhere to go.
+func (s *State) applyRemoveInstance(name, instance string) {
+	old := s.services[name]
+	switch {
+	case old == nil || old.FindInstance(instance) == nil:
+		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.NotFound})
+	case len(old.EachInstance()) == 1:
+		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.LastInstance})
+	default:
+		v := *old
+		v.setInstances(slices.DeleteFunc(slices.Clone(old.Instances), func(o *Service) bool { return o.Instance == instance }))
+		v.advanceVersion(old, nil) // it can only fail for new declarations
+		s.storeService(&v)
+		s.emit(Effect{Kind: EffectInstanceRemoved, Name: name, Service: &v})
+	}
+}
