@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"net"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,8 +17,9 @@ import (
 // proxy forwards connections, and breaks the one that carries a chosen request.
 type proxy struct {
 	address    string
-	remaining  atomic.Int64 // requests until the cut
-	deliver    atomic.Bool  // the chosen request reaches the server, and only its response is lost
+	remaining  atomic.Int64                  // requests until the cut
+	deliver    atomic.Bool                   // the chosen request reaches the server, and only its response is lost
+	only       atomic.Pointer[regexp.Regexp] // if set, other requests are not counted
 	atCut      atomic.Pointer[func()]
 	cuts       atomic.Int64
 	forwarding sync.WaitGroup
@@ -81,7 +83,7 @@ func (p *proxy) forward(client net.Conn, address string) {
 		if err != nil {
 			return
 		}
-		if p.remaining.Add(-1) != 0 {
+		if only := p.only.Load(); only != nil && !only.Match(buf[:n]) || p.remaining.Add(-1) != 0 {
 			if _, err := server.Write(buf[:n]); err != nil {
 				return
 			}
@@ -173,7 +175,7 @@ func atEveryStep(f *fixture, p *proxy, deliver bool, run scenario, a func() *tes
 		// The locking read would wait for a branch that is still prepared but not listed.
 		f.expect("SELECT count(*) FROM effect WHERE marker = '"+id+"' FOR UPDATE", fmt.Sprint(effects))
 		if f.Failed() || p.cuts.Load() == before {
-			if f.Failed() || step < 5 {
+			if f.Failed() || step < 3 {
 				f.Fatalf("stopped at step %d (request delivered: %t); log:\n%s", step, deliver, a().logs.String())
 			}
 			return
@@ -282,7 +284,7 @@ func (f *fixture) restart() {
 }
 
 // The server is killed right after each request of a branch. That takes many restarts, so a normal run covers
-// only the commit.
+// only XA PREPARE and XA COMMIT.
 func TestServerCrashAtEveryStep(t *testing.T) {
 	t.Parallel()
 	f := fixtureOn(t, mysqltest.Start(t, mysqltest.Options{}))
@@ -297,6 +299,9 @@ func TestServerCrashAtEveryStep(t *testing.T) {
 		}
 	}
 	p.atCut.Store(&crash)
+	if !*allCrashes {
+		p.only.Store(regexp.MustCompile(`XA (PREPARE|COMMIT)`))
+	}
 	a := f.open(p.option(f))
 	for name, run := range scenarios {
 		if name != "commit" && !*allCrashes {

@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -99,15 +100,42 @@ func onSession(ctx context.Context, e execer, f func(s *session) error) error {
 
 // ExecContext implements driver.ExecerContext.
 func (s *session) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (result driver.Result, err error) {
-	if f, ok := ctx.Value(sessionFuncKey{}).(func(*session) error); ok {
+	switch f, ok := ctx.Value(sessionFuncKey{}).(func(*session) error); {
+	case ok:
 		result, err = driver.ResultNoRows, f(s)
-	} else {
+	case needsEscaping(args):
+		return nil, driver.ErrSkip
+	default:
 		result, err = s.driverConn.ExecContext(ctx, query, args)
 	}
 	if isReadOnly(err) { // after a failover, a new connection to the same address may reach the primary
 		s.tainted = true
 	}
 	return result, err
+}
+
+// QueryContext implements driver.QueryerContext.
+func (s *session) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if needsEscaping(args) {
+		return nil, driver.ErrSkip
+	}
+	return s.driverConn.QueryContext(ctx, query, args)
+}
+
+// needsEscaping reports whether the arguments of one of the SDK's statements must be sent with a prepared
+// statement instead of being interpolated. The driver escapes text according to a status flag, which both servers
+// leave wrong after a stored routine has set sql_mode.
+func needsEscaping(args []driver.NamedValue) bool {
+	const escaped = "\x00\n\r\x1a'\"\\"
+	return slices.ContainsFunc(args, func(arg driver.NamedValue) bool {
+		switch v := arg.Value.(type) {
+		case string:
+			return strings.ContainsAny(v, escaped)
+		case []byte:
+			return bytes.ContainsAny(v, escaped)
+		}
+		return false
+	})
 }
 
 func (s *session) exec(ctx context.Context, statement string) error {

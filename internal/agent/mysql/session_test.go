@@ -17,6 +17,15 @@ func TestSessionStateDoesNotLeak(t *testing.T) {
 	a := f.open(smallestPool, withDSN(f.dsn+"?time_zone='+01:00'"))
 	a.write(insertEffect("a"), stmt("SELECT hold()"))
 	f.expect("SELECT IS_FREE_LOCK(DATABASE())", "1")
+	// The lock by which the SDK finds a branch's session is kept.
+	id := newID()
+	a.execute(executeCall(id, op(stmt("SELECT hold()"))))
+	kept, err := f.server.Query(t.Context(), f.name, "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
+		"SELECT IS_USED_LOCK(CONVERT(session USING ascii)) = connection_id FROM assent_outcome WHERE txn = '"+id+"'")
+	if err != nil || kept != "1" {
+		t.Errorf("the SDK's lock: got %q, %v", kept, err)
+	}
+	a.rollback(id)
 	for range minConnections {
 		a.write(insertEffect("b"))
 		a.expectRow(`{"id":0}`, "SELECT LAST_INSERT_ID() AS id")

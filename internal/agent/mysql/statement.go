@@ -20,9 +20,10 @@ type operation struct {
 type statement struct {
 	text         string // with the arguments in place of the placeholders
 	query        bool   // it is a SELECT
-	locks        bool   // it is a locking read, whose locks must last until the decision
+	locks        bool   // it is a locking read, which counts as a write
 	returning    bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
 	lastInsertID bool   // it may read the session's last generated key
+	computes     bool   // a select list has a function, a subquery or CASE
 	targets      []target
 }
 
@@ -98,16 +99,31 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 			s.locks = true
 		case t.is("RETURNING"):
 			s.returning = true
-		case strings.EqualFold(t.text, "LAST_INSERT_ID"):
+		case strings.EqualFold(strings.TrimPrefix(t.text, "@@"), "LAST_INSERT_ID"):
 			s.lastInsertID = true
 		}
 	}
 	if len(placeholders) != len(source.Args) {
 		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
 	}
-	s.targets = writeTargets(ts)
+	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
 	s.text, err = bind(sql, placeholders, source.Args)
 	return s, err
+}
+
+func computesColumns(ts tokens) bool {
+	inList := false
+	for _, t := range ts {
+		switch {
+		case t.is("SELECT", "RETURNING"):
+			inList = true
+		case t.is("FROM"):
+			inList = false
+		case inList && t.is("(", "CASE"):
+			return true
+		}
+	}
+	return false
 }
 
 // verbOf returns SELECT, INSERT, UPDATE, DELETE or REPLACE, and rejects any other kind of statement.

@@ -105,6 +105,13 @@ func encodeValue(columnType string, value driver.Value) []byte {
 	}
 }
 
+// isAmbiguousBit reports whether a BIT value could be either bits or decimal digits. Both servers send a BIT column
+// as bits, but some expressions over it, such as MAX and COALESCE, as digits with the same column type.
+func isAmbiguousBit(columnType string, value driver.Value) bool {
+	v, ok := value.([]byte)
+	return ok && columnType == "BIT" && len(bytes.Trim(v, "0123456789")) == 0
+}
+
 func encodeBytes(columnType string, v []byte) []byte {
 	switch columnType {
 	case "DECIMAL", "UNSIGNED BIGINT":

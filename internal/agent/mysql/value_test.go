@@ -30,7 +30,7 @@ func TestValues(t *testing.T) {
 		{"double", "?", "0.30000000000000004", ""},
 		{"double", "?", "1.7976931348623157e308", "1.7976931348623157e+308"},
 		{"bit(1)", "?", "true", "1"},
-		{"bit(12)", "?", "49", ""},
+		{"bit(8)", "?", "49", ""}, // also the digit "1"
 		{"bit(64)", "?", "18446744073709551615", ""},
 		{"boolean", "?", "false", "0"},
 		{"year", "?", "2026", ""},
@@ -64,9 +64,8 @@ func TestValues(t *testing.T) {
 		a.write(stmt(fmt.Sprintf("INSERT INTO sample (id, c%d) VALUES (%d, %s)", i, i, c.placeholder), c.arg))
 		a.expectRow(`{"v":`+c.want+`}`, fmt.Sprintf("SELECT c%d AS v FROM sample WHERE id = %d", i, i))
 	}
-	for _, expression := range []string{"MAX(c13)", "SUM(c13)", "MAX(c13) + 0", "COALESCE(MAX(c13), MAX(c12))", "(SELECT c13 FROM sample WHERE id = 13)", "MAX(IF(id = 13, c13, NULL))"} {
-		a.expectRow(`{"v":49}`, "SELECT "+expression+" AS v FROM sample LIMIT 1")
-	}
+	a.refuses(`add + 0 to column "v"`, stmt("SELECT COALESCE(MAX(c13), MAX(c12)) AS v FROM sample")) // sent as the digits "49"
+	a.expectRow(`{"v":49}`, "SELECT COALESCE(MAX(c13), MAX(c12)) + 0 AS v FROM sample")
 	a.expectRow(`{"id":25}`, "SELECT id FROM sample WHERE c25 = ? LIMIT ?", `"É\\€"`, "1") // compared in the column's collation
 	a.refuses("Error 1366", stmt("UPDATE sample SET c25 = ?", `"😀"`))
 	a.refuses("Error 1264", stmt("UPDATE sample SET c0 = ?", "-1"))

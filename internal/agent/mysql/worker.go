@@ -159,7 +159,7 @@ func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementR
 		if err != nil {
 			return err
 		}
-		err = readRows(rows, r)
+		err = st.readRows(rows, r)
 		if closing := rows.Close(); err == nil {
 			err = closing
 		}
@@ -178,7 +178,7 @@ func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementR
 }
 
 // readRows collects the rows that a statement returns. It fails if they cannot be sent to the client.
-func readRows(rows driver.Rows, r *sqlagent.StatementResult) error {
+func (st *statement) readRows(rows driver.Rows, r *sqlagent.StatementResult) error {
 	if err := r.SetColumns(rows.Columns()); err != nil {
 		return err
 	}
@@ -189,6 +189,11 @@ func readRows(rows driver.Rows, r *sqlagent.StatementResult) error {
 		}
 	}
 	return eachRow(rows, func(values []driver.Value) error {
+		for i, columnType := range types {
+			if st.computes && isAmbiguousBit(columnType, values[i]) {
+				return sqlagent.Reject(sqlagent.ClassResult, "the server does not reliably encode a computed BIT value: add + 0 to column %q", rows.Columns()[i])
+			}
+		}
 		return r.AddRow(func(i int) []byte { return encodeValue(types[i], values[i]) })
 	})
 }
