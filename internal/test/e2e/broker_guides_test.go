@@ -1,0 +1,69 @@
+package e2e
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/natstest"
+	"github.com/assent-tx/assent/internal/test/rabbittest"
+)
+
+func TestNATSGuide(t *testing.T) {
+	t.Parallel()
+	runBrokerGuide(t, "docs/guides/nats.md", "127.0.0.1:4222", natstest.Start(t).Address)
+}
+
+func TestRabbitMQGuide(t *testing.T) {
+	t.Parallel()
+	runBrokerGuide(t, "docs/guides/rabbitmq.md", "127.0.0.1:5672", rabbittest.Start(t).Address)
+}
+
+// runBrokerGuide builds a guide's consumer and runs its commands in one shell, changing only the ports.
+func runBrokerGuide(t *testing.T, page, defaultAddress, address string) {
+	dir := t.TempDir()
+	api, grpc := must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress)
+	adapt := strings.NewReplacer(
+		"go build -o bin/assent ./cmd/assent\n", "", // both programs are built below
+		"go build -o bin/billing ./billing\n", "",
+		"assent serve", "assent serve --http "+api+" --grpc "+grpc,
+		"127.0.0.1:7070", api,
+		defaultAddress, address,
+	).Replace
+	program := filepath.Join(dir, "main.go")
+	if err := os.WriteFile(program, []byte(adapt(blocks(t, page, "go", "package main")[0])), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(dir, "bin", "billing"), program).CombinedOutput(); err != nil {
+		t.Fatalf("build the consumer: %v\n%s", err, out)
+	}
+	if err := os.Symlink(must(t, released), filepath.Join(dir, "bin", "assent")); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	shell := exec.CommandContext(ctx, "bash", "-c", "set -euo pipefail\n"+adapt(strings.Join(blocks(t, page, "", ""), "\n"))+"wait")
+	shell.Dir, shell.Env = dir, append(os.Environ(), "ASSENT_URL=http://"+api)
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that its children can be killed with it
+	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
+	shell.WaitDelay = time.Second
+	out, err := shell.CombinedOutput()
+	if err != nil {
+		if shell.Process != nil {
+			_ = shell.Cancel()
+		}
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for _, want := range []string{`"state":"committed"`, `"reason":"ACTION_REFUSED"`, "no_destination: messages[0]", "17}, new: true"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("%q is missing from the output:\n%s", want, out)
+		}
+	}
+}
