@@ -25,7 +25,7 @@ type Branch struct {
 }
 
 // Preparer is implemented by a service whose database holds, commits and rolls back prepared work
-// itself (see PostgreSQLPrepared). Prepare does a branch's work once, directly on the real rows, as in
+// itself (see PostgreSQLPrepared and MySQLPrepared). Prepare does a branch's work once, directly on the real rows, as in
 // any local transaction. The rules for Handler.Prepare apply, but nothing has to be reserved or undone.
 type Preparer interface {
 	Prepare(ctx context.Context, tx *sql.Tx, b Branch) (results []json.RawMessage, err error)

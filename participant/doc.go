@@ -50,22 +50,25 @@
 //	                        │ idle limit, restart
 //	                        └──────────────────► rolled_back, refused, (no row)
 //
-// The database is SQLite or PostgreSQL. PostgreSQL has a second mode, PostgreSQLPrepared, in which the
-// service implements only Preparer and works on the real rows as in any local transaction. The
-// database holds the work from PREPARE TRANSACTION until COMMIT PREPARED or ROLLBACK PREPARED.
-// Outcomes and responses are the same, but "prepared" is a prepared transaction instead of a row.
+// The database is SQLite, PostgreSQL, MySQL or MariaDB. The servers have a second mode,
+// PostgreSQLPrepared or MySQLPrepared, in which the service implements only Preparer and works on the
+// real rows as in any local transaction. The database holds the work as a prepared (XA) transaction
+// until the decision. Outcomes and responses are the same, but "prepared" is that transaction instead
+// of a row.
 //
-//	                         PostgreSQL, Handler        PostgreSQLPrepared, Preparer
+//	                         Handler                    Preparer
 //	service implements       Prepare, Commit, Rollback  Prepare
 //	from prepare to commit   the service's reservation  the server locks the rows
 //	concurrent readers see   what the service exposes   the previous state
-//	server needs             nothing                    max_prepared_transactions
-//	long coordinator outage  reservations remain        locks remain and hold back VACUUM
+//	server needs             nothing                    max_prepared_transactions, or XA_RECOVER_ADMIN
+//	long coordinator outage  reservations remain        locks remain and hold back VACUUM or purge
 //
 // Work that cannot be prepared is an Action. It either runs immediately and is undone (compensated) if
 // the transaction aborts, or runs after the commit. Mark ties a local transaction to actions of the
 // second kind, as in a transactional outbox. Actions keep their outcome rows in a separate table, with
 // a separate forgotten_below.
+//
+// An Inbox lets the consumer of a queue handle each message once.
 //
 // Middleware and Transport propagate a transaction's id between services that call each other.
 //

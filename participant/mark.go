@@ -37,7 +37,7 @@ func Marked() Action { return Action{marked: true} }
 //
 // tx may be any transaction on the participant's database. On SQLite, call Mark first, because a
 // transaction that has already read may be unable to write. On PostgreSQL, Config.LockTimeout bounds
-// the lock waits of tx from then on.
+// the lock waits of tx from then on. On MySQL, a deadlock in a later statement rolls the mark back.
 func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) error {
 	if !validID(transaction) {
 		return fmt.Errorf("participant: %q is not a UUIDv7 in canonical form", clip(transaction, 64))

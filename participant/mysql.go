@@ -3,13 +3,15 @@ package participant
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"strings"
 )
 
 // MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // reserves, confirms and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN
-// that names a database, and InnoDB tables: a write to any other table survives a rollback.
+// that names a database, and InnoDB tables: a write to any other table survives a rollback. New warns
+// of such tables in the database. If it finds any, a Prepare that has written to one votes no.
 //
 // New rejects a server that could lose votes: one that is read-only, is a Galera node, or does not sync
 // its logs at every commit. Replication is asynchronous or falls back to that, so a failover can lose
@@ -128,8 +130,10 @@ func mysqlRemove(ctx context.Context, tx *sql.Tx, table, query string, args []an
 	if err := rows.Err(); err != nil || len(keys) == 0 {
 		return err
 	}
-	// With a condition instead of the join, the optimizer may still prefer a scan.
-	_, err = tx.ExecContext(ctx, `DELETE o FROM (`+strings.Join(keys, " UNION ALL ")+`) k
+	// With a condition instead of the join, the optimizer may still prefer a scan. The comments turn
+	// off sql_safe_updates, which rejects the join: the first on MariaDB, the second on MySQL.
+	_, err = tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ o
+		FROM (`+strings.Join(keys, " UNION ALL ")+`) k
 		STRAIGHT_JOIN `+table+` o FORCE INDEX (PRIMARY) ON o.txn = k.txn AND o.branch = k.branch`)
 	return err
 }
@@ -168,4 +172,30 @@ func adviseOnEngines(ctx context.Context, db *sql.DB) string {
 		return ""
 	}
 	return "these tables do not use InnoDB, so a rollback may not undo writes to them: " + tables.String
+}
+
+// checkUndoable refuses work that has written to a table that is not transactional. The server reveals
+// that only with a warning on a rollback, even if that is to a savepoint and undoes nothing.
+func checkUndoable(ctx context.Context, tx *sql.Tx) error {
+	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_undoable`); err != nil {
+		return err
+	}
+	incomplete, err := mysqlRollback(ctx, tx, `ROLLBACK TO SAVEPOINT assent_undoable`)
+	if incomplete {
+		return No("the work wrote to a table that is not transactional, and that write cannot be undone: convert the table to InnoDB")
+	}
+	return err
+}
+
+// mysqlRollback runs a rollback statement, and reports whether writes have survived it.
+func mysqlRollback(ctx context.Context, tx *sql.Tx, statement string) (incomplete bool, err error) {
+	if _, err := tx.ExecContext(ctx, statement); err != nil {
+		return false, err
+	}
+	var level, message string
+	var code int
+	if err := tx.QueryRowContext(ctx, `SHOW WARNINGS`).Scan(&level, &code, &message); err != nil && !errors.Is(err, sql.ErrNoRows) {
+		return false, err
+	}
+	return code == mysqlIncompleteRollback, nil
 }

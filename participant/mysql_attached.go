@@ -2,6 +2,7 @@ package participant
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -75,20 +76,26 @@ func (a *attachedBranches) take(key branchKey) *attachedBranch {
 	return b
 }
 
-// end runs XA COMMIT or XA ROLLBACK on the branch's connection, and reports whether that succeeded.
-func (a *attachedBranches) end(ctx context.Context, key branchKey, statement string) bool {
+// end runs XA COMMIT or XA ROLLBACK on the branch's connection, and reports whether that succeeded. It
+// returns an error only if the branch is still attached, so that the next call can use the connection.
+func (a *attachedBranches) end(ctx context.Context, key branchKey, statement string) (ended bool, err error) {
 	b := a.take(key)
 	if b == nil {
-		return false
+		return false, nil
 	}
-	defer b.free()
-	if _, err := b.conn.ExecContext(ctx, statement); err != nil {
+	switch _, err := b.conn.ExecContext(ctx, statement); {
+	case err == nil:
+		ended = true
+		b.release(ctx)
+	case isMySQLError(err, mysqlLockWaitTimeout, mysqlStatementTimeout): // a backup blocks commits
+		a.add(key, b.mysqlTx, b.free)
+		return false, fmt.Errorf("%w: the server did not end the branch in time: %w", ErrOverloaded, err)
+	default:
 		b.server.log.Debug("a branch could not be ended on its own connection", "transaction", key.transaction, "branch", key.branch, "error", err)
 		discard(b.conn)
-		return false
 	}
-	b.release(ctx)
-	return true
+	b.free()
+	return ended, nil
 }
 
 // drop closes a branch's connection, which leaves the branch prepared.

@@ -30,6 +30,7 @@ const (
 	mysqlSignal             = 1644
 	mysqlMixedEngines       = 1785
 	mysqlReadOnlyMode       = 1836
+	mysqlStatementTimeout   = 1969 // MariaDB's max_statement_time
 	mysqlXARetry            = 3197
 	mysqlLockNowait         = 3572
 	mysqlCheckViolated      = 3819 // MariaDB reports it in SQLSTATE class 23
@@ -70,7 +71,7 @@ func isMySQLError(err error, numbers ...int) bool {
 }
 
 func mysqlRetryable(err error) bool {
-	return isMySQLError(err, mysqlDeadlock, mysqlXADeadlock, mysqlXATimeout, mysqlXARetry, mysqlRecordChanged)
+	return isMySQLError(err, mysqlDeadlock, mysqlXADeadlock, mysqlXATimeout, mysqlXARolledBack, mysqlXARetry, mysqlRecordChanged)
 }
 
 func mysqlLockTimeout(err error) bool {

@@ -33,7 +33,10 @@ func (x *xaBranches) finish(ctx context.Context, c *Call) (Outcome, error) {
 	if c.Phase == PhaseRollback {
 		statement = "XA ROLLBACK " + x.xid(c)
 	}
-	ended := x.attached.end(ctx, keyOf(c), statement)
+	ended, err := x.attached.end(ctx, keyOf(c), statement)
+	if err != nil {
+		return "", err
+	}
 	if ended && c.Phase == PhaseCommit {
 		return OutcomeCommitted, nil
 	}
@@ -63,7 +66,28 @@ func (x *xaBranches) finish(ctx context.Context, c *Call) (Outcome, error) {
 			return "", x.explainLock(ctx, c)
 		}
 		ended = false // another session has the row, and may have prepared the branch by now
+		if c.Phase == PhaseRollback {
+			if err := x.interrupt(ctx, c); err != nil {
+				return "", err
+			}
+		}
 	}
+}
+
+// interrupt kills the session that is working on a branch that c rolls back. If its client has vanished,
+// the server would keep it and its locks until wait_timeout, which is eight hours by default.
+func (x *xaBranches) interrupt(ctx context.Context, c *Call) error {
+	owner, err := x.owner(ctx, c)
+	if err != nil || !owner.alive {
+		return err
+	}
+	if err := owner.seen.stale(c); err != nil {
+		return err
+	}
+	return x.p.onServer(ctx, func(conn *sql.Conn) error {
+		_, err := kill(ctx, conn, owner.lock)
+		return err
+	})
 }
 
 // endDetached runs statement for a prepared branch that is not attached to a connection of this process.
@@ -74,6 +98,8 @@ func (x *xaBranches) endDetached(ctx context.Context, c *Call, statement string)
 		switch _, err := conn.ExecContext(ctx, statement); {
 		case isMySQLError(err, mysqlXAUnknown, mysqlXARolledBack):
 			return nil
+		case mysqlLockTimeout(err): // a backup blocks commits
+			return fmt.Errorf("%w: the server did not end the branch in time: %w", ErrOverloaded, err)
 		case err != nil:
 			return fmt.Errorf("%s prepared transaction: %w", c.Phase, err)
 		}
@@ -136,6 +162,7 @@ type rowOwner struct {
 	connection uint64
 	alive      bool // the session still holds its user-level lock
 	twoPhase   bool // the row is that of a yes vote in a two-phase commit
+	seen       row  // the row's term and token
 }
 
 // orphaned reports whether the row is committed, prepared or being rolled back, but no longer worked on.
@@ -143,8 +170,9 @@ func (o rowOwner) orphaned() bool { return o.twoPhase && !o.alive }
 
 func (x *xaBranches) owner(ctx context.Context, c *Call) (o rowOwner, err error) {
 	err = x.readUncommitted(ctx, func(tx *sql.Tx) error {
-		return tx.QueryRowContext(ctx, `SELECT session, connection_id, IS_USED_LOCK(CAST(session AS CHAR)) IS NOT NULL, state = 'committed' AND NOT one_phase
-			FROM assent_outcome WHERE txn = ? AND branch = ?`, c.Transaction, c.Branch).Scan(&o.lock, &o.connection, &o.alive, &o.twoPhase)
+		return tx.QueryRowContext(ctx, `SELECT session, connection_id, term, token,
+			IS_USED_LOCK(CAST(session AS CHAR)) IS NOT NULL, state = 'committed' AND NOT one_phase
+			FROM assent_outcome WHERE txn = ? AND branch = ?`, c.Transaction, c.Branch).Scan(&o.lock, &o.connection, &o.seen.term, &o.seen.token, &o.alive, &o.twoPhase)
 	})
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return o, fmt.Errorf("look for the session that wrote the outcome row: %w", err)

@@ -30,7 +30,6 @@ func mysqlLedgerDatabase(t *testing.T, s *mysqltest.Server) string {
 
 // mysqlLedger is the ledger on MySQL. As a Handler it reserves, and as a Preparer it posts directly.
 type mysqlLedger struct {
-	ledger
 	direct bool
 }
 

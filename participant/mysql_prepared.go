@@ -38,6 +38,9 @@ import (
 // retryable. A failed statement undoes only itself: if the Preparer ignores its error, the rest of the
 // work is prepared. A Preparer must not run XA statements.
 //
+// The server may release the locks of rows that a prepared branch has only read, even with FOR UPDATE:
+// MariaDB at XA PREPARE, and both servers in a restart. Protect such rows with lock keys.
+//
 // Prefer sql.LevelReadCommitted in Config.Isolation where lock keys protect the data. At higher levels
 // a prepared branch also locks the gaps between rows, and blocks unrelated inserts until it ends.
 func MySQLPrepared() Dialect {
@@ -53,7 +56,7 @@ func MySQLPrepared() Dialect {
 func xaRefusalReason(err error) string {
 	e := asMySQLError(err)
 	if mysqlRetryable(err) || mysqlLockTimeout(err) || strings.HasPrefix(e.state, integrityClass) ||
-		isMySQLError(err, mysqlCheckViolated, mysqlXAWrongState, mysqlXARolledBack, mysqlXATemporaryTable, mysqlMixedEngines) {
+		isMySQLError(err, mysqlCheckViolated, mysqlXAWrongState, mysqlXATemporaryTable, mysqlMixedEngines) {
 		return e.text
 	}
 	return ""

@@ -52,6 +52,9 @@ func testXAVotes(t *testing.T, s *mysqltest.Server) {
 			t.Errorf("%s: %+v", statement, v)
 		}
 	}
+	if !s.MariaDB {
+		vote(t, p, prepareCall(newID(), `"CREATE TEMPORARY TABLE scratch (n INT)"`), "no")
+	}
 	if v, err := p.Prepare(t.Context(), of(prepareCall(newID(), `"SELECT * FROM missing"`))); err == nil {
 		t.Errorf("any other error is not a vote: %+v", v)
 	}
@@ -81,6 +84,52 @@ func testXATakeover(t *testing.T, s *mysqltest.Server) {
 	}
 	finish(t, first, a, participant.PhaseCommit, participant.OutcomeCommitted)
 	vote(t, first, prepareCall(b, debit("b")), "no")
+}
+
+// A session whose client has vanished keeps an unprepared branch for hours, unless a rollback ends it.
+func testXAStuckSession(t *testing.T, s *mysqltest.Server) {
+	name, transaction := mysqlLedgerDatabase(t, s), newID()
+	first, second := start(t, s.Open(t, name), withMySQL(true)), start(t, s.Open(t, name), withMySQL(true))
+	open := executeCall(transaction, 0, debit("a"))
+	open.Term = 2
+	if x := retryCall(t, first.Execute, open); !x.Executed {
+		t.Fatalf("execute: %+v", x)
+	}
+	rollback := of(finishCall(transaction, participant.PhaseRollback))
+	if o, err := second.Finish(t.Context(), rollback); !errors.Is(err, participant.ErrStale) {
+		t.Errorf("a rollback with an older term: %s, %v", o, err)
+	}
+	rollback.Term = 2
+	if o, err := second.Finish(t.Context(), rollback); err != nil || o != participant.OutcomeRolledBack {
+		t.Errorf("rollback: %s, %v", o, err)
+	}
+	rest := prepareRest(transaction, 1, debit("a"))
+	rest.Term = 2
+	vote(t, first, rest, "no")
+}
+
+// A backup blocks commits. That must not cost a branch its connection, which is the only safe one on MariaDB.
+func testXADuringBackup(t *testing.T, s *mysqltest.Server) {
+	db := s.Open(t, mysqlLedgerDatabase(t, s)+"?lock_wait_timeout=1")
+	p, transaction := start(t, db, withMySQL(true)), newID()
+	vote(t, p, prepareCall(transaction, debit("a")), "yes")
+	backup, err := s.Open(t, "").Conn(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer backup.Close()
+	if _, err := backup.ExecContext(t.Context(), `FLUSH TABLES WITH READ LOCK`); err != nil {
+		t.Fatal(err)
+	}
+	held := p.XAStats()
+	if o, err := p.Finish(t.Context(), of(finishCall(transaction, participant.PhaseCommit))); !errors.Is(err, participant.ErrOverloaded) || p.XAStats() != held {
+		t.Errorf("commit: %s, %v; %+v, before %+v", o, err, p.XAStats(), held)
+	}
+	if _, err := backup.ExecContext(t.Context(), `UNLOCK TABLES`); err != nil {
+		t.Fatal(err)
+	}
+	finish(t, p, transaction, participant.PhaseCommit, participant.OutcomeCommitted)
+	expectCount(t, db, 1, `SELECT count(*) FROM entry`)
 }
 
 func testXAWithoutDetaching(t *testing.T, s *mysqltest.Server) {

@@ -21,9 +21,10 @@ type mysqlServer struct {
 	timeouts    timeouts      // of the service's work; zero keeps the session's settings
 	callTimeout time.Duration // bounds statements that no caller's context covers
 
-	mariaDB   bool
-	version   []int             // major, minor, patch
-	variables map[string]string // the session's, at startup
+	mariaDB      bool
+	version      []int             // major, minor, patch
+	variables    map[string]string // the session's, at startup
+	otherEngines bool              // the database had tables of other engines than InnoDB at startup
 
 	// reserved holds a connection that is not in any transaction, or nil after it broke. Callers that are
 	// in a transaction use it, and would deadlock if they all waited for a second one from the pool.

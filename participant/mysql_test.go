@@ -40,6 +40,9 @@ func TestMySQL(t *testing.T) {
 			{"redaction", testMySQLRedaction},
 			{"limited account", testMySQLLimitedAccount},
 			{"dialects are not mixed", testMySQLDialectsNotMixed},
+			{"statement timeout", testMySQLStatementTimeout},
+			{"example", testMySQLExample},
+			{"XA rollback of a stuck session", testXAStuckSession},
 			{"XA votes", testXAVotes},
 			{"XA takeover", testXATakeover},
 			{"XA connection limit", testXAConnectionLimit},
@@ -58,6 +61,7 @@ func TestMySQL(t *testing.T) {
 		{"unsafe settings", testMySQLUnsafeSettings},
 		{"server change", testMySQLServerChange},
 		{"XA without detaching", testXAWithoutDetaching},
+		{"XA during a backup", testXADuringBackup},
 		{"XA cut connections", testXACutConnections},
 		{"crash", testMySQLCrash},
 	} {
@@ -235,7 +239,7 @@ func testMySQLAbandonedStatement(t *testing.T, s *mysqltest.Server) {
 		name := mysqlLedgerDatabase(t, s)
 		db := s.Open(t, name)
 		p := start(t, db, withMySQL(xa, withWork(func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
-			_, err := tx.ExecContext(ctx, `DO BENCHMARK(100000000000, MD5('x'))`) // unlike SLEEP, it does not watch the connection
+			_, err := tx.ExecContext(ctx, `DO BENCHMARK(100000000000, SHA2('x', 256))`) // unlike SLEEP, it does not watch the connection
 			return nil, err
 		})))
 		const running = `SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'DO BENCH%'`
@@ -248,11 +252,32 @@ func testMySQLAbandonedStatement(t *testing.T, s *mysqltest.Server) {
 		if o := retryCall(t, p.Finish, finishCall(transaction, participant.PhaseRollback)); o != participant.OutcomeRolledBack {
 			t.Errorf("rollback: %s", o)
 		}
-		if err := <-done; err == nil {
-			t.Error("the interrupted prepare voted")
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			t.Errorf("the interrupted prepare: %v", err)
 		}
 		awaitCount(t, db, 0, running)
 	})
+}
+
+func testMySQLStatementTimeout(t *testing.T, s *mysqltest.Server) {
+	p := start(t, s.Open(t, mysqlLedgerDatabase(t, s)), withMySQL(true, func(c *participant.Config) { c.StatementTimeout = 1500 * time.Millisecond },
+		withWork(func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
+			_, err := tx.ExecContext(ctx, `SELECT 1 FROM assent_cluster WHERE SLEEP(600)`)
+			return nil, err
+		})))
+	if v, err := p.Prepare(t.Context(), of(prepareCall(newID(), "1"))); !strings.Contains(fmt.Sprint(err), "interrupted") {
+		t.Errorf("got %+v, %v", v, err)
+	}
+}
+
+func testMySQLExample(t *testing.T, s *mysqltest.Server) {
+	db := s.Open(t, s.Database(t, walletSchema, `INSERT INTO wallet VALUES (1, 50)`))
+	p, transaction := start(t, db, withMySQL(true, withWork(wallets{}.Prepare))), newID()
+	vote(t, p, prepareCall(newID(), `{"wallet":2,"cents":30}`), "no")
+	vote(t, p, prepareCall(transaction, `{"wallet":1,"cents":30}`), "yes")
+	finish(t, p, transaction, participant.PhaseCommit, participant.OutcomeCommitted)
+	vote(t, p, prepareCall(newID(), `{"wallet":1,"cents":30}`), "no")
+	expectCount(t, db, 20, `SELECT cents FROM wallet`)
 }
 
 func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
@@ -260,13 +285,17 @@ func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
 		name := s.Database(t, `CREATE TABLE legacy (n INT) ENGINE = MyISAM`)
 		db, log := s.Open(t, name), new(logRecorder)
 		p := start(t, db, withMySQL(xa, log.install, withWork(func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
-			_, _ = tx.ExecContext(ctx, `INSERT INTO legacy VALUES (1)`) // MySQL 9 rejects it
-			return nil, participant.No("no")
+			if _, err := tx.ExecContext(ctx, `INSERT INTO legacy VALUES (1)`); err != nil { // MySQL 9 rejects it
+				return nil, participant.No("not transactional")
+			}
+			return nil, nil
 		})))
 		if !log.contains("legacy (MyISAM)") {
 			t.Error("no warning at startup")
 		}
-		vote(t, p, prepareCall(newID(), "1"), "no")
+		if v := vote(t, p, prepareCall(newID(), "1"), "no"); !strings.Contains(v.Reason, "not transactional") {
+			t.Errorf("reason %q", v.Reason)
+		}
 		if written, logged := one(t, db, `SELECT count(*) FROM legacy`) > 0, log.contains("rollback was incomplete"); written != logged {
 			t.Errorf("the write persisted: %t; logged: %t", written, logged)
 		}
@@ -280,7 +309,7 @@ func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
 func testMySQLCleanup(t *testing.T, s *mysqltest.Server) {
 	eachMySQLDialect(t, func(t *testing.T, xa bool) {
 		name := mysqlLedgerDatabase(t, s)
-		db := s.Open(t, name)
+		db := s.Open(t, name+"?sql_safe_updates=1")
 		config := withMySQL(xa, func(c *participant.Config) { c.Isolation = sql.LevelSerializable })
 		p := start(t, db, config)
 		now := time.Now().UnixMilli()

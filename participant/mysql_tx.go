@@ -147,19 +147,11 @@ func (t *mysqlTx) rollback(ctx context.Context) error {
 		_ = t.exec(ctx, "XA END "+t.xid) // fails after a deadlock, when XA ROLLBACK is still required
 		statement = "XA ROLLBACK " + t.xid
 	}
-	if err := t.exec(ctx, statement); err != nil {
-		return err
+	incomplete, err := mysqlRollback(ctx, t.tx, statement)
+	if incomplete {
+		t.server.log.Error("a rollback was incomplete: the work wrote to a table that is not transactional; convert it to InnoDB")
 	}
-	var level, message string
-	var code int
-	switch err := t.tx.QueryRowContext(ctx, "SHOW WARNINGS").Scan(&level, &code, &message); {
-	case errors.Is(err, sql.ErrNoRows):
-	case err != nil:
-		return err
-	case code == mysqlIncompleteRollback:
-		t.server.log.Error("a rollback was incomplete: the work wrote to a table that is not transactional; convert it to InnoDB", "warning", message)
-	}
-	return nil
+	return err
 }
 
 // release restores the session and returns the connection to the pool.

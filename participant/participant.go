@@ -122,6 +122,9 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if cfg.Dialect.advise != nil {
 		if advice := cfg.Dialect.advise(ctx, cfg.DB); advice != "" {
 			cfg.Logger.Warn(advice, "service", cfg.Service)
+			if mysql != nil {
+				mysql.otherEngines = true
+			}
 		}
 	}
 	p := &Participant{

@@ -160,6 +160,9 @@ func (r *row) applyVote(v *Vote) {
 // that row.
 func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call) (v Vote, ended *row, err error) {
 	results, err := p.handle(ctx, tx, c)
+	if err == nil && p.mysql != nil && p.mysql.otherEngines && !p.runsActions { // a refused action may be retried
+		err = checkUndoable(ctx, tx)
+	}
 	var no *refusal
 	switch {
 	case errors.As(err, &no):
