@@ -71,6 +71,33 @@ type wireMessage[D Destination] struct {
 	Headers     map[string]*string `json:"headers"`
 }
 
+// wireMessages stops decoding at the limit, so that a long list of empty messages cannot exhaust memory.
+type wireMessages[D Destination] []wireMessage[D]
+
+var errTooMany = fmt.Errorf("more than %d messages", maxMessages)
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (list *wireMessages[D]) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	if dec.PeekKind() != '[' {
+		return errors.ErrUnsupported // falls back to the default, which accepts null and rejects other values
+	}
+	if _, err := dec.ReadToken(); err != nil {
+		return err
+	}
+	for dec.PeekKind() != ']' {
+		if len(*list) == maxMessages {
+			return errTooMany
+		}
+		var w wireMessage[D]
+		if err := json.UnmarshalDecode(dec, &w); err != nil {
+			return err
+		}
+		*list = append(*list, w)
+	}
+	_, err := dec.ReadToken()
+	return err
+}
+
 // Decode parses and checks the payload of a call. Its errors are of type *RefusalError.
 func Decode[D Destination](c *participant.Call) (*Operation[D], error) {
 	payload := c.Operations[0]
@@ -78,22 +105,22 @@ func Decode[D Destination](c *participant.Call) (*Operation[D], error) {
 		return nil, Refuse(TooLarge, "the payload has %d bytes; at most %d are allowed", len(payload), maxPayloadBytes)
 	}
 	var wire struct {
-		Messages []jsontext.Value `json:"messages"`
+		Messages wireMessages[D] `json:"messages"`
 	}
 	if err := json.Unmarshal(payload, &wire, json.RejectUnknownMembers(true)); err != nil {
-		return nil, Refuse(InvalidPayload, `%s; the payload must be {"messages":[{…}]}`, describe(err))
+		return nil, Refuse(InvalidPayload, "%s", describe(err))
 	}
-	if n := len(wire.Messages); n == 0 || n > maxMessages {
-		return nil, Refuse(InvalidPayload, "%d messages; 1 to %d are allowed", n, maxMessages)
+	if len(wire.Messages) == 0 {
+		return nil, Refuse(InvalidPayload, "0 messages; 1 to %d are allowed", maxMessages)
 	}
 	token := c.Token
 	if c.Phase == participant.PhaseValidate && len(token) < len(tokenPlaceholder) {
 		token = tokenPlaceholder
 	}
 	op := &Operation[D]{Call: c, Messages: make([]Message[D], len(wire.Messages))}
-	for i, text := range wire.Messages {
+	for i := range wire.Messages {
 		m := &op.Messages[i]
-		if err := m.decode(text); err != nil {
+		if err := m.fill(&wire.Messages[i]); err != nil {
 			return nil, Refuse(InvalidPayload, "messages[%d]: %v", i, err)
 		}
 		m.ID = fmt.Sprintf("%s/%d/%d", c.Transaction, c.Branch, i)
@@ -105,11 +132,7 @@ func Decode[D Destination](c *participant.Call) (*Operation[D], error) {
 	return op, nil
 }
 
-func (m *Message[D]) decode(text []byte) (err error) {
-	var w wireMessage[D]
-	if err := json.Unmarshal(text, &w, json.RejectUnknownMembers(true)); err != nil {
-		return errors.New(describe(err))
-	}
+func (m *Message[D]) fill(w *wireMessage[D]) (err error) {
 	m.To = w.To
 	if err := m.To.Check(); err != nil {
 		return err
@@ -180,14 +203,21 @@ func describe(err error) string {
 	if !ok {
 		return err.Error()
 	}
-	field := strings.Join(slices.Collect(semantic.JSONPointer.Tokens()), ".")
-	switch {
-	case errors.Is(err, json.ErrUnknownName):
-		return fmt.Sprintf("unknown field %.64q", field)
-	case field == "":
-		return "not a JSON object"
-	case strings.HasPrefix(field, "headers."):
-		return fmt.Sprintf("field %.64q is not a string", field)
+	path := slices.Collect(semantic.JSONPointer.Tokens())
+	prefix, hint := "", `; the payload must be {"messages":[{…}]}`
+	if len(path) > 1 {
+		prefix, hint, path = "messages["+path[1]+"]: ", "", path[2:]
 	}
-	return fmt.Sprintf("field %.64q has the wrong type", field)
+	field := strings.Join(path, ".")
+	switch {
+	case errors.Is(err, errTooMany):
+		return errTooMany.Error() + "; use several operations"
+	case errors.Is(err, json.ErrUnknownName):
+		return fmt.Sprintf("%sunknown field %.64q%s", prefix, field, hint)
+	case field == "":
+		return prefix + "not a JSON object" + hint
+	case strings.HasPrefix(field, "headers."):
+		return fmt.Sprintf("%sfield %.64q is not a string", prefix, field)
+	}
+	return fmt.Sprintf("%sfield %.64q has the wrong type%s", prefix, field, hint)
 }

@@ -92,9 +92,10 @@ func TestDecodeRefuses(t *testing.T) {
 		{`[]`, "not a JSON object"},
 		{`{"Messages":[]}`, `unknown field "Messages"`},
 		{`{"messages":{}}`, `field "messages" has the wrong type`},
-		{`{"messages":[1]}`, "messages[0]: not a JSON object"},
+		{`{"messages":[{},1]}`, "messages[1]: not a JSON object"},
+		{`{"messages":null}`, "0 messages"},
 		{`{"messages":[null]}`, "messages[0]: queue is missing"},
-		{`{"messages":[` + strings.Repeat(`{},`, maxMessages) + `{}]}`, "65 messages"},
+		{`{"messages":[` + strings.Repeat(`{},`, 1000) + `{}]}`, "more than 64 messages"},
 		{one(`"value":1,"vaule":2`), `unknown field "vaule"`},
 		{one(`"value":1,"queue":"b"`), "duplicate"},
 		{one(`"headers":{}`), "exactly one of"},
@@ -180,24 +181,5 @@ func TestRegistration(t *testing.T) {
 	}
 	if again, other := newPublisher(t, "events", nil).Identity(), newPublisher(t, "mail", nil).Identity(); r.Identity != again || r.Identity == other {
 		t.Errorf("identity %q; after a restart %q; of another service %q", r.Identity, again, other)
-	}
-}
-
-func TestLargeOperationsDoNotBlockSmallOnes(t *testing.T) {
-	large := call(participant.PhaseDo, "", `{"messages":[{"queue":"large","value":"`+strings.Repeat("x", largePayloadBytes)+`"}]}`)
-	p := newPublisher(t, "events", func(*Operation[queue]) error { return nil })
-	p.large.TryAcquire(largeBudgetBytes)
-	if _, err := p.Do(t.Context(), large); !errors.Is(err, participant.ErrOverloaded) {
-		t.Errorf("large operation beyond the budget: %v", err)
-	}
-	if _, err := p.Do(t.Context(), call(participant.PhaseDo, "", `{"messages":[{"queue":"small","value":1}]}`)); err != nil {
-		t.Errorf("small operation: %v", err)
-	}
-	p.large.Release(largeBudgetBytes)
-	if _, err := p.Do(t.Context(), large); err != nil {
-		t.Errorf("large operation within the budget: %v", err)
-	}
-	if !p.large.TryAcquire(largeBudgetBytes) {
-		t.Error("the budget was not released")
 	}
 }

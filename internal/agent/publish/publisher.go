@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"github.com/assent-tx/assent/internal/agent"
@@ -38,18 +37,10 @@ type Broker[D Destination] interface {
 	Close()
 }
 
-// Operations above largePayloadBytes share a budget while they are published. This bounds the memory that a
-// slow broker ties up, and leaves smaller operations unaffected.
-const (
-	largePayloadBytes = 64 << 10
-	largeBudgetBytes  = 2 * maxPayloadBytes
-)
-
 // Publisher is the agent.Backend of a Broker.
 type Publisher[D Destination] struct {
 	broker   Broker[D]
 	identity string
-	large    *semaphore.Weighted
 	log      *slog.Logger
 	warning  rate.Sometimes
 
@@ -61,8 +52,8 @@ type Publisher[D Destination] struct {
 // closes the broker.
 func New[D Destination](broker Broker[D], env *agent.Environment, metrics ...prometheus.Collector) (*Publisher[D], error) {
 	p := &Publisher[D]{
-		broker: broker, large: semaphore.NewWeighted(largeBudgetBytes),
-		log: env.Logger.With("service", env.Service), warning: rate.Sometimes{Interval: 10 * time.Second},
+		broker: broker,
+		log:    env.Logger.With("service", env.Service), warning: rate.Sometimes{Interval: 10 * time.Second},
 		messages: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "assent_agent_published_messages_total", Help: "Messages in publish calls that succeeded, including repeated calls.",
 		}),
@@ -120,12 +111,6 @@ func (p *Publisher[D]) Validate(ctx context.Context, c *participant.Call) error 
 
 // Do implements participant.ActionResource. The action has no result.
 func (p *Publisher[D]) Do(ctx context.Context, c *participant.Call) (json.RawMessage, error) {
-	if size := int64(len(c.Operations[0])); size > largePayloadBytes && size <= maxPayloadBytes {
-		if !p.large.TryAcquire(size) {
-			return nil, fmt.Errorf("%w: too many large operations are being published", participant.ErrOverloaded)
-		}
-		defer p.large.Release(size)
-	}
 	op, err := Decode[D](c)
 	if err == nil {
 		err = p.broker.Publish(ctx, op)

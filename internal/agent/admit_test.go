@@ -1,0 +1,46 @@
+package agent
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLimitLargeBodies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		finish := make(chan struct{})
+		h := limitLargeBodies(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "slow" {
+				<-finish
+			}
+		}))
+		call := func(target string, size int64) chan int {
+			status := make(chan int, 1)
+			go func() {
+				r, w := httptest.NewRequest(http.MethodPost, "/actions/publish/"+target, nil), httptest.NewRecorder()
+				r.ContentLength = size
+				h.ServeHTTP(w, r)
+				status <- w.Code
+			}()
+			synctest.Wait()
+			return status
+		}
+		huge := call("do?slow", 2*largeBodiesBudget)
+		if len(call("do", largeBodyBytes)) == 0 || len(call("validate", largeBodiesBudget)) == 0 {
+			t.Error("a small call or a validation waits for a large call")
+		}
+		if status := <-call("do", -1); status != http.StatusServiceUnavailable {
+			t.Errorf("a call of unknown size got %d while the budget was in use", status)
+		}
+		waiting := call("do", largeBodyBytes+1)
+		if time.Sleep(maxAdmissionWait / 2); len(waiting) > 0 {
+			t.Error("a large call did not wait")
+		}
+		close(finish)
+		if first, second := <-huge, <-waiting; first != http.StatusOK || second != http.StatusOK {
+			t.Errorf("got %d and %d once the budget was free", first, second)
+		}
+	})
+}
