@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"bytes"
 	"flag"
 	"fmt"
 	"net"
@@ -56,6 +57,9 @@ func (p *proxy) cutAt(n int, deliver bool) {
 	p.remaining.Store(int64(n))
 }
 
+// closeStatement begins COM_STMT_CLOSE, which has no response. The statement's id follows.
+var closeStatement = []byte{5, 0, 0, 0, 0x19}
+
 func (p *proxy) forward(client net.Conn, address string) {
 	defer client.Close()
 	server, err := net.Dial("tcp", address)
@@ -93,7 +97,9 @@ func (p *proxy) forward(client net.Conn, address string) {
 		if p.deliver.Load() {
 			dropResponse.Store(true)
 			_, _ = server.Write(buf[:n])
-			<-responsesEnded
+			if n != len(closeStatement)+4 || !bytes.HasPrefix(buf, closeStatement) {
+				<-responsesEnded
+			}
 		}
 		if f := p.atCut.Load(); f != nil {
 			(*f)()
