@@ -15,7 +15,7 @@ import (
 const (
 	withActions = "-actions" // prepare an action like an ordinary branch
 	withLevel8  = "-level8"  // drop the newer fields of a registration, or not know a list state
-	withLevel9  = "-level9"  // drop order keys and validate URLs
+	withLevel9  = "-level9"  // drop order keys, validate URLs, instances and declarations
 )
 
 // The calls that a transaction's home shard executes.
@@ -85,13 +85,23 @@ var (
 // The calls that shard 0 executes, which holds the registry and the member table.
 var (
 	putServiceCall = nodeCall("put-service", (*driver.Node).PutService).clientWrite().
-			variant(withLevel9, (*wire.ServiceSpec).Validates).
+			variant(withLevel9, (*wire.ServiceSpec).NeedsLevel9).
 			variant(withLevel8, (*wire.ServiceSpec).Extended).
 			variant(withActions, func(s *wire.ServiceSpec) bool { return len(s.Actions) > 0 })
 	deleteServiceCall = nodeCall("delete-service", (*driver.Node).DeleteService).clientWrite()
-	servicesCall      = nodeCall("services", (*driver.Node).ServicesAt)
-	registrationsCall = nodeCall("registrations", (*driver.Node).Registrations)
-	sweepCall         = nodeCall("sweep", func(n *driver.Node, _ context.Context, service string) (bool, error) {
+	servicesCall      = nodeCall("services", func(n *driver.Node, ctx context.Context, name string) ([]wire.Service, error) {
+		list, err := n.ServicesAt(ctx, name)
+		if name == "" {
+			omitInstanceOperations(list)
+		}
+		return list, err
+	})
+	renewInstanceCall = nodeCall("renew-instance", func(n *driver.Node, ctx context.Context, at wire.InstanceRef) (bool, error) {
+		return true, n.RenewInstance(ctx, at)
+	})
+	removeInstanceCall = nodeCall("remove-instance", (*driver.Node).RemoveInstance).clientWrite()
+	registrationsCall  = nodeCall("registrations", (*driver.Node).Registrations)
+	sweepCall          = nodeCall("sweep", func(n *driver.Node, _ context.Context, service string) (bool, error) {
 		n.RequestSweep(service)
 		return true, nil
 	})
@@ -285,6 +295,28 @@ func (c *Cluster) PutService(ctx context.Context, s wire.ServiceSpec) (wire.Serv
 func (c *Cluster) DeleteService(ctx context.Context, name string) (wire.Service, error) {
 	v, err := deleteServiceCall.at(ctx, c, 0, name)
 	return c.Whole(ctx, v, err)
+}
+
+// RenewInstance reports that a named instance of a service is alive.
+func (c *Cluster) RenewInstance(ctx context.Context, at wire.InstanceRef) error {
+	_, err := renewInstanceCall.at(ctx, c, 0, at)
+	return err
+}
+
+// RemoveInstance removes an instance of a service, unless it is the last.
+func (c *Cluster) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error) {
+	v, err := removeInstanceCall.at(ctx, c, 0, at)
+	return c.Whole(ctx, v, err)
+}
+
+// omitInstanceOperations keeps a listing of all services from growing with the product of their instances
+// and their operations.
+func omitInstanceOperations(list []wire.Service) {
+	for i := range list {
+		for j := range list[i].Instances {
+			list[i].Instances[j].Operations = nil
+		}
+	}
 }
 
 // registrationsTimeout is the timeout for Registrations.

@@ -118,11 +118,11 @@ func TestLeaderBelowLevel8(t *testing.T) {
 	})
 }
 
-// A leader below log level 9 must reject order keys and validate URLs, which it would otherwise drop.
+// A leader below log level 9 must reject order keys, validate URLs and instances, which it would otherwise drop.
 func TestLeaderBelowLevel9(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
-		w.add(name).lacks = []string{"submit-level9", "enlist-level9", "put-service-level9"}
+		w.add(name).lacks = []string{"submit-level9", "enlist-level9", "put-service-level9", "renew-instance", "remove-instance"}
 	}
 	w.startAll()
 	at := w.other(w.leader(0))
@@ -132,7 +132,12 @@ func TestLeaderBelowLevel9(t *testing.T) {
 		_, submit := at.Submit(ctx, wire.Submission{Operations: []wire.Operation{op}})
 		_, enlist := at.Enlist(ctx, driver.NewID().String(), wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op}}})
 		_, put := at.PutService(ctx, wire.ServiceSpec{Name: "mail", Actions: []wire.Action{{Name: "send", DoURL: url, ValidateURL: url, AnyBody: true}}})
-		for name, err := range map[string]error{"submit": submit, "enlist": enlist, "put-service": put} {
+		_, instance := at.PutService(ctx, wire.ServiceSpec{Name: "mail", Instance: "a", Actions: []wire.Action{{Name: "send", DoURL: url}}})
+		ref := wire.InstanceRef{Service: "mail", Instance: "a"}
+		_, remove := at.RemoveInstance(ctx, ref)
+		for name, err := range map[string]error{
+			"submit": submit, "enlist": enlist, "put-service": put, "instance": instance, "renew": at.RenewInstance(ctx, ref), "remove": remove,
+		} {
 			if code(err) != reason.UpgradePending || !strings.Contains(err.Error(), "does not support this request") {
 				t.Errorf("%s: %v", name, err)
 			}

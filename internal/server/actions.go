@@ -132,9 +132,13 @@ func actionsBody(m map[string]*assentv1.Action) (map[string]rest.Action, error) 
 		if err != nil {
 			return nil, err
 		}
+		locks, err := templatesBody(a.GetLocks(), at)
+		if err != nil {
+			return nil, err
+		}
 		out[name] = rest.Action{
 			Do: a.GetDo(), Undo: a.GetUndo(), Tombstone: a.GetTombstone(), Refused: a.GetRefused(), Credential: a.GetCredential(), Timeout: timeout,
-			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(), Validate: a.GetValidate(),
+			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(), Validate: a.GetValidate(), Params: a.GetParams(), Locks: locks,
 		}
 	}
 	return out, nil
@@ -157,6 +161,7 @@ func actionsJSON(list []wire.Action) map[string]rest.Action {
 		out[a.Name] = rest.Action{
 			Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: rest.NonZero(a.Timeout),
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, Validate: a.ValidateURL,
+			Params: a.Declaration.Params, Locks: templatesJSON(a.Declaration.Locks),
 		}
 	}
 	return out
@@ -168,6 +173,7 @@ func actionsProto(list []wire.Action) map[string]*assentv1.Action {
 		out[a.Name] = &assentv1.Action{
 			Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential,
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, Validate: a.ValidateURL,
+			Params: a.Declaration.Params, Locks: templatesProto(a.Declaration.Locks),
 		}
 		if a.Timeout != 0 {
 			out[a.Name].Timeout = durationpb.New(a.Timeout)

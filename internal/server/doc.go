@@ -16,7 +16,7 @@
 //   - steps.go: interactive transactions
 //   - settle.go: manual repair by an operator
 //   - locks.go: locks, waiters, deadlocks
-//   - services.go, cluster.go, findings.go, audit.go, backup.go
+//   - services.go, instances.go, cluster.go, findings.go, audit.go, backup.go
 //   - health.go: probes and metrics
 //
 // The other files are shared by all requests:
@@ -24,6 +24,7 @@
 //   - server.go: the server's lifecycle
 //   - methods.go, handler.go: the list of all requests, and the binding of handlers to the protocols
 //   - operations.go, actions.go: the operations in submissions and steps, and the actions in registrations
+//   - declarations.go: the declared operations in registrations
 //   - rest.go, mux.go: common handling and routing of REST requests
 //   - grpc.go, proto.go: common handling of gRPC calls, and conversion of message values
 //   - gate.go, gate_grpc.go, rates.go: authentication, role checks and rate limits, before the body is read

@@ -186,6 +186,12 @@ func (f *fake) DeleteService(_ context.Context, name string) (wire.Service, erro
 	return fullService(), nil
 }
 
+func (f *fake) RenewInstance(context.Context, wire.InstanceRef) error { return nil }
+
+func (f *fake) RemoveInstance(context.Context, wire.InstanceRef) (wire.Service, error) {
+	return fullService(), nil
+}
+
 func (f *fake) Begin(_ context.Context, b wire.Beginning) (wire.Transaction, error) {
 	f.mu.Lock()
 	f.begins = append(f.begins, b)

@@ -312,6 +312,20 @@ func (r *recorder) DeleteService(_ context.Context, name string) (wire.Service, 
 	return fullService(), r.record("DeleteService", name)
 }
 
+func (r *recorder) RenewInstance(_ context.Context, at wire.InstanceRef) error {
+	return r.record("RenewInstance", at)
+}
+
+func (r *recorder) RemoveInstance(_ context.Context, at wire.InstanceRef) (wire.Service, error) {
+	s := fullService()
+	s.OperationsVersion, s.OperationsPending = 3, true
+	s.Instances = []wire.Instance{
+		{Name: wire.Nameless, Address: "http://h/c", Updated: someTime},
+		{Name: "b:80", Address: "http://b/c", Updated: someTime, Renewed: someTime, Operations: []string{"debit"}, Outdated: true, Health: wire.InstanceHealth{FailingSince: someTime, LastError: "refused"}},
+	}
+	return s, r.record("RemoveInstance", at)
+}
+
 func (r *recorder) Wake(ctx context.Context, service string) (wire.Waking, error) {
 	v, _ := r.fake.Wake(ctx, service)
 	return v, r.record("Wake", service)

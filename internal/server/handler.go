@@ -103,9 +103,10 @@ func requiredBody[B any](r *request) (*B, error) {
 // params holds what a request specifies outside its body. A path parameter is set, and is valid, exactly if
 // the method's pattern has it. Over gRPC it is the message's field of the same name.
 type params struct {
-	id, branch    string
-	service, node string
-	shard         uint32
+	id, branch        string
+	service, instance string
+	node              string
+	shard             uint32
 
 	traceParent string // set only for a submission
 }
@@ -122,7 +123,10 @@ func (m *method) params(value func(wildcard string) string) (p params, err error
 		}
 	case has("/services/{name}"):
 		p.service = value("name")
-		err = reason.InField(wire.CheckServiceName(p.service), "name")
+		if err = reason.InField(wire.CheckServiceName(p.service), "name"); err == nil && has("/instances/{instance}") {
+			p.instance = value("instance")
+			err = checkInstance(p.instance)
+		}
 	case has("/nodes/{name}"):
 		p.node = value("name")
 		err = checkMemberName(p.node, "name")

@@ -212,16 +212,21 @@ func declaredLock(b rest.LockBody, at string) (wire.DeclaredLock, error) {
 			"segments separated by '/', UTF-8 in NFC without control characters, no empty, '.' or '..' segment, at most 256 bytes and 16 segments; lock a range through its parent segment; \"/\" is the whole service",
 			"%v", err), at+".key")
 	}
-	d := wire.DeclaredLock{Key: b.Key}
-	switch b.Mode {
-	case "", "exclusive":
-		d.Mode = wire.Exclusive
-	case "shared":
-		d.Mode = wire.Shared
-	case "update":
-		d.Mode = wire.Update
-	default:
-		return d, reason.InField(reason.NotOneOf(b.Mode, "exclusive", "shared", "update"), at+".mode")
+	mode, err := parseLockMode(b.Mode)
+	if err != nil {
+		return wire.DeclaredLock{}, reason.InField(err, at+".mode")
 	}
-	return d, nil
+	return wire.DeclaredLock{Key: b.Key, Mode: mode}, nil
+}
+
+func parseLockMode(name string) (wire.LockMode, error) {
+	switch name {
+	case "", "exclusive":
+		return wire.Exclusive, nil
+	case "shared":
+		return wire.Shared, nil
+	case "update":
+		return wire.Update, nil
+	}
+	return 0, reason.NotOneOf(name, "exclusive", "shared", "update")
 }

@@ -20,6 +20,7 @@ type Coordinator interface {
 	settleCoordinator
 	lockCoordinator
 	serviceCoordinator
+	instanceCoordinator
 	clusterCoordinator
 	auditCoordinator
 	backupCoordinator
@@ -47,7 +48,7 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 
 // methods lists all requests. It drives the REST routes, the gRPC services and the tests.
 var methods = slices.Concat(
-	transactionMethods, stepMethods, settleMethods, lockMethods, serviceMethods,
+	transactionMethods, stepMethods, settleMethods, lockMethods, serviceMethods, instanceMethods,
 	clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
 )
 

@@ -45,7 +45,7 @@ func TestEveryAnnotationIsARoute(t *testing.T) {
 
 // A handler would get an empty parameter for a wildcard that params does not know.
 func TestEveryWildcardIsAParam(t *testing.T) {
-	valid := map[string]string{"id": someID, "branch": "1", "name": "a", "shard": "0"}
+	valid := map[string]string{"id": someID, "branch": "1", "name": "a", "instance": "-", "shard": "0"}
 	for _, m := range methods {
 		read := 0
 		_, err := m.params(func(wildcard string) string { read++; return valid[wildcard] })

@@ -20,6 +20,8 @@ func sizeOf(response any) int64 {
 		return int64(sizeOfTransaction(a.Transaction))
 	case *rest.TransactionList:
 		return int64(sizeOfTransactions(a))
+	case *rest.Service:
+		return int64(sizeOfService(a))
 	case *rest.ServiceList:
 		return int64(sizeOfServices(a))
 	case *rest.LockList:
@@ -37,6 +39,7 @@ const (
 	transactionBytes = 300
 	branchBytes      = 150
 	serviceBytes     = 500
+	instanceBytes    = 130
 	actionBytes      = 50
 	lockBytes        = 100
 	ownerBytes       = 150
@@ -50,10 +53,7 @@ func sizeOfTransaction(t *rest.Transaction) int {
 		n += branchBytes + len(b.Service) + len(b.LastError) + len(b.Resolution)
 		n += len(b.Action) + len(b.Order) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
 	}
-	for _, key := range t.Releases {
-		n += len(key) + 3
-	}
-	return n
+	return n + sizeOfNames(t.Releases)
 }
 
 func sizeOfTransactions(l *rest.TransactionList) (n int) {
@@ -65,15 +65,41 @@ func sizeOfTransactions(l *rest.TransactionList) (n int) {
 
 func sizeOfServices(l *rest.ServiceList) (n int) {
 	for i := range l.Services {
-		s := &l.Services[i]
-		n += serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) + len(s.HTTP.Status) + len(s.HTTP.Execute)
-		n += len(s.HTTP.InDoubt) + len(s.Health.LastError) + len(s.Health.MessageError)
-		for name, a := range s.Actions {
-			n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) + 4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
-		}
-		for _, r := range s.Resources {
-			n += len(r) + 3
-		}
+		n += sizeOfService(&l.Services[i])
+	}
+	return n
+}
+
+func sizeOfService(s *rest.Service) int {
+	n := serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) + len(s.HTTP.Status) + len(s.HTTP.Execute)
+	n += len(s.HTTP.InDoubt) + len(s.Health.LastError) + len(s.Health.MessageError) + sizeOfNames(s.Resources)
+	for name, a := range s.Actions {
+		n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) + 4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
+		n += sizeOfDeclaration(rest.Declaration{Params: a.Params, Locks: a.Locks})
+	}
+	for name, d := range s.Operations {
+		n += actionBytes + len(name) + sizeOfDeclaration(d)
+	}
+	for i := range s.Instances {
+		v := &s.Instances[i]
+		n += instanceBytes + len(v.Name) + len(v.Address) + len(v.Health.LastError) + sizeOfNames(v.Operations)
+	}
+	return n
+}
+
+func sizeOfDeclaration(d rest.Declaration) (n int) {
+	for name, kind := range d.Params {
+		n += len(name) + len(kind) + 6
+	}
+	for _, l := range d.Locks {
+		n += len(l.Key) + len(l.Mode) + 20
+	}
+	return n
+}
+
+func sizeOfNames(names []string) (n int) {
+	for _, name := range names {
+		n += len(name) + 3
 	}
 	return n
 }

@@ -55,9 +55,13 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 	b := &rest.PutServiceBody{
 		HTTP:      rest.HTTPEndpoints{Prepare: h.GetPrepare(), Commit: h.GetCommit(), Rollback: h.GetRollback(), Status: h.GetStatus(), Execute: h.GetExecute(), InDoubt: h.GetInDoubt()},
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
+		Instance: m.GetInstance(), Exclusive: m.GetExclusive(),
 	}
 	var err error
 	if b.Actions, err = actionsBody(m.GetActions()); err != nil {
+		return nil, err
+	}
+	if b.Operations, err = declarationsBody(m.GetOperations()); err != nil {
 		return nil, err
 	}
 	if b.Isolation, err = isolations.read(m.GetIsolation(), "isolation"); err != nil {
@@ -95,6 +99,10 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 		Name: name, PrepareURL: b.HTTP.Prepare, CommitURL: b.HTTP.Commit, RollbackURL: b.HTTP.Rollback, StatusURL: b.HTTP.Status, ExecuteURL: b.HTTP.Execute,
 		Resources: b.Resources, Capabilities: b.Capabilities, Isolation: b.Isolation, RequireKeys: b.RequireKeys, LockPartitions: b.LockPartitions, Identity: b.Identity,
 		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration, Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
+		Instance: b.Instance, Exclusive: b.Exclusive,
+	}
+	if err := addDeclarations(&s, b); err != nil {
+		return s, err
 	}
 	if l.MaxInFlight != nil {
 		s.MaxInFlight = int(*l.MaxInFlight)
@@ -245,7 +253,8 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		},
 		Generation: s.Generation, State: s.State, OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity,
-		Actions: actionsJSON(s.Actions),
+		Actions: actionsJSON(s.Actions), Instances: instancesJSON(s.Instances), Exclusive: s.Exclusive,
+		Operations: declarationsJSON(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
@@ -265,7 +274,8 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		},
 		Generation: s.Generation, State: serviceStates.values[s.State], OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity,
-		Actions: actionsProto(s.Actions),
+		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,
+		Operations: declarationsProto(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),

@@ -3498,7 +3498,15 @@ type PutServiceRequest struct {
 	// the known identity is kept.
 	Identity string `protobuf:"bytes,9,opt,name=identity,proto3" json:"identity,omitempty"`
 	// Its actions (work that is not prepared), by name: at most 256.
-	Actions       map[string]*Action `protobuf:"bytes,10,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Actions map[string]*Action `protobuf:"bytes,10,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The instance that registers: 1 to 128 letters, digits, ".", "_", "-" and ":", starting with a
+	// letter or digit. It replaces the instance of the same name, and any other at the same address.
+	// Absent: the nameless instance, which never expires.
+	Instance string `protobuf:"bytes,11,opt,name=instance,proto3" json:"instance,omitempty"`
+	// Send calls to only one instance at a time.
+	Exclusive bool `protobuf:"varint,12,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// The operations that it declares, by the "op" of their payloads.
+	Operations    map[string]*Declaration `protobuf:"bytes,13,rep,name=operations,proto3" json:"operations,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3603,6 +3611,84 @@ func (x *PutServiceRequest) GetActions() map[string]*Action {
 	return nil
 }
 
+func (x *PutServiceRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *PutServiceRequest) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *PutServiceRequest) GetOperations() map[string]*Declaration {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+// The parameters of an operation, and the locks that the coordinator derives from them.
+type Declaration struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The type of each parameter: integer, number, string, uuid, boolean or json, followed by []
+	// for a list.
+	Params map[string]string `protobuf:"bytes,1,rep,name=params,proto3" json:"params,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Lock templates, whose keys may contain {parameter}. Over REST, a plain string is an exclusive
+	// lock. Absent: the operation locks the whole service.
+	Locks         []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Declaration) Reset() {
+	*x = Declaration{}
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Declaration) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Declaration) ProtoMessage() {}
+
+func (x *Declaration) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
+func (*Declaration) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *Declaration) GetParams() map[string]string {
+	if x != nil {
+		return x.Params
+	}
+	return nil
+}
+
+func (x *Declaration) GetLocks() []*Lock {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
 // How to call an action.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3631,14 +3717,18 @@ type Action struct {
 	AnyBody bool `protobuf:"varint,10,opt,name=any_body,proto3" json:"any_body,omitempty"`
 	// URL that checks the payload before the decision, if the action is to run after the commit.
 	// A refusal aborts the transaction. Any other response, or none within one second, passes.
-	Validate      string `protobuf:"bytes,11,opt,name=validate,proto3" json:"validate,omitempty"`
+	Validate string `protobuf:"bytes,11,opt,name=validate,proto3" json:"validate,omitempty"`
+	// The types of the payload's parameters, as in Declaration. Only for an action with an undo.
+	Params map[string]string `protobuf:"bytes,12,rep,name=params,proto3" json:"params,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Lock templates, as in Declaration. Only for an action with an undo.
+	Locks         []*Lock `protobuf:"bytes,13,rep,name=locks,proto3" json:"locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3650,7 +3740,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3663,7 +3753,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Action) GetDo() string {
@@ -3743,6 +3833,20 @@ func (x *Action) GetValidate() string {
 	return ""
 }
 
+func (x *Action) GetParams() map[string]string {
+	if x != nil {
+		return x.Params
+	}
+	return nil
+}
+
+func (x *Action) GetLocks() []*Lock {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
 // HTTP callbacks of a service: absolute http or https URLs without user
 // information or fragment, at most 2048 bytes.
 type HttpEndpoints struct {
@@ -3765,7 +3869,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3777,7 +3881,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +3894,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -3850,7 +3954,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +3966,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3979,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -3933,14 +4037,25 @@ type Service struct {
 	// How it has been responding.
 	Health *ServiceHealth `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
 	// Its actions, by name.
-	Actions       map[string]*Action `protobuf:"bytes,16,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Actions map[string]*Action `protobuf:"bytes,16,rep,name=actions,proto3" json:"actions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Its instances, sorted by name. Absent: it has only the nameless one. The service's own http,
+	// actions and operations are those of the nameless instance, or else of the latest.
+	Instances []*Instance `protobuf:"bytes,17,rep,name=instances,proto3" json:"instances,omitempty"`
+	// Calls go to only one instance at a time.
+	Exclusive bool `protobuf:"varint,18,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// The operations that it declares, by the "op" of their payloads.
+	Operations map[string]*Declaration `protobuf:"bytes,19,rep,name=operations,proto3" json:"operations,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Increases whenever the declarations of its instances change. Absent: it never had any.
+	OperationsVersion uint64 `protobuf:"varint,20,opt,name=operations_version,proto3" json:"operations_version,omitempty"`
+	// Not every shard knows this version yet, or a transaction under an older one is still open.
+	OperationsPending bool `protobuf:"varint,21,opt,name=operations_pending,proto3" json:"operations_pending,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3952,7 +4067,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3965,7 +4080,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Service) GetName() string {
@@ -4080,6 +4195,343 @@ func (x *Service) GetActions() map[string]*Action {
 	return nil
 }
 
+func (x *Service) GetInstances() []*Instance {
+	if x != nil {
+		return x.Instances
+	}
+	return nil
+}
+
+func (x *Service) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *Service) GetOperations() map[string]*Declaration {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+func (x *Service) GetOperationsVersion() uint64 {
+	if x != nil {
+		return x.OperationsVersion
+	}
+	return 0
+}
+
+func (x *Service) GetOperationsPending() bool {
+	if x != nil {
+		return x.OperationsPending
+	}
+	return false
+}
+
+// One of the processes that serve a service.
+type Instance struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name; "-" for the nameless instance.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its commit URL, or the URL of its first action.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// When its registration last changed.
+	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=updated_at,proto3" json:"updated_at,omitempty"`
+	// When it last renewed. Absent: not since the last leader change.
+	RenewedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=renewed_at,proto3" json:"renewed_at,omitempty"`
+	// The sorted names of the operations that it declares. Never in ListServices.
+	Operations []string `protobuf:"bytes,5,rep,name=operations,proto3" json:"operations,omitempty"`
+	// Its declarations differ from those that the service shows.
+	Outdated bool `protobuf:"varint,6,opt,name=outdated,proto3" json:"outdated,omitempty"`
+	// How it has been responding.
+	Health        *InstanceHealth `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Instance) Reset() {
+	*x = Instance{}
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Instance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Instance) ProtoMessage() {}
+
+func (x *Instance) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Instance.ProtoReflect.Descriptor instead.
+func (*Instance) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Instance) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Instance) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Instance) GetUpdatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UpdatedAt
+	}
+	return nil
+}
+
+func (x *Instance) GetRenewedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RenewedAt
+	}
+	return nil
+}
+
+func (x *Instance) GetOperations() []string {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+func (x *Instance) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
+	}
+	return false
+}
+
+func (x *Instance) GetHealth() *InstanceHealth {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+// How an instance has responded to the coordinator's calls.
+type InstanceHealth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Since when its calls have failed. Absent: the latest call got a response, or it has had none.
+	FailingSince *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=failing_since,proto3" json:"failing_since,omitempty"`
+	// The error of the latest failed call.
+	LastError     string `protobuf:"bytes,2,opt,name=last_error,proto3" json:"last_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InstanceHealth) Reset() {
+	*x = InstanceHealth{}
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InstanceHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InstanceHealth) ProtoMessage() {}
+
+func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
+func (*InstanceHealth) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FailingSince
+	}
+	return nil
+}
+
+func (x *InstanceHealth) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+// Names the instance that is alive.
+type RenewInstanceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Name of the instance.
+	Instance      string `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewInstanceRequest) Reset() {
+	*x = RenewInstanceRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewInstanceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewInstanceRequest) ProtoMessage() {}
+
+func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
+func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *RenewInstanceRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RenewInstanceRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+// The empty response to a renewal.
+type RenewInstanceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewInstanceResponse) Reset() {
+	*x = RenewInstanceResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewInstanceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewInstanceResponse) ProtoMessage() {}
+
+func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
+func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+}
+
+// Names the instance to remove.
+type RemoveInstanceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Name of the instance; "-" for the nameless one.
+	Instance      string `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveInstanceRequest) Reset() {
+	*x = RemoveInstanceRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveInstanceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveInstanceRequest) ProtoMessage() {}
+
+func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
+func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *RemoveInstanceRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveInstanceRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
 // How a service has responded to the coordinator's calls since the coordinator last started.
 type ServiceHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4120,7 +4572,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4132,7 +4584,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4145,7 +4597,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -4257,7 +4709,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4269,7 +4721,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4734,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -4303,7 +4755,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4767,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4780,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -4351,7 +4803,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4815,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4828,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -4404,7 +4856,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4416,7 +4868,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4429,7 +4881,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -4456,7 +4908,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4920,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4933,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -4523,7 +4975,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4987,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +5000,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -4567,7 +5019,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4579,7 +5031,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4592,7 +5044,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 // Names the node to drain.
@@ -4606,7 +5058,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4618,7 +5070,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4631,7 +5083,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -4652,7 +5104,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4664,7 +5116,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4677,7 +5129,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -4698,7 +5150,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4710,7 +5162,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +5175,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -4744,7 +5196,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +5208,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4769,7 +5221,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -4792,7 +5244,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +5256,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +5269,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -4843,7 +5295,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4855,7 +5307,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4868,7 +5320,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 // The nodes that form one coordinator.
@@ -4896,7 +5348,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4908,7 +5360,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4921,7 +5373,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -5011,7 +5463,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5023,7 +5475,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5036,7 +5488,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -5128,7 +5580,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5592,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5605,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -5204,7 +5656,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5668,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5681,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -5259,7 +5711,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5723,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5736,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -5323,7 +5775,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5335,7 +5787,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5348,7 +5800,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -5402,7 +5854,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5414,7 +5866,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5427,7 +5879,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 // The cluster's problems, as one node sees them.
@@ -5450,7 +5902,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5462,7 +5914,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5475,7 +5927,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -5546,7 +5998,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5558,7 +6010,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5571,7 +6023,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Finding) GetKind() string {
@@ -5673,7 +6125,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5685,7 +6137,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5698,7 +6150,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -5743,7 +6195,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5755,7 +6207,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5768,7 +6220,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *WayOut) GetCase() string {
@@ -6024,7 +6476,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\x92\x04\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\xf1\x05\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -6036,10 +6488,24 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x0flock_partitions\x18\b \x01(\rR\x0flock_partitions\x12\x1a\n" +
 	"\bidentity\x18\t \x01(\tR\bidentity\x12C\n" +
 	"\aactions\x18\n" +
-	" \x03(\v2).assent.v1.PutServiceRequest.ActionsEntryR\aactions\x1aM\n" +
+	" \x03(\v2).assent.v1.PutServiceRequest.ActionsEntryR\aactions\x12\x1a\n" +
+	"\binstance\x18\v \x01(\tR\binstance\x12\x1c\n" +
+	"\texclusive\x18\f \x01(\bR\texclusive\x12L\n" +
+	"\n" +
+	"operations\x18\r \x03(\v2,.assent.v1.PutServiceRequest.OperationsEntryR\n" +
+	"operations\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xb3\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
+	"\x0fOperationsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\xab\x01\n" +
+	"\vDeclaration\x12:\n" +
+	"\x06params\x18\x01 \x03(\v2\".assent.v1.Declaration.ParamsEntryR\x06params\x12%\n" +
+	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
+	"\vParamsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x03\n" +
 	"\x06Action\x12\x0e\n" +
 	"\x02do\x18\x01 \x01(\tR\x02do\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x1c\n" +
@@ -6054,7 +6520,12 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05retry\x18\t \x03(\rR\x05retry\x12\x1a\n" +
 	"\bany_body\x18\n" +
 	" \x01(\bR\bany_body\x12\x1a\n" +
-	"\bvalidate\x18\v \x01(\tR\bvalidate\"\xab\x01\n" +
+	"\bvalidate\x18\v \x01(\tR\bvalidate\x125\n" +
+	"\x06params\x18\f \x03(\v2\x1d.assent.v1.Action.ParamsEntryR\x06params\x12%\n" +
+	"\x05locks\x18\r \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
+	"\vParamsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x01\n" +
 	"\rHttpEndpoints\x12\x18\n" +
 	"\aprepare\x18\x01 \x01(\tR\aprepare\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12\x1a\n" +
@@ -6065,7 +6536,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
-	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xab\x06\n" +
+	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xf7\b\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -6087,10 +6558,46 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x0flock_partitions\x18\r \x01(\rR\x0flock_partitions\x12\x1a\n" +
 	"\bidentity\x18\x0e \x01(\tR\bidentity\x120\n" +
 	"\x06health\x18\x0f \x01(\v2\x18.assent.v1.ServiceHealthR\x06health\x129\n" +
-	"\aactions\x18\x10 \x03(\v2\x1f.assent.v1.Service.ActionsEntryR\aactions\x1aM\n" +
+	"\aactions\x18\x10 \x03(\v2\x1f.assent.v1.Service.ActionsEntryR\aactions\x121\n" +
+	"\tinstances\x18\x11 \x03(\v2\x13.assent.v1.InstanceR\tinstances\x12\x1c\n" +
+	"\texclusive\x18\x12 \x01(\bR\texclusive\x12B\n" +
+	"\n" +
+	"operations\x18\x13 \x03(\v2\".assent.v1.Service.OperationsEntryR\n" +
+	"operations\x12.\n" +
+	"\x12operations_version\x18\x14 \x01(\x04R\x12operations_version\x12.\n" +
+	"\x12operations_pending\x18\x15 \x01(\bR\x12operations_pending\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\"\xcf\x04\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
+	"\x0fOperationsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\x9f\x02\n" +
+	"\bInstance\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
+	"\n" +
+	"updated_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"updated_at\x12:\n" +
+	"\n" +
+	"renewed_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"renewed_at\x12\x1e\n" +
+	"\n" +
+	"operations\x18\x05 \x03(\tR\n" +
+	"operations\x12\x1a\n" +
+	"\boutdated\x18\x06 \x01(\bR\boutdated\x121\n" +
+	"\x06health\x18\a \x01(\v2\x19.assent.v1.InstanceHealthR\x06health\"r\n" +
+	"\x0eInstanceHealth\x12@\n" +
+	"\rfailing_since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x1e\n" +
+	"\n" +
+	"last_error\x18\x02 \x01(\tR\n" +
+	"last_error\"F\n" +
+	"\x14RenewInstanceRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\"\x17\n" +
+	"\x15RenewInstanceResponse\"G\n" +
+	"\x15RemoveInstanceRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\"\xcf\x04\n" +
 	"\rServiceHealth\x12<\n" +
 	"\vanswered_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\vanswered_at\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12@\n" +
@@ -6316,7 +6823,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x13RollbackTransaction\x12%.assent.v1.RollbackTransactionRequest\x1a\x16.assent.v1.Transaction\"&\x82\xd3\xe4\x93\x02 \"\x1e/v1/transactions/{id}/rollback\x12|\n" +
 	"\x12ResolveTransaction\x12$.assent.v1.ResolveTransactionRequest\x1a\x16.assent.v1.Transaction\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/transactions/{id}/resolve\x12\x81\x01\n" +
 	"\fSettleBranch\x12\x1e.assent.v1.SettleBranchRequest\x1a\x16.assent.v1.Transaction\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:settle\x12\x83\x01\n" +
-	"\vRetryBranch\x12\x1d.assent.v1.RetryBranchRequest\x1a\x1e.assent.v1.RetryBranchResponse\"5\x82\xd3\xe4\x93\x02/\"-/v1/transactions/{id}/branches/{branch}:retry2\x88\x04\n" +
+	"\vRetryBranch\x12\x1d.assent.v1.RetryBranchRequest\x1a\x1e.assent.v1.RetryBranchResponse\"5\x82\xd3\xe4\x93\x02/\"-/v1/transactions/{id}/branches/{branch}:retry2\x8f\x06\n" +
 	"\x0fRegistryService\x12^\n" +
 	"\n" +
 	"PutService\x12\x1c.assent.v1.PutServiceRequest\x1a\x12.assent.v1.Service\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\x1a\x13/v1/services/{name}\x12[\n" +
@@ -6324,7 +6831,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"GetService\x12\x1c.assent.v1.GetServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/services/{name}\x12e\n" +
 	"\fListServices\x12\x1e.assent.v1.ListServicesRequest\x1a\x1f.assent.v1.ListServicesResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/services\x12a\n" +
 	"\rDeleteService\x12\x1f.assent.v1.DeleteServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/services/{name}\x12n\n" +
-	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake2\xae\a\n" +
+	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake\x12\x8a\x01\n" +
+	"\rRenewInstance\x12\x1f.assent.v1.RenewInstanceRequest\x1a .assent.v1.RenewInstanceResponse\"6\x82\xd3\xe4\x93\x020\"./v1/services/{name}/instances/{instance}:renew\x12x\n" +
+	"\x0eRemoveInstance\x12 .assent.v1.RemoveInstanceRequest\x1a\x12.assent.v1.Service\"0\x82\xd3\xe4\x93\x02**(/v1/services/{name}/instances/{instance}2\xae\a\n" +
 	"\x0eClusterService\x12S\n" +
 	"\n" +
 	"GetCluster\x12\x1c.assent.v1.GetClusterRequest\x1a\x12.assent.v1.Cluster\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12d\n" +
@@ -6351,7 +6860,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -6399,54 +6908,64 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*Settlement)(nil),                  // 43: assent.v1.Settlement
 	(*LockWait)(nil),                    // 44: assent.v1.LockWait
 	(*PutServiceRequest)(nil),           // 45: assent.v1.PutServiceRequest
-	(*Action)(nil),                      // 46: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 47: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 48: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 49: assent.v1.Service
-	(*ServiceHealth)(nil),               // 50: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 51: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 52: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 53: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 54: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 55: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 56: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 57: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 58: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 59: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 60: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 61: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 62: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 63: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 64: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 65: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 66: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 67: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 68: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 69: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 70: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 71: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 72: assent.v1.Finding
-	(*Affected)(nil),                    // 73: assent.v1.Affected
-	(*WayOut)(nil),                      // 74: assent.v1.WayOut
-	nil,                                 // 75: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 76: assent.v1.Service.ActionsEntry
-	(*durationpb.Duration)(nil),         // 77: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 78: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 79: google.protobuf.Timestamp
+	(*Declaration)(nil),                 // 46: assent.v1.Declaration
+	(*Action)(nil),                      // 47: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 48: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 49: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 50: assent.v1.Service
+	(*Instance)(nil),                    // 51: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 52: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 53: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 54: assent.v1.RenewInstanceResponse
+	(*RemoveInstanceRequest)(nil),       // 55: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 56: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 57: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 58: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 59: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 60: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 61: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 62: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 63: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 64: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 65: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 66: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 67: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 68: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 69: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 70: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 71: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 72: assent.v1.ShardPlacement
+	(*ListAuditEntriesRequest)(nil),     // 73: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 74: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 75: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 76: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 77: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 78: assent.v1.Finding
+	(*Affected)(nil),                    // 79: assent.v1.Affected
+	(*WayOut)(nil),                      // 80: assent.v1.WayOut
+	nil,                                 // 81: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 82: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 83: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 84: assent.v1.Action.ParamsEntry
+	nil,                                 // 85: assent.v1.Service.ActionsEntry
+	nil,                                 // 86: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 87: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 88: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 89: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	30,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	77,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	87,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	77,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	77,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	87,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	87,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	14,  // 5: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
 	16,  // 6: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	17,  // 7: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	31,  // 8: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 9: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	78,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	77,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	88,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	87,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 12: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	40,  // 13: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	17,  // 14: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -6454,17 +6973,17 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	24,  // 16: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	25,  // 17: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	25,  // 18: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	79,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	79,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	89,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	89,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	28,  // 21: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	79,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	89,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	29,  // 23: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	31,  // 24: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 25: assent.v1.Operation.when:type_name -> assent.v1.When
-	78,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	77,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	88,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	87,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 28: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	77,  // 29: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	87,  // 29: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
 	40,  // 30: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	3,   // 31: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	7,   // 32: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
@@ -6472,120 +6991,137 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	4,   // 34: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	41,  // 35: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	42,  // 36: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	77,  // 37: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	87,  // 37: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	44,  // 38: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	79,  // 39: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	79,  // 40: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	79,  // 41: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	79,  // 42: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	77,  // 43: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	79,  // 44: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	89,  // 39: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	89,  // 40: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	89,  // 41: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	89,  // 42: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	87,  // 43: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	89,  // 44: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
 	5,   // 45: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	6,   // 46: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	7,   // 47: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	79,  // 48: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	89,  // 48: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	43,  // 49: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 50: assent.v1.Branch.when:type_name -> assent.v1.When
-	79,  // 51: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	89,  // 51: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	7,   // 52: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	79,  // 53: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	47,  // 54: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	89,  // 53: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	48,  // 54: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	8,   // 55: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	9,   // 56: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	48,  // 57: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	75,  // 58: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	77,  // 59: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	77,  // 60: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	77,  // 61: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	47,  // 62: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	8,   // 63: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	9,   // 64: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	48,  // 65: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	10,  // 66: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	79,  // 67: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	79,  // 68: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	50,  // 69: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	76,  // 70: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	79,  // 71: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	79,  // 72: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	79,  // 73: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	79,  // 74: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	49,  // 75: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	49,  // 76: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	65,  // 77: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	66,  // 78: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	11,  // 79: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	69,  // 80: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	79,  // 81: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	79,  // 82: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	72,  // 83: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	79,  // 84: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	73,  // 85: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	79,  // 86: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	74,  // 87: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	46,  // 88: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	46,  // 89: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	12,  // 90: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	13,  // 91: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	15,  // 92: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	19,  // 93: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	20,  // 94: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	21,  // 95: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	22,  // 96: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	26,  // 97: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	32,  // 98: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	33,  // 99: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	35,  // 100: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	36,  // 101: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	37,  // 102: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	38,  // 103: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	45,  // 104: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	51,  // 105: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	52,  // 106: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	56,  // 107: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	54,  // 108: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	57,  // 109: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	58,  // 110: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	59,  // 111: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	60,  // 112: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	61,  // 113: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	62,  // 114: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	63,  // 115: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	67,  // 116: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	70,  // 117: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	40,  // 118: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	40,  // 119: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	18,  // 120: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	40,  // 121: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	40,  // 122: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	40,  // 123: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	23,  // 124: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	27,  // 125: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	40,  // 126: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	34,  // 127: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	40,  // 128: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	40,  // 129: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	40,  // 130: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	39,  // 131: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	49,  // 132: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	49,  // 133: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	53,  // 134: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	49,  // 135: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	55,  // 136: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	64,  // 137: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	64,  // 138: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	64,  // 139: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	64,  // 140: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	64,  // 141: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	64,  // 142: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	64,  // 143: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	68,  // 144: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	71,  // 145: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	118, // [118:146] is the sub-list for method output_type
-	90,  // [90:118] is the sub-list for method input_type
-	90,  // [90:90] is the sub-list for extension type_name
-	90,  // [90:90] is the sub-list for extension extendee
-	0,   // [0:90] is the sub-list for field type_name
+	49,  // 57: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	81,  // 58: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	82,  // 59: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	83,  // 60: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	31,  // 61: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	87,  // 62: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	84,  // 63: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	31,  // 64: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	87,  // 65: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	87,  // 66: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	48,  // 67: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	8,   // 68: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	9,   // 69: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	49,  // 70: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	10,  // 71: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	89,  // 72: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	89,  // 73: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	56,  // 74: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	85,  // 75: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	51,  // 76: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	86,  // 77: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	89,  // 78: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	89,  // 79: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	52,  // 80: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	89,  // 81: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	89,  // 82: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	89,  // 83: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	89,  // 84: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	89,  // 85: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	50,  // 86: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	50,  // 87: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	71,  // 88: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	72,  // 89: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	11,  // 90: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	75,  // 91: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	89,  // 92: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	89,  // 93: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	78,  // 94: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	89,  // 95: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	79,  // 96: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	89,  // 97: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	80,  // 98: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	47,  // 99: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	46,  // 100: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	47,  // 101: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	46,  // 102: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	12,  // 103: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	13,  // 104: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	15,  // 105: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	19,  // 106: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	20,  // 107: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	21,  // 108: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	22,  // 109: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	26,  // 110: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	32,  // 111: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	33,  // 112: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	35,  // 113: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	36,  // 114: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	37,  // 115: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	38,  // 116: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	45,  // 117: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	57,  // 118: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	58,  // 119: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	62,  // 120: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	60,  // 121: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	53,  // 122: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	55,  // 123: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	63,  // 124: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	64,  // 125: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	65,  // 126: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	66,  // 127: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	67,  // 128: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	68,  // 129: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	69,  // 130: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	73,  // 131: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	76,  // 132: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	40,  // 133: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	40,  // 134: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	18,  // 135: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	40,  // 136: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	40,  // 137: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	40,  // 138: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	23,  // 139: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	27,  // 140: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	40,  // 141: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	34,  // 142: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	40,  // 143: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	40,  // 144: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	40,  // 145: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	39,  // 146: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	50,  // 147: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	50,  // 148: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	59,  // 149: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	50,  // 150: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	61,  // 151: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	54,  // 152: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	50,  // 153: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	70,  // 154: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	70,  // 155: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	70,  // 156: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	70,  // 157: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	70,  // 158: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	70,  // 159: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	70,  // 160: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	74,  // 161: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	77,  // 162: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	133, // [133:163] is the sub-list for method output_type
+	103, // [103:133] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -6599,7 +7135,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   65,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -707,11 +707,13 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	RegistryService_PutService_FullMethodName    = "/assent.v1.RegistryService/PutService"
-	RegistryService_GetService_FullMethodName    = "/assent.v1.RegistryService/GetService"
-	RegistryService_ListServices_FullMethodName  = "/assent.v1.RegistryService/ListServices"
-	RegistryService_DeleteService_FullMethodName = "/assent.v1.RegistryService/DeleteService"
-	RegistryService_WakeService_FullMethodName   = "/assent.v1.RegistryService/WakeService"
+	RegistryService_PutService_FullMethodName     = "/assent.v1.RegistryService/PutService"
+	RegistryService_GetService_FullMethodName     = "/assent.v1.RegistryService/GetService"
+	RegistryService_ListServices_FullMethodName   = "/assent.v1.RegistryService/ListServices"
+	RegistryService_DeleteService_FullMethodName  = "/assent.v1.RegistryService/DeleteService"
+	RegistryService_WakeService_FullMethodName    = "/assent.v1.RegistryService/WakeService"
+	RegistryService_RenewInstance_FullMethodName  = "/assent.v1.RegistryService/RenewInstance"
+	RegistryService_RemoveInstance_FullMethodName = "/assent.v1.RegistryService/RemoveInstance"
 )
 
 // RegistryServiceClient is the client API for RegistryService service.
@@ -734,6 +736,11 @@ type RegistryServiceClient interface {
 	// Retry a service's pending calls now instead of after their backoff, for example after the
 	// service has been repaired. Returns how it responded.
 	WakeService(ctx context.Context, in *WakeServiceRequest, opts ...grpc.CallOption) (*WakeServiceResponse, error)
+	// Report that a named instance is alive. Call it at least every 30 s: by default, an instance
+	// expires after 120 s. NOT_FOUND means that the instance must register again.
+	RenewInstance(ctx context.Context, in *RenewInstanceRequest, opts ...grpc.CallOption) (*RenewInstanceResponse, error)
+	// Remove one instance of a service. Fails with LAST_INSTANCE if the service has no other.
+	RemoveInstance(ctx context.Context, in *RemoveInstanceRequest, opts ...grpc.CallOption) (*Service, error)
 }
 
 type registryServiceClient struct {
@@ -794,6 +801,26 @@ func (c *registryServiceClient) WakeService(ctx context.Context, in *WakeService
 	return out, nil
 }
 
+func (c *registryServiceClient) RenewInstance(ctx context.Context, in *RenewInstanceRequest, opts ...grpc.CallOption) (*RenewInstanceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenewInstanceResponse)
+	err := c.cc.Invoke(ctx, RegistryService_RenewInstance_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *registryServiceClient) RemoveInstance(ctx context.Context, in *RemoveInstanceRequest, opts ...grpc.CallOption) (*Service, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Service)
+	err := c.cc.Invoke(ctx, RegistryService_RemoveInstance_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RegistryServiceServer is the server API for RegistryService service.
 // All implementations must embed UnimplementedRegistryServiceServer
 // for forward compatibility.
@@ -814,6 +841,11 @@ type RegistryServiceServer interface {
 	// Retry a service's pending calls now instead of after their backoff, for example after the
 	// service has been repaired. Returns how it responded.
 	WakeService(context.Context, *WakeServiceRequest) (*WakeServiceResponse, error)
+	// Report that a named instance is alive. Call it at least every 30 s: by default, an instance
+	// expires after 120 s. NOT_FOUND means that the instance must register again.
+	RenewInstance(context.Context, *RenewInstanceRequest) (*RenewInstanceResponse, error)
+	// Remove one instance of a service. Fails with LAST_INSTANCE if the service has no other.
+	RemoveInstance(context.Context, *RemoveInstanceRequest) (*Service, error)
 	mustEmbedUnimplementedRegistryServiceServer()
 }
 
@@ -838,6 +870,12 @@ func (UnimplementedRegistryServiceServer) DeleteService(context.Context, *Delete
 }
 func (UnimplementedRegistryServiceServer) WakeService(context.Context, *WakeServiceRequest) (*WakeServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WakeService not implemented")
+}
+func (UnimplementedRegistryServiceServer) RenewInstance(context.Context, *RenewInstanceRequest) (*RenewInstanceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RenewInstance not implemented")
+}
+func (UnimplementedRegistryServiceServer) RemoveInstance(context.Context, *RemoveInstanceRequest) (*Service, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveInstance not implemented")
 }
 func (UnimplementedRegistryServiceServer) mustEmbedUnimplementedRegistryServiceServer() {}
 func (UnimplementedRegistryServiceServer) testEmbeddedByValue()                         {}
@@ -950,6 +988,42 @@ func _RegistryService_WakeService_Handler(srv interface{}, ctx context.Context, 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RegistryService_RenewInstance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewInstanceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).RenewInstance(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_RenewInstance_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).RenewInstance(ctx, req.(*RenewInstanceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RegistryService_RemoveInstance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveInstanceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).RemoveInstance(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_RemoveInstance_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).RemoveInstance(ctx, req.(*RemoveInstanceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // RegistryService_ServiceDesc is the grpc.ServiceDesc for RegistryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -976,6 +1050,14 @@ var RegistryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "WakeService",
 			Handler:    _RegistryService_WakeService_Handler,
+		},
+		{
+			MethodName: "RenewInstance",
+			Handler:    _RegistryService_RenewInstance_Handler,
+		},
+		{
+			MethodName: "RemoveInstance",
+			Handler:    _RegistryService_RemoveInstance_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

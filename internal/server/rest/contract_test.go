@@ -44,6 +44,13 @@ var bodies = map[string]struct {
 	"GetServiceRequest":          {struct{}{}, []string{"name"}},
 	"DeleteServiceRequest":       {struct{}{}, []string{"name"}},
 
+	"Declaration":           {Declaration{}, nil},
+	"Instance":              {Instance{}, nil},
+	"InstanceHealth":        {InstanceHealth{}, nil},
+	"RenewInstanceRequest":  {struct{}{}, []string{"name", "instance"}},
+	"RenewInstanceResponse": {struct{}{}, nil},
+	"RemoveInstanceRequest": {struct{}{}, []string{"name", "instance"}},
+
 	"BeginTransactionRequest":     {BeginBody{}, nil},
 	"EnlistOperationsRequest":     {EnlistBody{}, []string{"id"}},
 	"EnlistOperationsResponse":    {EnlistAnswer{}, nil},

@@ -13,6 +13,10 @@ type PutServiceBody struct {
 	Identity       string `json:"identity,omitzero"`        // identifies the service's data
 
 	Actions map[string]Action `json:"actions,omitempty"`
+
+	Instance   string                 `json:"instance,omitzero"` // empty for the nameless instance
+	Exclusive  bool                   `json:"exclusive,omitzero"`
+	Operations map[string]Declaration `json:"operations,omitempty"`
 }
 
 // HTTPEndpoints are the callbacks of a service.
@@ -38,6 +42,9 @@ type Action struct {
 	Retry      []uint32 `json:"retry,omitempty"`
 	AnyBody    bool     `json:"any_body,omitzero"`
 	Validate   string   `json:"validate,omitzero"`
+
+	Params map[string]string `json:"params,omitempty"`
+	Locks  []LockTemplate    `json:"locks,omitempty"`
 }
 
 // ServiceLimits bound the calls to a service.
@@ -66,6 +73,12 @@ type Service struct {
 	Health           ServiceHealth `json:"health"`
 
 	Actions map[string]Action `json:"actions,omitempty"`
+
+	Instances         []Instance             `json:"instances,omitempty"`
+	Exclusive         bool                   `json:"exclusive,omitzero"`
+	Operations        map[string]Declaration `json:"operations,omitempty"`
+	OperationsVersion uint64                 `json:"operations_version,string,omitzero"`
+	OperationsPending bool                   `json:"operations_pending,omitzero"`
 }
 
 // ServiceHealth describes how a service has been responding.

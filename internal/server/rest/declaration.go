@@ -1,0 +1,23 @@
+package rest
+
+import (
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+)
+
+// Declaration describes the parameters of an operation, and the locks that follow from them.
+type Declaration struct {
+	Params map[string]string `json:"params,omitempty"`
+	Locks  []LockTemplate    `json:"locks,omitempty"`
+}
+
+// LockTemplate is a lock whose key may contain {parameter}.
+type LockTemplate LockBody
+
+// UnmarshalJSONFrom accepts a plain string as the key of an exclusive lock.
+func (l *LockTemplate) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	if dec.PeekKind() == '"' {
+		return json.UnmarshalDecode(dec, &l.Key)
+	}
+	return json.UnmarshalDecode(dec, (*LockBody)(l))
+}
