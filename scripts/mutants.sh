@@ -133,6 +133,9 @@ restored-saga-is-no-hazard   |$actions
 undo-without-answer          |$actions
 undo-without-answer          |$search
 action-before-validation     |$order
+declarations-dropped-at-once |$order
+declarations-settled-early   |$order
+declarations-unchecked       |$order
 order-announced-once         |$order
 order-commits-before-move    |$order
 order-ignored                |$order

@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/rm/queue"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -29,23 +30,6 @@ func (n *Node) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Se
 	return n.serviceResult(&rep)
 }
 
-// encodeDeclarations returns the form in which the log stores declarations, or nil if there are none. Equal
-// declarations have equal bytes.
-func encodeDeclarations(d wire.Declarations) []byte {
-	if d.IsZero() {
-		return nil
-	}
-	stored, _ := json.Marshal(d) // strings and numbers always encode
-	return stored
-}
-
-func decodeDeclarations(stored []byte) (d wire.Declarations) {
-	if len(stored) > 0 {
-		_ = json.Unmarshal(stored, &d) // encodeDeclarations wrote it
-	}
-	return d
-}
-
 // describeInstances adds a service's declarations and instances to out, without their renewals and health.
 func describeInstances(out *wire.Service, v *txn.Service) {
 	declared := decodeDeclarations(v.Operations)
@@ -64,4 +48,52 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 		}
 		out.Instances = append(out.Instances, shown)
 	}
+}
+
+// instanceEndpoints returns how to reach each of a service's instances, or nil if it has only its nameless one.
+func (n *Node) instanceEndpoints(v *txn.Service) (list []rm.Instance) {
+	for _, instance := range v.Instances {
+		own := *instance
+		own.Generation, own.Capabilities, own.MaxInFlight, own.PrepareTimeoutMs, own.FinishTimeoutMs = v.Generation, v.Capabilities, v.MaxInFlight, v.PrepareTimeoutMs, v.FinishTimeoutMs
+		list = append(list, rm.Instance{Name: cmp.Or(instance.Instance, wire.Nameless), Endpoint: n.endpoint(&own)})
+	}
+	return list
+}
+
+// addInstanceHealth adds the renewals that this leader of shard 0 has seen, and the failures of this node's calls.
+func (n *Node) addInstanceHealth(ctx context.Context, services []wire.Service) error {
+	calls, _ := n.caller.(interface {
+		Failures(service string) map[string]queue.Failure
+	})
+	for batch := range slices.Chunk(services, perTurn) {
+		if !slices.ContainsFunc(batch, func(s wire.Service) bool { return len(s.Instances) > 0 }) {
+			continue
+		}
+		renewed := map[wire.InstanceRef]uint64{} // batch is not written in the loop, which may run after ctx has ended
+		var refs []wire.InstanceRef
+		for i := range batch {
+			for _, instance := range batch[i].Instances {
+				refs = append(refs, wire.InstanceRef{Service: batch[i].Name, Instance: instance.Name})
+			}
+		}
+		if err := n.lead(ctx, 0, func(sh *shard.Shard) {
+			for _, at := range refs {
+				renewed[at] = sh.InstanceRenewedMs(at.Service, at.Instance)
+			}
+		}); err != nil {
+			return err
+		}
+		for i := range batch {
+			var failures map[string]queue.Failure
+			if calls != nil {
+				failures = calls.Failures(batch[i].Name)
+			}
+			for j := range batch[i].Instances {
+				instance := &batch[i].Instances[j]
+				instance.Renewed = unixMs(renewed[wire.InstanceRef{Service: batch[i].Name, Instance: instance.Name}])
+				instance.Health = wire.InstanceHealth{FailingSince: failures[instance.Name].Since, LastError: failures[instance.Name].Error}
+			}
+		}
+	}
+	return nil
 }

@@ -247,8 +247,12 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 			c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Name, Generation: v.Generation, Version: v.Version, Isolated: v.Isolated})
 		}
 		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After})
-		if len(op.Locks) == 0 && locked[v.Name] {
-			continue // the step's own locks declare the keys that it uses at this service
+		var declared bool
+		if needs, declared, err = n.derive(needs, reg.byName[v.Name], &op.Operation, act, operationRef{id, s, i}); err != nil {
+			return nil, nil, err
+		}
+		if len(op.Locks) == 0 && (declared || locked[v.Name]) {
+			continue // its declaration, or the step's own locks, name the keys that it uses
 		}
 		if needs, err = n.needs(needs, &op.Operation, v, operationRef{id, s, i}); err != nil {
 			return nil, nil, err

@@ -518,14 +518,15 @@ func (n *Node) DeadlocksAt(ctx context.Context, at uint32) ([]wire.Deadlock, err
 // ServicesAt returns shard 0's registry sorted by name, or only the named service if name is not empty.
 // Open transactions are not filled in. It reads this node's copy of the registry, which the loop
 // updates before it responds to any change.
-func (n *Node) ServicesAt(_ context.Context, name string) ([]wire.Service, error) {
+func (n *Node) ServicesAt(ctx context.Context, name string) ([]wire.Service, error) {
 	if err := n.leads(0); err != nil {
 		return nil, err
 	}
 	copied := n.registry.Load().byName
 	if name != "" {
 		if e := copied[name]; e != nil {
-			return []wire.Service{describeService(&shard.ServiceView{Service: *e.service})}, nil
+			list := []wire.Service{describeService(&shard.ServiceView{Service: *e.service})}
+			return list, n.addInstanceHealth(ctx, list)
 		}
 		return nil, nil
 	}
@@ -534,7 +535,7 @@ func (n *Node) ServicesAt(_ context.Context, name string) ([]wire.Service, error
 		list = append(list, describeService(&shard.ServiceView{Service: *e.service}))
 	}
 	slices.SortFunc(list, func(a, b wire.Service) int { return cmp.Compare(a.Name, b.Name) })
-	return list, nil
+	return list, n.addInstanceHealth(ctx, list)
 }
 
 // OpenAt returns a shard's open transaction count and health for each service. The counts are computed

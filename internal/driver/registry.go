@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/internal/lock"
@@ -27,6 +28,8 @@ type registry struct {
 type registered struct {
 	service  *txn.Service
 	endpoint rm.Endpoint
+	// declarations compiles them on first use, outside the shard's loop unless a call needs them first.
+	declarations func() *declarations
 }
 
 // publish copies the registry for readers outside the loop, if it has changed.
@@ -43,7 +46,7 @@ func (r *runner) publish() {
 	for _, v := range services {
 		e := old.byName[v.Name]
 		if e == nil || e.service != v {
-			e = &registered{service: v, endpoint: r.n.endpoint(v)}
+			e = &registered{service: v, endpoint: r.n.endpoint(v), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
 			r.endpoints++
 			e.endpoint.Version = r.endpoints
 			changed = append(changed, e)
@@ -54,6 +57,9 @@ func (r *runner) publish() {
 		if next.byName[name] == nil {
 			r.n.metrics.forgetService(name)
 			r.n.hints.forget(name)
+			if len(old.byName[name].endpoint.Instances) > 0 {
+				r.n.caller.Update(name, rm.Endpoint{}) // drops the health of its instances
+			}
 		}
 	}
 	r.n.registry.Store(next)
@@ -78,6 +84,7 @@ func (n *Node) endpoint(v *txn.Service) rm.Endpoint {
 		FinishTimeout:  time.Duration(v.FinishTimeoutMs) * time.Millisecond,
 		Actions:        actions(v),
 		InDoubtURL:     v.InDoubtURL,
+		Instances:      n.instanceEndpoints(v), Exclusive: v.Exclusive,
 	}
 }
 

@@ -302,6 +302,7 @@ func (r *runner) call(c *shard.Call) {
 		Term: c.Term, Shard: r.idx, Shards: r.n.cfg.Shards, Token: c.Token, Forgotten: r.forgotten(c, e.service.Identity), OnePhase: c.OnePhase,
 		Operations: c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
+		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures,
 	}
 	traced := r.traceCall(out)
 	r.n.caller.Call(out, e.endpoint, func(res rm.Result) {
@@ -311,6 +312,7 @@ func (r *runner) call(c *shard.Call) {
 		done.Answer, done.Reason, done.Results, done.Execution = translate(out.Phase, &res), res.Reason, res.Results, res.Execution
 		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut, res.RetryAfter.Microseconds(), res.Retryable
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
+		done.Instance = res.Instance
 		if res.Kind == rm.Refused && res.Message != "" {
 			done.Reason += ": " + res.Message
 		}

@@ -197,6 +197,13 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 		if b.Branches[at].Act, err = actionOf(op, false, v, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
+		var declared bool
+		if needs, declared, err = n.derive(needs, reg.byName[v.Name], op, b.Branches[at].Act, operationRef{id: id, index: i}); err != nil {
+			return nil, 0, err
+		}
+		if declared && len(op.Locks) == 0 {
+			continue
+		}
 		if needs, err = n.needs(needs, op, v, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
@@ -304,31 +311,35 @@ func (n *Node) needs(dst []lock.Need, op *wire.Operation, v *txn.Service, at ope
 	}
 	for i := range op.Locks {
 		l := &op.Locks[i]
-		key := v.Name
-		if l.Key != wire.WholeService {
-			key += "/" + l.Key
-		}
 		if err := lock.CheckKey(l.Key); err != nil && l.Key != wire.WholeService {
 			return dst, reason.New(reason.InvalidKey, keyHint, "lock key %q: %v", l.Key, err)
 		}
-		mode := lock.X
-		switch l.Mode {
-		case wire.Shared:
-			mode = lock.S
-		case wire.Update:
-			if mode = lock.U; n.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
-				mode = lock.UBefore
-			}
-		case wire.Exclusive:
-		}
-		dst = append(dst, lock.Need{Key: key, Mode: mode})
+		dst = append(dst, n.need(v.Name, *l))
 		// Keys that look identical must conflict. The key is also locked as written, because that is what
 		// earlier versions lock, and their transactions and nodes may still be running.
 		if seen := lock.Visible(l.Key); seen != l.Key {
-			dst = append(dst, lock.Need{Key: v.Name + "/" + seen, Mode: mode})
+			dst = append(dst, n.need(v.Name, wire.DeclaredLock{Key: seen, Mode: l.Mode}))
 		}
 	}
 	return dst, nil
+}
+
+// need converts a lock on a key of a service.
+func (n *Node) need(service string, l wire.DeclaredLock) lock.Need {
+	need := lock.Need{Key: service, Mode: lock.X}
+	if l.Key != wire.WholeService {
+		need.Key += "/" + l.Key
+	}
+	switch l.Mode {
+	case wire.Shared:
+		need.Mode = lock.S
+	case wire.Update:
+		if need.Mode = lock.U; n.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
+			need.Mode = lock.UBefore
+		}
+	case wire.Exclusive:
+	}
+	return need
 }
 
 func parseID(s string) (txnid.ID, error) {

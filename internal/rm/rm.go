@@ -90,6 +90,12 @@ type Call struct {
 	After string // list only: Listing.Next of the previous page
 
 	Timeouts uint32 // earlier attempts of this call that timed out; each extends the next timeout
+
+	// The fields below choose among the service's instances.
+
+	Instance string   // the Result.Instance that may hold the branch, and is tried first; may be empty
+	Only     []string // the instances that declare the call's operations; nil means all
+	Failures uint32   // earlier attempts of this call that failed; each moves on to the next instance
 }
 
 // Kind classifies a participant's response.
@@ -155,6 +161,7 @@ type Result struct {
 	Execution string        // with Executed: see Call
 	Listing   *Listing      // with Known, from a list
 	Took      time.Duration // from send to response; zero if Undelivered
+	Instance  string        // the instance that was called; empty if the service has only its nameless one
 
 	// Undelivered, with Indefinite, means that the call certainly has not reached a participant and
 	// never will. It was not sent, or its receiver rejected it as misdirected.
@@ -215,6 +222,16 @@ type Endpoint struct {
 	FinishTimeout  time.Duration // per commit, rollback or status attempt
 
 	Actions map[string]Action // by name; nil if there are none
+
+	// Instances is sorted by name, and empty if the fields above describe the only instance.
+	Instances []Instance
+	Exclusive bool // calls go to one instance at a time
+}
+
+// Instance is one of the processes that serve a service. Its limits are those of the service.
+type Instance struct {
+	Name string // never empty
+	Endpoint
 }
 
 // Action describes where and how to call one action of a service.

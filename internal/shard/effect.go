@@ -336,7 +336,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	c := Call{
 		Phase: phase, Service: rec.Service, Generation: rec.Generation, Version: rec.Version, Instance: b.instance, ID: t.ID, Branch: uint32(i),
 		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, i), Forgotten: s.st.ForgottenAt(rec.Service),
-		TraceParent: t.TraceParent, Timeouts: b.timeouts,
+		TraceParent: t.TraceParent, Failures: b.failures, Timeouts: b.timeouts,
 	}
 	switch {
 	case phase == PhaseExecute:

@@ -362,6 +362,7 @@ type Call struct {
 	Version  uint64
 	Instance string
 
+	Failures uint32 // how many earlier attempts of this call failed
 	Timeouts uint32 // how many earlier attempts of this call timed out; each extends the next timeout
 
 	// MayWait is set on a prepare if no branch of the transaction is known to be prepared. The participant may

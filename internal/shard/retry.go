@@ -42,6 +42,9 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 	}
 	b.failures++
 	b.lastError = why
+	if b.execution == "" || b.phase != PhaseExecute && b.phase != PhasePrepare {
+		b.instance = "" // any instance can take the call, so the next attempt need not return to this one
+	}
 	if mutant.On("phase-two-gives-up") && b.failures > 3 && (b.phase == PhaseCommit || b.phase == PhaseRollback) {
 		return
 	}

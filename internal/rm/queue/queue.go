@@ -31,6 +31,8 @@ type Queue struct {
 	idle      []chan *job       // idle workers, most recent last; at most maxIdleWorkers
 	running   int               // workers plus reportRejected; not a WaitGroup, whose Add must not race with Wait
 	ended     sync.Cond         // signaled when running drops to zero
+
+	failures map[string]map[string]*Failure // by service and instance; no inner map is empty
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
@@ -48,7 +50,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 	if cfg.MaxWaitingFinishes <= 0 {
 		cfg.MaxWaitingFinishes = 100_000
 	}
-	q := &Queue{cfg: cfg, transports: transports, services: make(map[lane]*service), prepares: make(map[branch]*job)}
+	q := &Queue{cfg: cfg, transports: transports, services: make(map[lane]*service), prepares: make(map[branch]*job), failures: make(map[string]map[string]*Failure)}
 	q.ended.L = &q.mu
 	return q
 }
@@ -97,6 +99,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 func (q *Queue) Update(name string, e rm.Endpoint) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.forgetFailures(name, &e)
 	for _, l := range lanesOf(name) {
 		s := q.services[l]
 		if s == nil {
@@ -104,7 +107,7 @@ func (q *Queue) Update(name string, e rm.Endpoint) {
 		}
 		s.register(e)
 		for j := range s.active { // order does not matter: each is hurried independently
-			if !l.acts && j.end.URL(j.call) != s.end.URL(j.call) {
+			if !l.acts && !serves(&s.end, j) {
 				j.attempt.abandon("the service has moved")
 			}
 		}
@@ -180,7 +183,7 @@ func (q *Queue) work(j *job) {
 	defer q.end()
 	next := make(chan *job, 1)
 	for {
-		j.done(q.send(j))
+		j.done(q.route(j))
 		var ok bool
 		if j, ok = q.next(j, next); ok {
 			continue

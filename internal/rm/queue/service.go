@@ -13,6 +13,7 @@ type job struct {
 	done    func(rm.Result)
 	service *service
 	end     rm.Endpoint // the service's endpoint when the call started
+	url     string      // where the call is being sent; guarded by Queue.mu
 	queued  time.Time   // set if the call had to wait
 	why     string      // set if the call was rejected
 	void    bool        // its branch was decided while it was queued
@@ -102,7 +103,7 @@ func (s *service) mayStart(k class) bool {
 }
 
 func (s *service) start(j *job) {
-	j.end = s.end
+	j.end, j.url = s.end, s.end.URL(j.call)
 	s.active[j] = struct{}{}
 	s.inFlight[classOf(j.call)]++
 }

@@ -18,24 +18,24 @@ type Transport interface {
 
 // send sends the call, followed by a status request if the response is doubtful or decides the
 // transaction. The timeout starts here, so time in the queue is not charged to the participant.
-func (q *Queue) send(j *job) rm.Result {
+func (q *Queue) send(j *job, e *rm.Endpoint) rm.Result {
 	began := time.Now()
 	c := j.call
-	r := q.ask(j, c)
+	r := q.request(j, e, c)
 	// If the branch may have committed in one phase, the response to its rollback is what aborts the
 	// transaction. "Done" must therefore come from a participant that keeps a tombstone, and not from a
 	// gateway.
 	decides := c.Phase == rm.Rollback && c.OnePhase && r.Kind == rm.Done
 	switch {
 	case !decides && !rm.Doubtful(c.Phase, &r):
-	case j.end.StatusURL != "":
-		question := *c
-		question.Phase = rm.Status
-		word := q.ask(j, &question)
+	case e.StatusURL != "":
+		query := *c
+		query.Phase = rm.Status
+		status := q.request(j, e, &query)
 		if decides {
 			r = rm.Result{Kind: rm.Done, Reason: "rollback returned done"}
 		}
-		r = rm.Settled(c.Phase, &r, &word)
+		r = rm.Settled(c.Phase, &r, &status)
 	case decides && r.Unknown: // reported as unknown; the shard accepts that once it has persisted for a while
 		r = rm.Result{Kind: rm.Contradicts, Outcome: rm.OutcomeUnknown}
 	}
@@ -45,11 +45,11 @@ func (q *Queue) send(j *job) rm.Result {
 	return r
 }
 
-// ask sends one request through the first transport that reaches the service.
-func (q *Queue) ask(j *job, c *rm.Call) rm.Result {
-	a := j.attempt.begin(j.end.Timeout(c))
+// request sends one request through the first transport that reaches the service.
+func (q *Queue) request(j *job, e *rm.Endpoint, c *rm.Call) rm.Result {
+	a := j.attempt.begin(e.Timeout(c))
 	for _, t := range q.transports {
-		if r, mine := t.Ask(a, c, &j.end); mine {
+		if r, mine := t.Ask(a, c, e); mine {
 			return r
 		}
 	}

@@ -123,6 +123,7 @@ func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
 // in it still holds. The others are decided again, and have no place relative to those.
 func (w *world) auditRestore() {
 	clear(w.rows)
+	w.registries = nil
 	for _, j := range w.jobs {
 		j.lost = true
 		if t := w.home(j.id).state.Get(j.id); t == nil || !t.Status.Decided() || t.Abort != nil {
@@ -145,6 +146,9 @@ func (w *world) unfinished() string {
 		if st := l.state; st.Live() > 0 || len(st.Posted()) > 0 || len(st.OrderKeys()) > 0 || st.QueuedAt(broker) > 0 {
 			return fmt.Sprintf("shard %d has open transactions %s, an outbox %s and queues %q", l.index, st.LiveIDs(), st.Posted(), st.OrderKeys())
 		}
+	}
+	if v := w.logs[0].state.Service(declaring); v != nil && (!v.Settled() || len(v.EachInstance()) != 1) {
+		return fmt.Sprintf("service %s has settled version %d of %d, and has %d instances", declaring, v.SettledVersion, v.Version, len(v.Instances))
 	}
 	return ""
 }

@@ -29,6 +29,8 @@ type job struct {
 	messages  map[uint32]*message // by branch
 	timeoutMs uint32
 
+	registry *txn.Service // what its locks were derived from, if it uses the declaring service
+
 	row      int // the row that it updates
 	votesNo  bool
 	misspelt bool // one of its messages has a destination that does not exist
@@ -52,12 +54,16 @@ type message struct {
 	received bool
 }
 
-func (w *world) newJob() {
+func (w *world) newID() txnid.ID {
 	var random [10]byte
 	binary.BigEndian.PutUint64(random[:], w.Uint64())
 	shards := uint32(w.opt.Shards)
+	return txnid.New(w.time().WallMs+1, random).At(w.Uint32N(shards), shards)
+}
+
+func (w *world) newJob() {
 	j := &job{
-		id: txnid.New(w.time().WallMs+1, random).At(w.Uint32N(shards), shards), messages: map[uint32]*message{},
+		id: w.newID(), messages: map[uint32]*message{},
 		timeoutMs: patientMs, row: w.IntN(4), checked: w.Chance(20), readyAt: w.Taken(),
 	}
 	w.jobs, w.byID[j.id] = append(w.jobs, j), j

@@ -5,6 +5,8 @@
 // lost, duplicated and delayed. The broker fails, hangs and rejects some messages until an operator drops
 // them. A backup captures the shards at different times, and is restored.
 //
+// Meanwhile instances of another service come and go, and change their declared operations (declarations.go).
+//
 // The auditor (audit.go) knows nothing about tickets or queues. It derives the required order from when each
 // transaction got its votes and when each one committed.
 package order

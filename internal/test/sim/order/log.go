@@ -39,7 +39,7 @@ func (l *shardLog) elect() {
 	}
 	cfg := shard.DefaultConfig()
 	cfg.Shard, cfg.Shards, cfg.Cluster, cfg.Incarnation = l.index, uint32(w.opt.Shards), clusterID, w.incarnation
-	cfg.HashCheckIntervalUs, cfg.MaxPreparedUs = 0, 0
+	cfg.HashCheckIntervalUs, cfg.MaxPreparedUs, cfg.InstanceLifetimeUs = 0, 0, 4*second
 	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
 	l.term++
 	w.Line("shard %d: term %d", l.index, l.term)
@@ -108,6 +108,8 @@ func (r *replica) commit(entry []byte) {
 	}
 	for _, e := range effects {
 		switch {
+		case e.Kind == txn.EffectBegan:
+			w.auditDeclarations(w.byID[e.ID])
 		case e.Kind == txn.EffectDecided:
 			w.auditDecision(e.Txn)
 		case e.Kind == txn.EffectTicketed && w.opt.FailoverUs > 0 && w.fault(5):

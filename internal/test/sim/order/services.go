@@ -30,6 +30,12 @@ func (w *world) serve(j *job, c *shard.Call) shard.AnswerKind {
 	switch {
 	case c.Service == database:
 		return w.serveDatabase(j, c.Phase)
+	case c.Service == declaring && c.Phase != shard.PhasePrepare:
+		return shard.Acknowledged
+	case c.Service == declaring && w.fault(85): // transactions stay open across changes
+		return shard.Indefinite
+	case c.Service == declaring:
+		return shard.VoteYes
 	case c.Service == checker:
 		if j.localRefused = !j.localCommitted; j.localRefused {
 			return shard.Refused

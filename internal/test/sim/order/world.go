@@ -18,15 +18,17 @@ const (
 var (
 	situations sim.Situations
 
-	waitedForKey     = situations.New("a message was delivered after one of an earlier transaction")
-	severalShards    = situations.New("a transaction with queues at several shards committed")
-	abortedWithPlace = situations.New("a transaction aborted while it was in a queue")
-	deposedDelivered = situations.New("a deposed leader sent a message")
-	droppedHead      = situations.New("an operator dropped a message that kept failing")
-	refusedEarly     = situations.New("a validation aborted a transaction")
-	passedInOutage   = situations.New("a transaction committed while the broker was down")
-	committedByCheck = situations.New("a check committed a transaction")
-	restoredPending  = situations.New("a backup with undelivered ordered messages was restored")
+	waitedForKey      = situations.New("a message was delivered after one of an earlier transaction")
+	severalShards     = situations.New("a transaction with queues at several shards committed")
+	abortedWithPlace  = situations.New("a transaction aborted while it was in a queue")
+	deposedDelivered  = situations.New("a deposed leader sent a message")
+	droppedHead       = situations.New("an operator dropped a message that kept failing")
+	refusedEarly      = situations.New("a validation aborted a transaction")
+	passedInOutage    = situations.New("a transaction committed while the broker was down")
+	committedByCheck  = situations.New("a check committed a transaction")
+	staleDeclarations = situations.New("a transaction with locks from outdated declarations was rejected")
+	retiredApplied    = situations.New("a transaction began while retired declarations applied")
+	restoredPending   = situations.New("a backup with undelivered ordered messages was restored")
 )
 
 // options are the parameters that a seed draws.
@@ -51,6 +53,8 @@ type world struct {
 	brokerDown bool
 	rows       map[int]*job // the database's row locks
 	keys       map[string]*keyAudit
+
+	registries []*txn.Service // the recent registrations of the declaring service, of which nodes may use any
 }
 
 // Run runs one seed.
@@ -84,6 +88,7 @@ func (w *world) run() {
 		w.At(second+w.UpTo(faultyUs/2), w.backUp)
 	}
 	w.At(second, w.operate)
+	w.startDeployments()
 	w.RunUntil(faultyUs + second)
 	w.brokerDown = false
 	for w.unfinished() != "" && w.NowUs() < faultyUs+settleUs {

@@ -1,0 +1,157 @@
+package declare
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// Rules are all declarations that apply to a service.
+type Rules struct {
+	// Current has the distinct declarations of its instances. A request must fit at least one of them.
+	Current []*Set
+	// Retired are earlier declarations, under which transactions may still be open.
+	Retired []*Set
+}
+
+// Derived is the result of applying Rules to a request.
+type Derived struct {
+	// Declared is true if the request is a declared operation or action. Locks are then all that it needs, even
+	// if there are none. Otherwise the usual rules apply as well.
+	Declared bool
+	Locks    []wire.DeclaredLock
+}
+
+var wholeService = wire.DeclaredLock{Key: wire.WholeService}
+
+// Derive returns the locks of a payload. action is empty for an operation that is prepared.
+//
+// The locks of every version apply, so that any two transactions have one version in common. If a version cannot
+// express the request's locks, the whole service is locked instead. That is not needed if the version merely
+// lacks the operation, and agrees about all the others.
+func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
+	isAction, all := action != "", r.Current
+	if len(r.Retired) > 0 {
+		all = slices.Concat(r.Current, r.Retired)
+	}
+	if !slices.ContainsFunc(all, func(s *Set) bool { return isAction && s.actions[action] != nil || !isAction && len(s.operations) > 0 }) {
+		return Derived{}, nil
+	}
+	members, repeated := Fields(payload)
+	name, named := action, true
+	if !isAction {
+		name, named = members.Op()
+	}
+	if !named {
+		return Derived{}, nil
+	}
+	var out Derived
+	var fitting *Set         // the first that the request fits
+	var misfit *reason.Error // why it does not fit a current version that declares it
+	var uncovered []*Set
+	for i, s := range all {
+		d, current := s.group(isAction)[name], i < len(r.Current)
+		if d == nil {
+			uncovered = append(uncovered, s)
+			continue
+		}
+		locks, err := d.appendLocks(out.Locks, members, isAction)
+		if repeated != nil {
+			err = fmt.Errorf("the payload %w", repeated)
+		}
+		switch {
+		case err == nil:
+			if out.Locks, out.Declared = locks, out.Declared || current; fitting == nil {
+				fitting = s
+			}
+			continue
+		case current && misfit == nil:
+			misfit = reason.New(reason.InvalidParameter, "give each of its parameters once: "+d.signature(), "%q: %v", name, err)
+		}
+		if !isAction || len(d.templates) > 0 {
+			out.Locks = append(out.Locks, wholeService)
+		}
+	}
+	switch {
+	case out.Declared:
+	case misfit != nil:
+		return Derived{}, misfit
+	case !isAction && !slices.ContainsFunc(r.Current, func(s *Set) bool { return len(s.operations) == 0 }):
+		return Derived{}, reason.New(reason.UnknownOperation, r.operationsHint(), "the service declares no operation %.80s", members[opField])
+	}
+	if fitting != nil && len(out.Locks) > 0 && slices.ContainsFunc(uncovered, func(s *Set) bool { return !s.within(fitting) }) {
+		out.Locks = append(out.Locks, wholeService)
+	}
+	return out, nil
+}
+
+// Accepts reports whether an instance with the declarations s can run a payload that Derive has accepted.
+func (r *Rules) Accepts(s *Set, action string, payload []byte) bool {
+	members, _ := Fields(payload) // Derive has rejected repeated names
+	name := action
+	if action == "" {
+		name, _ = members.Op()
+	}
+	if d := s.group(action != "")[name]; d != nil {
+		_, err := d.appendLocks(nil, members, action != "")
+		return err == nil
+	}
+	return action != "" || !slices.ContainsFunc(r.Current, func(o *Set) bool { return o.operations[name] != nil })
+}
+
+// appendLocks checks a payload's parameters and appends its locks.
+func (d *declaration) appendLocks(dst []wire.DeclaredLock, members Payload, isAction bool) ([]wire.DeclaredLock, error) {
+	values := make([][]spellings, len(d.params))
+	for i, p := range d.params {
+		value, given := members[p.name]
+		if !given {
+			return nil, fmt.Errorf("parameter %q is missing", p.name)
+		}
+		elements, err := p.elements(value)
+		if err != nil {
+			return nil, fmt.Errorf("parameter %q %w", p.name, err)
+		}
+		for j, element := range elements {
+			text, err := p.check(element)
+			switch {
+			case err != nil:
+				return nil, fmt.Errorf("parameter %q %w", p.name, p.inElement(j, err))
+			case d.locked[i] && j <= maxKeysOfList: // one more than that shows that the list is too long
+				values[i] = append(values[i], p.spell(element, text))
+			}
+		}
+	}
+	if len(d.templates) == 0 && !isAction {
+		return append(dst, wholeService), nil
+	}
+	for i := range d.templates {
+		dst = d.templates[i].appendLocks(dst, values)
+	}
+	return dst, nil
+}
+
+// signature lists the parameters and their types.
+func (d *declaration) signature() string {
+	list := make([]string, len(d.params))
+	for i, p := range d.params {
+		list[i] = p.name + " (" + p.Type.String() + ")"
+	}
+	return strings.Join(list, ", ")
+}
+
+func (r *Rules) operationsHint() string {
+	const shown = 20
+	var names []string
+	for _, s := range r.Current {
+		names = slices.AppendSeq(names, maps.Keys(s.operations))
+	}
+	slices.Sort(names)
+	if names = slices.Compact(names); len(names) > shown {
+		names = append(names[:shown], fmt.Sprintf("and %d more", len(names)-shown))
+	}
+	return `set "op" to one of: ` + strings.Join(names, ", ")
+}
