@@ -35,8 +35,34 @@ type Registration struct {
 	// fails with ErrIdentity. It is optional.
 	Identity string `json:"identity,omitempty"`
 
+	// Instance names one of several processes that serve the service and share its data. The registration
+	// then adds or renews that instance. Without a name it replaces the service's nameless instance, which
+	// never expires. KeepRegistered derives a name from the address if Instance is empty.
+	Instance string `json:"instance,omitempty"`
+	// Exclusive makes the coordinator call one instance at a time, and keep the others as standbys.
+	Exclusive bool `json:"exclusive,omitempty"`
+
+	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
+	// derives their lock keys.
+	Operations map[string]Declaration `json:"operations,omitempty"`
+
 	// bound returns the only cluster that may use the service. If it is nil or returns "", any may.
 	bound func(context.Context) (string, error)
+}
+
+// Declaration describes the parameters of an operation, and the locks that follow from them.
+type Declaration struct {
+	// Params maps the name of each parameter, a top-level field of the payload, to its type: integer, number,
+	// string, uuid, boolean or json, followed by [] for a list.
+	Params map[string]string `json:"params,omitempty"`
+	// Locks are the locks to take. An operation without any locks its whole service.
+	Locks []LockTemplate `json:"locks,omitempty"`
+}
+
+// LockTemplate describes a lock whose key depends on parameters.
+type LockTemplate struct {
+	Key  string `json:"key"`            // such as "account/{account}"; a list parameter gives one key per element
+	Mode string `json:"mode,omitempty"` // "exclusive" (default) or "shared"
 }
 
 // Endpoints are the URLs the coordinator calls.
@@ -69,6 +95,10 @@ type ActionEndpoints struct {
 	Undone  []int `json:"undone,omitempty"`   // further statuses that end an undo, such as that of "already refunded"
 	Retry   []int `json:"retry,omitempty"`    // statuses that are never a refusal, even 422
 	AnyBody bool  `json:"any_body,omitempty"` // a success counts even if its body is an HTML page or a JSON error
+
+	// Params and Locks are as in a Declaration. Only an action with an Undo may have them.
+	Params map[string]string `json:"params,omitempty"`
+	Locks  []LockTemplate    `json:"locks,omitempty"`
 
 	Credential string `json:"credential,omitempty"` // names a set of headers in the coordinator's configuration
 	Timeout    string `json:"timeout,omitempty"`    // per attempt, as a Go duration
@@ -137,18 +167,27 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 	return r
 }
 
-// validates reports whether any action has a validation URL.
-func (r *Registration) validates() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(r.Actions)), func(a ActionEndpoints) bool { return a.Validate != "" })
-}
-
-// dropValidation removes the validation URLs, without modifying the caller's map.
-func (r *Registration) dropValidation() {
-	r.Actions = maps.Clone(r.Actions)
+// withoutLevel9 returns a copy without the fields that a cluster below log level 9 rejects, and describes
+// what the service loses by that. It is safe to omit them all.
+func (r *Registration) withoutLevel9() (reduced Registration, losses []string) {
+	reduced = *r
+	reduced.Instance, reduced.Exclusive, reduced.Operations, reduced.Actions = "", false, nil, maps.Clone(r.Actions)
+	validates, declares := false, len(r.Operations) > 0
 	for name, a := range r.Actions { // in any order: the result is a map
-		a.Validate = ""
-		r.Actions[name] = a
+		validates, declares = validates || a.Validate != "", declares || len(a.Params)+len(a.Locks) > 0
+		a.Validate, a.Params, a.Locks = "", nil, nil
+		reduced.Actions[name] = a
 	}
+	if r.Instance != "" || r.Exclusive {
+		losses = append(losses, "without instances, so only the process that registered last gets calls")
+	}
+	if declares {
+		losses = append(losses, "without declared operations, so no lock keys are derived and only the keys that clients name are locked")
+	}
+	if validates {
+		losses = append(losses, "without validation, so an invalid payload does not abort its transaction")
+	}
+	return reduced, losses
 }
 
 const (
@@ -178,8 +217,9 @@ func (p *Participant) Register(ctx context.Context, coordinatorURL, baseURL stri
 // register. If nothing is listening at the endpoints yet, the removal might never finish, so Register
 // returns without waiting, and the service is not registered after the removal.
 //
-// A coordinator that is too old for validation gets the registration without it, and a warning is
-// logged. KeepRegistered adds it once the cluster is upgraded.
+// A coordinator that is too old for instances, declared operations or validation gets the registration
+// without them, and a warning is logged. KeepRegistered adds them once the cluster is upgraded. Register
+// does not renew a named instance, which therefore expires unless it is the only one.
 //
 // The error wraps ErrIdentity if the name is registered with another identity, and ErrCluster if the
 // database belongs to another coordinator cluster.
@@ -194,7 +234,7 @@ func Register(ctx context.Context, client *http.Client, coordinatorURL, service 
 
 // RegisterAt is like Register, but uses the caller's nodes. It logs what it is waiting for to their logger.
 func RegisterAt(ctx context.Context, nodes *discovery.Nodes, service string, r Registration) error {
-	err := r.register(ctx, nodes, service, func(err error) bool {
+	_, err := r.register(ctx, nodes, service, func(err error) bool {
 		return isDefinite(err) || isRejected(err, discovery.ReasonServiceDraining) && !served(ctx, r.address())
 	})
 	var rejected *rejectedError
@@ -207,10 +247,8 @@ func RegisterAt(ctx context.Context, nodes *discovery.Nodes, service string, r R
 
 // address returns one of the service's URLs.
 func (r *Registration) address() string {
-	if r.HTTP.Commit == "" {
-		for _, a := range r.Actions { // in any order: they are served together
-			return a.Do
-		}
+	if r.HTTP.Commit == "" && len(r.Actions) > 0 {
+		return r.Actions[slices.Min(slices.Collect(maps.Keys(r.Actions)))].Do
 	}
 	return r.HTTP.Commit
 }
@@ -231,16 +269,23 @@ func served(ctx context.Context, endpoint string) bool {
 	return true
 }
 
+// acceptance describes a registration that the coordinator has accepted.
+type acceptance struct {
+	named   bool // the coordinator lists it as a named instance
+	reduced bool // it lacks the fields of withoutLevel9
+	pending bool // its declared operations do not apply to every transaction yet
+}
+
 // register retries until the registration is accepted, ctx ends or giveUp returns true.
-func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool) error {
+func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool) (acceptance, error) {
 	logged := ""
 	for backoff := registerInitialBackoff; ; backoff = min(2*backoff, registerMaxBackoff) {
-		err := r.registerCompatible(ctx, nodes, service, registrationState{})
+		accepted, err := r.registerCompatible(ctx, nodes, service, registrationState{})
 		if err == nil {
-			return nil
+			return accepted, nil
 		}
 		if giveUp(err) {
-			return fmt.Errorf("register %s: %w", service, err)
+			return acceptance{}, fmt.Errorf("register %s: %w", service, err)
 		}
 		var rejected *rejectedError
 		if errors.As(err, &rejected) && rejected.text != logged {
@@ -252,88 +297,41 @@ func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, ser
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return fmt.Errorf("register %s: %w; last: %w", service, ctx.Err(), err)
+			return acceptance{}, fmt.Errorf("register %s: %w; last: %w", service, ctx.Err(), err)
 		}
 	}
 }
 
 // registerCompatible registers with as many of the optional fields as the coordinator accepts, dropping the
 // newest first. It stops with an error rather than register what is in place already.
-func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registrationState) error {
-	reduced := *r
-	err := reduced.registerOnce(ctx, nodes, service)
+func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registrationState) (acceptance, error) {
+	accepted, err := r.registerOnce(ctx, nodes, service)
 	tooNew := func() bool {
 		return isRejected(err, discovery.ReasonUnknownField) || isRejected(err, discovery.ReasonUpgradePending)
 	}
-	if tooNew() && reduced.validates() && (!now.registered || !now.identified || now.unswept) {
-		reduced.dropValidation()
-		err = reduced.registerOnce(ctx, nodes, service)
+	if !tooNew() {
+		return accepted, err
+	}
+	reduced, losses := r.withoutLevel9()
+	if len(losses) > 0 && (!now.registered || !now.identified || now.unswept) {
+		_, err = reduced.registerOnce(ctx, nodes, service)
 	}
 	if tooNew() && reduced.HTTP.InDoubt != "" && (!now.registered || !now.identified) {
 		reduced.HTTP.InDoubt = ""
-		err = reduced.registerOnce(ctx, nodes, service)
+		_, err = reduced.registerOnce(ctx, nodes, service)
 	}
 	if isRejected(err, discovery.ReasonUnknownField) && reduced.Identity != "" && !now.registered {
 		reduced.Identity = ""
-		err = reduced.registerOnce(ctx, nodes, service)
+		_, err = reduced.registerOnce(ctx, nodes, service)
 	}
-	if err == nil && r.validates() && !reduced.validates() {
-		nodes.Logger().WarnContext(ctx, "assent: the service is registered without validation, which the cluster does not support yet: "+
-			"an invalid payload does not abort its transaction until all nodes are upgraded", "service", service)
+	if err == nil && len(losses) > 0 && !now.registered {
+		nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
 	}
-	return err
-}
-
-// KeepRegistered registers the service, and registers it again whenever the registration disappears
-// (after a restore or by mistake) or has other endpoints or capabilities. It checks at the interval
-// every; 0 means 30 s. If told is not nil, it is called after each registration.
-//
-// KeepRegistered returns an error when ctx ends or the failure is permanent: an invalid request,
-// ErrIdentity or ErrCluster. It waits out any other obstacle, such as an unfinished removal, a full
-// registry or a failing gateway, and logs it to the logger of nodes. A service that is being removed is
-// left alone until it is gone, and an unreachable coordinator is tried again later. Fields that the
-// coordinator was too old for are added once it accepts them.
-func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration, every time.Duration, onRegistered func()) error {
-	if every <= 0 {
-		every = registrationCheckInterval
-	}
-	// A new cluster accepts validation URLs shortly after it starts, so check sooner at first.
-	interval := every
-	if r.validates() {
-		interval = min(every, time.Second)
-	}
-	giveUp := func(err error) bool { // another cluster's registry says nothing about this service
-		return errors.Is(err, ErrCluster) || isPermanent(err) && !lookUp(ctx, nodes, service, &r).mayBeAcceptedLater(err)
-	}
-	for now := (registrationState{}); ; now = lookUp(ctx, nodes, service, &r) {
-		var err error
-		switch {
-		case !now.registered:
-			if err = r.register(ctx, nodes, service, giveUp); err == nil && onRegistered != nil {
-				onRegistered()
-			}
-		case !now.identified || now.unswept || now.unvalidated: // the coordinator was too old for a field, and may have been upgraded
-			if err = r.registerCompatible(ctx, nodes, service, now); !giveUp(err) {
-				err = nil
-			}
-		}
-		switch {
-		case err != nil && ctx.Err() == nil:
-			return fmt.Errorf("%w; not retrying because the error is permanent", err)
-		case err != nil:
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("register %s: %w", service, ctx.Err())
-		case <-time.After(interval):
-			interval = min(2*interval, every)
-		}
-	}
+	return acceptance{reduced: len(losses) > 0}, err
 }
 
 // IsRegistered returns false if the coordinator does not know the service, or has it with other
-// endpoints, capabilities or identity. It returns true if the service is being removed or the coordinator
+// endpoints, capabilities or identity, or not as one of its instances. It returns true if the service is being removed or the coordinator
 // is unreachable, because there is nothing to do at the moment.
 func IsRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration) bool {
 	return lookUp(ctx, nodes, service, &r).registered
@@ -341,12 +339,12 @@ func IsRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r
 
 // registrationState is the state of a service's registration.
 type registrationState struct {
-	registered  bool // see IsRegistered
-	identified  bool // its identity is registered, or it has none
-	unswept     bool // it is registered without its in-doubt URL
-	unvalidated bool // it is registered without a validation URL
-	known       bool // it is registered in some way
-	draining    bool // it is being removed
+	registered bool // see IsRegistered
+	identified bool // its identity is registered, or it has none
+	unswept    bool // it is registered without its in-doubt URL
+	pending    bool // its declared operations do not apply to every transaction yet
+	known      bool // it is registered in some way
+	draining   bool // it is being removed
 }
 
 // mayBeAcceptedLater reports whether the rejected registration may be accepted once the service has no open
@@ -356,11 +354,14 @@ func (s registrationState) mayBeAcceptedLater(err error) bool {
 	return s.draining || s.known && errors.As(err, &rejected) && rejected.response.Reason == discovery.ReasonInvalidService && rejected.response.Details["field"] == ""
 }
 
+// instanceStatus is an element of a service's "instances".
+type instanceStatus struct{ Name, Address string }
+
 func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Registration) registrationState {
 	ctx, cancel := context.WithTimeout(ctx, registerAttemptTimeout)
 	defer cancel()
 	healthy := registrationState{registered: true, identified: true}
-	response, err := nodes.Do(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/services/" + url.PathEscape(service), MaxBytes: maxServiceBytes})
+	response, err := nodes.Do(ctx, &discovery.Request{Method: http.MethodGet, Path: servicePath(service), MaxBytes: maxServiceBytes})
 	if err != nil {
 		return healthy
 	}
@@ -370,6 +371,8 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 		Capabilities []string
 		Identity     string
 		Actions      map[string]ActionEndpoints
+		Instances    []instanceStatus
+		Pending      bool `json:"operations_pending"`
 	}
 	if json.Unmarshal(response.Body, &now) != nil {
 		return healthy // a proxy's response
@@ -396,67 +399,76 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 		now.HTTP.InDoubt = r.HTTP.InDoubt
 	}
 	prepares := now.HTTP == r.HTTP && (r.HTTP == (Endpoints{}) || slices.Equal(now.Capabilities, want))
-	unvalidated := false
 	acts := maps.EqualFunc(now.Actions, r.Actions, func(a, b ActionEndpoints) bool {
-		unvalidated = unvalidated || a.Validate == "" && b.Validate != ""
 		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone && (a.Validate == "" || a.Validate == b.Validate)
 	})
+	listed := prepares && acts
+	if len(now.Instances) > 0 { // the service's own endpoints are those of only one of them
+		listed = slices.ContainsFunc(now.Instances, func(i instanceStatus) bool {
+			return i.Address == r.address() && (r.Instance == "" || i.Name == r.Instance)
+		})
+	}
 	return registrationState{
-		registered:  prepares && acts && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
-		identified:  now.Identity != "" || r.Identity == "",
-		unswept:     unswept,
-		unvalidated: unvalidated,
-		known:       true,
+		registered: listed && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
+		identified: now.Identity != "" || r.Identity == "",
+		unswept:    unswept,
+		pending:    now.Pending,
+		known:      true,
 	}
 }
 
-func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes, service string) error {
+func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes, service string) (acceptance, error) {
 	own := ""
 	if r.bound != nil {
 		var err error
 		if own, err = r.bound(ctx); err != nil {
-			return err
+			return acceptance{}, err
 		}
 	}
 	body, err := json.Marshal(r)
 	if err != nil {
-		return &rejectedError{text: err.Error()}
+		return acceptance{}, &rejectedError{text: err.Error()}
 	}
 	response, err := nodes.Do(ctx, &discovery.Request{
-		Method: http.MethodPut, Path: "/v1/services/" + url.PathEscape(service), Body: body, Wait: registerAttemptTimeout, Cluster: own,
+		Method: http.MethodPut, Path: servicePath(service), Body: body, Wait: registerAttemptTimeout, Cluster: own,
 	})
 	switch {
 	case own != "" && errors.Is(err, discovery.ErrOtherCluster): // that cluster could not finish any branch that it began here
-		return &rejectedError{is: ErrCluster, text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
+		return acceptance{}, &rejectedError{is: ErrCluster, text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
 			"(specify the nodes of the former; if it is permanently gone, bind the database to the latter: assent agent rebind)", own, nodes, nodes.Cluster())}
 	case err != nil:
-		return err
+		return acceptance{}, err
 	case response.Status >= 200 && response.Status <= 299:
-		return checkNotDraining(response)
+		return r.readAcceptance(response)
 	}
 	rejected := response.Refusal()
 	e := &rejectedError{response: *rejected, text: rejected.Error()}
 	if rejected.Reason == discovery.ReasonIdentityMismatch {
 		e.is = ErrIdentity
 	}
-	return e
+	return acceptance{}, e
 }
 
-// checkNotDraining turns a successful response into an error if the service is being removed. The coordinator
+// readAcceptance reads a successful response. It returns an error if the service is being removed: the coordinator
 // has adopted the new endpoints, but the service will soon be gone.
-func checkNotDraining(response *discovery.Answer) error {
+func (r *Registration) readAcceptance(response *discovery.Answer) (acceptance, error) {
 	var now struct {
-		State string
-		Open  int `json:"open_transactions"`
+		State     string
+		Open      int `json:"open_transactions"`
+		Instances []instanceStatus
+		Pending   bool `json:"operations_pending"`
 	}
 	if json.Unmarshal(response.Body, &now) == nil && now.State == "draining" {
-		return &rejectedError{
+		return acceptance{}, &rejectedError{
 			response: discovery.RefusedError{Status: http.StatusOK, Reason: discovery.ReasonServiceDraining},
 			text:     fmt.Sprintf("the service is being removed and is waiting for %d open transactions; it will be registered again after the removal", now.Open),
 		}
 	}
-	return nil
+	named := slices.ContainsFunc(now.Instances, func(i instanceStatus) bool { return i.Name == r.Instance })
+	return acceptance{named: named, pending: now.Pending}, nil
 }
+
+func servicePath(service string) string { return "/v1/services/" + url.PathEscape(service) }
 
 // rejectedError is a registration that was not accepted.
 type rejectedError struct {

@@ -14,16 +14,17 @@ import (
 
 // Agent runs a database or queue as a participant in transactions.
 type Agent struct {
-	settings *Settings
-	baseURL  string
-	backend  Backend
-	db       Database // the backend, if it is a Database; otherwise nil
-	resource participant.Resource
-	coord    *coordinator
-	metrics  *Metrics
-	log      *slog.Logger
-	suspect  map[string]bool // orphan candidates seen by the previous sweep
-	warned   map[string]bool // branches for which a warning has been logged
+	settings  *Settings
+	baseURL   string
+	backend   Backend
+	db        Database // the backend, if it is a Database; otherwise nil
+	resource  participant.Resource
+	coord     *coordinator
+	registrar *participant.Registrar
+	metrics   *Metrics
+	log       *slog.Logger
+	suspect   map[string]bool // orphan candidates seen by the previous sweep
+	warned    map[string]bool // branches for which a warning has been logged
 }
 
 // Open opens the database. The coordinator will call it under baseURL. Open may be retried after an
@@ -43,7 +44,13 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 		settings: s, baseURL: baseURL, coord: coord, metrics: newMetrics(), log: log.With("service", s.Service),
 		suspect: map[string]bool{}, warned: map[string]bool{},
 	}
-	backend, err := s.Database.Open(ctx, &Environment{Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer})
+	a.registrar = participant.NewRegistrar(coord.nodes, s.Service, participant.RegistrarConfig{
+		Registration: a.registration,
+		OnRegistered: func() { a.log.Info("registered", "coordinator", coord.nodes.String(), "at", baseURL) },
+	})
+	backend, err := s.Database.Open(ctx, &Environment{
+		Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer, SyncRegistration: a.registrar.Sync,
+	})
 	if err == nil {
 		err = a.attach(backend, registerer)
 	}
@@ -80,8 +87,8 @@ func (a *Agent) attach(backend Backend, registerer prometheus.Registerer) error 
 // Resource returns the handler of the coordinator's calls, whether they arrive over HTTP or in process.
 func (a *Agent) Resource() participant.Resource { return a.resource }
 
-// Run registers the agent, maintains its registration and sweeps for orphans until ctx is done. It returns early
-// if the coordinator rejects the registration permanently.
+// Run registers the agent, maintains its registration and sweeps for orphans until ctx is done. It then deregisters
+// the agent, so keep serving until it returns. It returns early if the coordinator rejects the registration permanently.
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -91,14 +98,12 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	defer swept.Wait()
 	defer cancel()
-	return participant.KeepRegistered(ctx, a.coord.nodes, a.settings.Service, a.registration(), 0, func() {
-		a.log.Info("registered", "coordinator", a.coord.nodes.String(), "at", a.baseURL)
-	})
+	return a.registrar.Run(ctx)
 }
 
 func (a *Agent) registration() participant.Registration {
 	r := a.backend.Registration(a.baseURL)
-	r.RequireKeys = a.settings.RequireKeys
+	r.Instance, r.RequireKeys = a.settings.Instance, a.settings.RequireKeys
 	r.Limits = a.settings.limits()
 	for name, action := range r.Actions { // in any order: the result is a map
 		if action.Timeout == "" {

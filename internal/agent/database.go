@@ -39,6 +39,11 @@ type Environment struct {
 	Logger      *slog.Logger
 	Metrics     *Metrics              // where the database counts its votes and executions
 	Registerer  prometheus.Registerer // for the database's own metrics, once it is open
+
+	// SyncRegistration registers what Backend.Registration returns now, and waits until the declared operations in
+	// it apply to every transaction; see participant.Registrar.Sync. It blocks until the agent runs, so Open must
+	// not wait for it.
+	SyncRegistration func(ctx context.Context) error
 }
 
 // Backend is the database or queue that an agent connects to. It must implement at least one of the first two
@@ -49,7 +54,8 @@ type Environment struct {
 //   - participant.ActionResource, for actions.
 //   - Binder. A backend with prepared branches needs it to be swept for orphans and rebound.
 type Backend interface {
-	// Registration describes the backend as a participant whose endpoints are under baseURL.
+	// Registration describes the backend as a participant whose endpoints are under baseURL. It may be called at any
+	// time, concurrently with other methods.
 	Registration(baseURL string) participant.Registration
 	// Close rolls back branches that are open and not prepared. Prepared branches stay prepared.
 	Close()

@@ -2,7 +2,7 @@
 // all agents share. A database adds how it prepares and finishes branches, and a queue adds its actions.
 //
 //	Settings ──► Start (serve.go): listen ──► open the database, retrying while it is unreachable
-//	Run          register, and register again if the registration is missing or differs
+//	Run          register as an instance of the service, renew that, and deregister before the listener closes
 //	calls        over HTTP, or from the coordinator in the same process ──► Backend
 //	sweep        (sweep.go) find orphaned branches, query the coordinator, and roll them back
 //	rebind       (rebind.go) an operator moves the database to another coordinator

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 
@@ -29,6 +30,7 @@ type Settings struct {
 	// OwnNode replaces Coordinator and Credentials when the agent runs in a node's process.
 	OwnNode *discovery.Config `kong:"-" json:"-"`
 
+	Instance       string        `group:"registration" placeholder:"NAME" help:"Name of this instance, among the agents that serve the same service (default: the host and port at which it is reached)."`
 	RequireKeys    bool          `group:"registration" only:"branches" help:"Reject operations that declare no lock key."`
 	MaxInFlight    int           `group:"registration" default:"64" help:"Maximum number of concurrent calls from the coordinator."`
 	PrepareTimeout time.Duration `group:"registration" only:"branches" default:"3s" help:"Timeout for one prepare attempt."`
@@ -39,6 +41,8 @@ type Settings struct {
 	OrphanAfter   time.Duration `group:"orphans" only:"branches" default:"1m" help:"Age at which a prepared transaction is checked with the coordinator."`
 	WarnAfter     time.Duration `group:"orphans" only:"branches" default:"5m" help:"Age at which a prepared transaction causes a warning."`
 }
+
+var validInstance = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
 
 // HasFlag reports whether agents of this kind have a flag, given the value of its tag "only".
 func (k *Kind) HasFlag(only string) bool {
@@ -55,6 +59,9 @@ func (s *Settings) Validate() error {
 	}
 	if s.TLSCert != "" && strings.HasPrefix(strings.ToLower(s.Advertise), "http:") {
 		return fmt.Errorf("--advertise is %s, but the agent listens with TLS: use https", s.Advertise)
+	}
+	if s.Instance != "" && !validInstance.MatchString(s.Instance) {
+		return fmt.Errorf("--instance is %.140q: use 1 to 128 letters, digits and the characters . _ - :, starting with a letter or digit", s.Instance)
 	}
 	return s.Check()
 }

@@ -22,6 +22,9 @@ const (
 //	  no record, cluster on hold        leave it until the cluster is released
 //	  aborted                           roll back
 //	  committed, or expired             leave it and report a hazard
+//
+// Every instance of a service sweeps the whole database, including the branches that other instances prepared. That is
+// safe because a branch is rolled back only once its abort is recorded, and a rollback can be repeated.
 func (a *Agent) sweepForever(ctx context.Context) {
 	tick := time.NewTicker(a.settings.SweepInterval)
 	defer tick.Stop()

@@ -1,0 +1,280 @@
+package participant
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/discovery"
+)
+
+const (
+	// maxRenewalInterval is well below the time after which the coordinator removes an instance.
+	maxRenewalInterval = 30 * time.Second
+	// fullRenewalInterval is how often an instance repeats its whole registration. A renewal shows only that
+	// the name is known, but a restore may have brought back an earlier registration under that name.
+	fullRenewalInterval = 10 * time.Minute
+	// deregisterTimeout bounds how long an unreachable coordinator delays a shutdown.
+	deregisterTimeout = 2 * time.Second
+)
+
+// KeepRegistered registers this process as an instance of the service, and keeps it registered until ctx
+// ends. It is NewRegistrar followed by Run, for a registration that does not change. every is
+// RegistrarConfig.Interval, and onRegistered may be nil.
+func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration, every time.Duration, onRegistered func()) error {
+	return NewRegistrar(nodes, service, RegistrarConfig{Registration: func() Registration { return r }, Interval: every, OnRegistered: onRegistered}).Run(ctx)
+}
+
+// RegistrarConfig configures a Registrar. Registration is required.
+type RegistrarConfig struct {
+	// Registration returns what to register. Run calls it when it starts, and for each Sync. If its Instance
+	// is empty, the name is derived from its address. The name must not change.
+	Registration func() Registration
+	// Interval is the time between checks of the registration. The default is 30s, which is also the maximum
+	// for a named instance.
+	Interval time.Duration
+	// OnRegistered, if not nil, is called whenever the instance was missing and has been registered.
+	OnRegistered func()
+}
+
+// Registrar keeps one instance of a service registered.
+type Registrar struct {
+	nodes   *discovery.Nodes
+	service string
+	cfg     RegistrarConfig
+	syncs   chan syncRequest
+
+	// Only Run uses the remaining fields.
+	current  Registration
+	accepted acceptance // of current
+	sentAt   time.Time  // when current was last accepted; zero if the coordinator may have lost it since
+}
+
+// syncRequest asks Run to register again. reply has room for one value.
+type syncRequest struct {
+	canceled <-chan struct{}
+	reply    chan syncReply
+}
+
+type syncReply struct {
+	pending bool
+	err     error
+}
+
+// NewRegistrar returns a Registrar, which does nothing until Run is called.
+func NewRegistrar(nodes *discovery.Nodes, service string, cfg RegistrarConfig) *Registrar {
+	if cfg.Interval <= 0 {
+		cfg.Interval = registrationCheckInterval
+	}
+	return &Registrar{nodes: nodes, service: service, cfg: cfg, syncs: make(chan syncRequest)}
+}
+
+// Run registers the instance and renews it. It registers it again if it disappears, as after a restore or by
+// mistake. When ctx ends, Run deregisters the instance, unless it is the service's last. Keep serving until Run
+// has returned, so that no call fails.
+//
+// Run returns an error when ctx ends or the failure is permanent: an invalid request, ErrIdentity or
+// ErrCluster. It waits out any other obstacle, such as an unfinished removal, a full registry or a failing
+// gateway, and logs it to the logger of the nodes. A service that is being removed is registered again once it is
+// gone. Fields that the coordinator was too old for are added once it accepts them. Until it accepts instances,
+// the process replaces the service's only address, and does not deregister.
+func (g *Registrar) Run(ctx context.Context) error {
+	defer g.deregister(ctx)
+	g.current = g.load()
+	err := g.register(ctx)
+	// A new cluster accepts all fields shortly after it starts, so check sooner at first.
+	for soon := time.Second; err == nil; soon = min(2*soon, g.cfg.Interval) {
+		interval := g.cfg.Interval
+		switch {
+		case g.accepted.named:
+			interval = min(interval, maxRenewalInterval)
+		case g.accepted.reduced:
+			interval = min(interval, soon)
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("register %s: %w", g.service, ctx.Err())
+		case request := <-g.syncs:
+			request.reply <- g.update(ctx, request)
+		case <-time.After(interval):
+			err = g.maintain(ctx)
+		}
+	}
+	if ctx.Err() == nil {
+		return fmt.Errorf("%w; not retrying because the error is permanent", err)
+	}
+	return err
+}
+
+// Sync makes Run register the current result of RegistrarConfig.Registration. It returns nil once the coordinator
+// has accepted it, every shard knows its declared operations, and no transaction under earlier declarations is
+// open. Only then may the service rely on the locks that it declares. A coordinator that is too old for declared
+// operations derives no locks, and Sync does not wait for its upgrade.
+//
+// Sync waits for Run to start, and retries like Run until ctx ends. If the coordinator rejects the registration
+// permanently, Sync returns the error and Run keeps the previous one.
+func (g *Registrar) Sync(ctx context.Context) error {
+	request := syncRequest{canceled: ctx.Done(), reply: make(chan syncReply, 1)}
+	select {
+	case g.syncs <- request:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	reply := <-request.reply // Run gives up when either context ends
+	for backoff := registerInitialBackoff; reply.pending; backoff = min(2*backoff, time.Second) {
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		now := lookUp(ctx, g.nodes, g.service, &Registration{})
+		reply.pending = !now.known || now.draining || now.pending
+	}
+	return reply.err
+}
+
+func (g *Registrar) load() Registration {
+	r := g.cfg.Registration()
+	r.Instance = cmp.Or(r.Instance, instanceName(r.address()))
+	return r
+}
+
+// giveUp returns a function that reports whether retrying the registration r after an error is pointless.
+func (g *Registrar) giveUp(ctx context.Context, r *Registration) func(error) bool {
+	return func(err error) bool { // another cluster's registry says nothing about this service
+		return errors.Is(err, ErrCluster) || isPermanent(err) && !lookUp(ctx, g.nodes, g.service, r).mayBeAcceptedLater(err)
+	}
+}
+
+// register registers an instance that is missing.
+func (g *Registrar) register(ctx context.Context) error {
+	accepted, err := g.current.register(ctx, g.nodes, g.service, g.giveUp(ctx, &g.current))
+	if err != nil {
+		return err
+	}
+	g.accepted, g.sentAt = accepted, time.Now()
+	if g.cfg.OnRegistered != nil {
+		g.cfg.OnRegistered()
+	}
+	return nil
+}
+
+// update serves a call of Sync.
+func (g *Registrar) update(ctx context.Context, request syncRequest) syncReply {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-request.canceled:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	next := g.load()
+	giveUp := g.giveUp(ctx, &next)
+	accepted, err := next.register(ctx, g.nodes, g.service, func(err error) bool {
+		if g.accepted.named { // the instance must not expire while its update is being retried
+			g.renew(ctx)
+		}
+		return giveUp(err)
+	})
+	if err != nil {
+		g.sentAt = time.Time{} // an attempt may have taken effect
+		return syncReply{err: err}
+	}
+	g.current, g.accepted, g.sentAt = next, accepted, time.Now()
+	return syncReply{pending: accepted.pending}
+}
+
+// maintain checks the registration and repairs it. It returns an error only if that is permanent or ctx has ended.
+func (g *Registrar) maintain(ctx context.Context) error {
+	var now registrationState
+	var resend bool
+	if g.accepted.named {
+		now = registrationState{registered: g.renew(ctx), identified: true}
+		resend = time.Since(g.sentAt) >= fullRenewalInterval
+	} else {
+		now = lookUp(ctx, g.nodes, g.service, &g.current)
+		// The coordinator was too old for a field, and may have been upgraded.
+		resend = !now.draining && (g.accepted.reduced || !now.identified || now.unswept)
+	}
+	switch {
+	case !now.registered:
+		return g.register(ctx)
+	case !resend:
+		return nil
+	}
+	accepted, err := g.current.registerCompatible(ctx, g.nodes, g.service, now)
+	if err == nil {
+		g.accepted, g.sentAt = accepted, time.Now()
+	} else if g.giveUp(ctx, &g.current)(err) {
+		return fmt.Errorf("register %s: %w", g.service, err)
+	}
+	return nil
+}
+
+// renew renews a named instance. It returns false if the coordinator does not know the instance.
+func (g *Registrar) renew(ctx context.Context) bool {
+	response, err := g.instanceRequest(ctx, http.MethodPost, ":renew", registerAttemptTimeout)
+	switch {
+	case err == nil && response.Status == http.StatusNotFound && response.Refusal().Reason == discovery.ReasonNotFound:
+		return false
+	case err != nil || response.Status > 299:
+		g.sentAt = time.Time{} // the outage may be a restore
+	}
+	return true
+}
+
+// deregister removes a named instance, even though ctx has ended.
+func (g *Registrar) deregister(ctx context.Context) {
+	if !g.accepted.named {
+		return
+	}
+	response, err := g.instanceRequest(context.WithoutCancel(ctx), http.MethodDelete, "", deregisterTimeout)
+	if err == nil && response.Status > 299 {
+		if rejected := response.Refusal(); rejected.Reason != discovery.ReasonLastInstance && rejected.Reason != discovery.ReasonNotFound {
+			err = rejected
+		}
+	}
+	if err != nil {
+		g.nodes.Logger().InfoContext(ctx, "assent: the instance could not be deregistered, and will expire instead", "service", g.service, "instance", g.current.Instance, "error", err)
+	}
+}
+
+func (g *Registrar) instanceRequest(ctx context.Context, method, suffix string, timeout time.Duration) (*discovery.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return g.nodes.Do(ctx, &discovery.Request{
+		Method: method, Path: servicePath(g.service) + "/instances/" + url.PathEscape(g.current.Instance) + suffix, MaxBytes: maxServiceBytes,
+	})
+}
+
+var unsafeInName = regexp.MustCompile(`^[^A-Za-z0-9]+|[^A-Za-z0-9._:-]+`)
+
+// instanceName derives an instance's name from one of its URLs. That is its host and port. A digest is added
+// if those do not tell instances apart, as behind a gateway that routes by path, or do not form a valid name.
+func instanceName(address string) string {
+	u, err := url.Parse(address)
+	if err != nil || u.Host == "" {
+		return "" // the coordinator will reject the URL
+	}
+	base, _, isAction := strings.Cut(u.Path, "/actions/")
+	if !isAction {
+		base = path.Dir(u.Path)
+	}
+	name := unsafeInName.ReplaceAllString(u.Host, "")
+	const maxHostBytes = 100
+	if name == u.Host && len(name) <= maxHostBytes && u.RawQuery == "" && (strings.Trim(base, "/.") == "" || base == "/assent") {
+		return name
+	}
+	digest := sha256.Sum256([]byte(u.Host + base + "?" + u.RawQuery))
+	return fmt.Sprintf("%.*s-%x", maxHostBytes, cmp.Or(name, "host"), digest[:4])
+}
