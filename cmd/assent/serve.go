@@ -85,7 +85,8 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if !c.NoConsole {
 		log.Info("console", "url", strings.TrimSuffix(cmp.Or(c.AdvertiseHTTP, node.URL()), "/")+console.Path)
 	}
-	defer c.startAgents(ctx, node.URL(), guards, node.Agents, registry, log)()
+	stopAgents := c.startAgents(ctx, node.URL(), guards, node.Agents, registry, log)
+	defer stopAgents()
 
 	select {
 	case <-ctx.Done():
@@ -100,6 +101,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		node.API.Close()
 		return &exitError{exitUnknown, fmt.Errorf("the log failed: %w", err)}
 	}
+	stopAgents() // first, because they deregister through this node
 	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
 	defer cancel()
 	if err := node.Shutdown(shutdownCtx); err != nil {

@@ -77,6 +77,9 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 		agent.Close()
 		return nil, errors.Join(err, l.Close())
 	}
+	if agent.db == nil {
+		served = limitLargeBodies(served)
+	}
 	mux := http.NewServeMux()
 	mux.Handle(path+"/", p.Guard(served, advertised.Host))
 	if !p.Private {
