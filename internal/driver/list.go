@@ -219,6 +219,9 @@ func (l Lists) Whole(ctx context.Context, v wire.Service, err error) (wire.Servi
 	defer cancel()
 	if now, err := l.Service(ctx, v.Name); err == nil && now.Generation == v.Generation {
 		v.OpenTransactions, v.Health = now.OpenTransactions, now.Health
+		if now.OperationsVersion == v.OperationsVersion {
+			v.Instances = now.Instances
+		}
 	}
 	return v, nil
 }
