@@ -62,6 +62,7 @@ var Table = map[string]Package{
 	"internal/test/sim/steady":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
 	"internal/test/sim/exhaust":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
 
+	"internal/declare":     {Ring: Quiet, Imports: []string{"internal/lock", "internal/reason", "internal/wire"}},
 	"internal/wire":        {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
 	"internal/server/rest": {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
 	"internal/replog":      {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
@@ -73,7 +74,7 @@ var Table = map[string]Package{
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
-		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep",
+		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue",
 	}},
 	"internal/telemetry":         {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid", "internal/typed"}},
 	"internal/cluster/placement": {Ring: Pure},
@@ -111,15 +112,29 @@ var Table = map[string]Package{
 	"examples/stripe":   {Ring: Edge},
 
 	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
-	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed"}},
+	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed", "internal/agent/sqlagent"}},
+	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "participant"}},
+	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/typed", "participant"}},
+	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/typed", "participant"}},
+	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "participant"}},
+	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/txnid", "participant"}},
+	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed"}},
+	"internal/agent/rabbitmq": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish"}},
 
 	// Test beds and the demo.
-	"internal/demo/ledger":    {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
-	"internal/test/pgtest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc"}}, // only for FreeAddress
-	"internal/test/wiretest":  {Ring: Quiet},
-	"internal/demo/serveproc": {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
-	"internal/test/e2e":       {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
-	"internal/demo/bench":     {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed"}},
+	"internal/test/brokertest":  {Ring: Edge},
+	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/serveproc"}},
+	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc"}},
+	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
+	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/brokertest", "participant", "rm/rmtest"}},
+	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
+	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
+	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
+	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/serveproc"}}, // only for FreeAddress
+	"internal/test/wiretest":    {Ring: Quiet},
+	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
+	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
+	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent"}},
 
 	"internal/auth/login/jwttest": {Ring: Edge},
 
@@ -133,7 +148,12 @@ var Libraries = map[string][]string{
 	"github.com/hashicorp/raft":           {"internal/replog"},
 	"github.com/hashicorp/go-hclog":       {"internal/replog"},
 	"github.com/cockroachdb/pebble":       {"internal/replog"},
-	"database/sql":                        {"participant", "internal/agent/postgres", "internal/demo/ledger", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"database/sql":                        {"participant", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo"},
+	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo"},
+	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo"},
+	"github.com/nats-io":                  {"internal/agent/nats", "internal/test/natstest", "internal/demo"},
+	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/demo"},
 	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/cluster/peer", "cmd/assent"},
 	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
@@ -143,7 +163,7 @@ var Libraries = map[string][]string{
 	"go.yaml.in/yaml":                     {"internal/auth/login", "cmd/assent", "internal/config", "internal/yamlfile"},
 	"math/rand":                           {"internal/demo/contention", "internal/test/sim", "internal/demo/bench", "internal/demo/ledger", "internal/replog", "internal/demo/serveproc", "internal/driver", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/test/check/linear"},
-	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test/pgtest", "internal/test/sim", "internal/test/wiretest"},
+	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test"},
 }
 
 // pureImports lists the only packages from outside this module that the pure ring may import. All are
