@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/time/rate"
 
+	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/participant"
 )
@@ -76,12 +77,17 @@ func (b *broker) Publish(ctx context.Context, op *operation) error {
 		return []entry{{m.key(), "1"}}, nil
 	}
 	return retry(func() error {
-		// Outside the lane, the markers may be out of date, but one that is found is still proof. This
-		// completes a repeated call even if its topic has been deleted since.
+		// Outside the lane, the markers may be out of date, but one that is found is still proof.
 		if missing, err := entries(); len(missing) == 0 {
 			return err
 		}
 		messages, err := b.topics.route(ctx, op)
+		// An operation that was published must not get stuck because its topic has been deleted since.
+		if publish.IsRefusal(err) && l.load(ctx) == nil {
+			if missing, err := entries(); len(missing) == 0 {
+				return err
+			}
+		}
 		if err != nil {
 			return err
 		}

@@ -137,7 +137,7 @@ func TestAgentCrashAtEveryStep(t *testing.T) {
 					f.Fatalf("the call succeeded despite a crash at %s", key.Name())
 				}
 
-				// The start alone ends the open transaction, with all of its messages or none.
+				// The lane's next call ends the open transaction, with all of its messages or none.
 				a, proxy, first = f.openBehind(p)
 				if calls = append(calls, first); key == kmsg.EndTxn && delivered {
 					f.audit(f.topic, append(calls, c)...)
@@ -261,6 +261,24 @@ func (f *fixture) load(agents []*testAgent, stop func(delivered int) bool) {
 		next[string(r.Key)]++
 	}
 	f.Logf("%d operations", len(calls))
+}
+
+func TestStandbyDoesNotFence(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	everyLane := func() []*participant.Call { return []*participant.Call{f.pair(0), f.pair(1), f.pair(2), f.pair(3)} }
+	before, after, last := everyLane(), everyLane(), everyLane()
+	active := f.open()
+	f.deliverAll(active, before...)
+	standby := f.open()
+	f.must(standby.Validate(f.ctx(), after[0]))
+	f.deliverAll(active, after...)
+	if n := testutil.ToFloat64(active.broker.metrics.fenced); n > 0 {
+		t.Errorf("the active agent was fenced %v times", n)
+	}
+	all := slices.Concat(before, after, last)
+	f.deliverAll(standby, all...)
+	f.audit(f.topic, all...)
 }
 
 func TestTwoAgents(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -69,6 +68,8 @@ func newLane(s *shared, partition int32) *lane {
 	return &lane{shared: s, partition: partition, markers: newMarkers(), jobs: make(chan *job), stopped: make(chan struct{})}
 }
 
+func (l *lane) transactionalID() string { return fmt.Sprintf("%s-%d", l.topics.marker, l.partition) }
+
 var errClosed = errors.New("the agent is shutting down")
 
 // submit runs a job. If ctx is done first, the job may still take effect.
@@ -89,6 +90,11 @@ func (l *lane) submit(ctx context.Context, j *job) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// load returns once the lane has a session, and has therefore read its markers.
+func (l *lane) load(ctx context.Context) error {
+	return l.submit(ctx, &job{entries: func() ([]entry, error) { return nil, nil }})
 }
 
 // run serves jobs until ctx is done. An idle lane writes nothing, so an agent that gets no calls does not
@@ -242,7 +248,7 @@ func (l *lane) openSession(ctx context.Context) (err error) {
 	if _, err := l.topics.lookup(ctx, l.topics.marker); err != nil { // fails if the topic has been replaced
 		return fmt.Errorf("look up the marker topic: %w", err)
 	}
-	if l.session, err = newSession(ctx, fmt.Sprintf("%s-%d", l.topics.marker, l.partition), l.options, l.topics); err != nil {
+	if l.session, err = newSession(ctx, l.transactionalID(), l.options, l.topics); err != nil {
 		return err
 	}
 	// A record of this session marks the end of the partition. An offset from a broker could come from a
@@ -273,9 +279,7 @@ func (l *lane) readThrough(ctx context.Context, end int64) error {
 		wait, cancel := context.WithTimeout(ctx, stepTimeout)
 		fetches := client.PollFetches(wait)
 		cancel()
-		if err := fetches.Err(); errors.Is(err, kerr.TopicAuthorizationFailed) {
-			return configErrorf("the agent's Kafka user needs the permission Read on the marker topic %q", l.topics.marker)
-		} else if err != nil {
+		if err := fetches.Err(); err != nil {
 			return fmt.Errorf("read the marker topic: %w", err)
 		}
 		for r := range fetches.RecordsAll() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // configError is a problem with Kafka's configuration that waiting does not solve.
@@ -31,7 +32,7 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 		}
 	}
 	switch {
-	case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && (!t.writable || t.settings == nil):
+	case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && (!t.allows(kmsg.ACLOperationRead) || !t.allows(kmsg.ACLOperationWrite) || t.settings == nil):
 		return configErrorf("the agent's Kafka user needs the permissions Read, Write and DescribeConfigs on the marker topic %q", ts.marker)
 	case err != nil:
 		return fmt.Errorf("look up the marker topic %q: %w", ts.marker, err)

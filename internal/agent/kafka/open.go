@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
 	"github.com/assent-tx/assent/internal/agent"
@@ -31,7 +31,18 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	if err != nil {
 		return nil, err
 	}
-	return p, nil
+	return backend{p}, nil
+}
+
+type backend struct {
+	*publish.Publisher[destination]
+}
+
+// Registration asks the coordinator to call one instance at a time, because instances fence each other.
+func (b backend) Registration(baseURL string) participant.Registration {
+	r := b.Publisher.Registration(baseURL)
+	r.Exclusive = true
+	return r
 }
 
 func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, error) {
@@ -63,32 +74,19 @@ func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, e
 	return b, nil
 }
 
-// start opens a session in every lane. That completes the transactions of an agent that has crashed, and
-// reveals missing permissions before the agent registers.
-func (b *broker) start(ctx context.Context, forgetEvery time.Duration) error {
+// start checks the marker topic and the permissions, and starts the lanes. It opens no session: this agent may
+// be a standby, and must not fence the active one.
+func (b *broker) start(ctx context.Context, forgetEvery time.Duration) (err error) {
 	if err := b.topics.openMarkerTopic(ctx); err != nil {
 		return err
 	}
-	var opened errgroup.Group
 	for i := range b.lanes {
 		b.lanes[i] = newLane(b.shared, int32(i))
-		opened.Go(func() (err error) {
-			for range maxAttempts {
-				if err = b.lanes[i].openSession(ctx); err == nil || !isTransient(err) {
-					break
-				}
-			}
+		if err := findCoordinator(ctx, b.topics.client, b.lanes[i].transactionalID()); err != nil {
 			return err
-		})
-	}
-	err := opened.Wait()
-	if err == nil {
-		b.fence, err = participant.NewFence(ctx, b, participant.FenceConfig{ForgetInterval: forgetEvery, Logger: b.log})
-	}
-	if err != nil {
-		for _, l := range b.lanes {
-			l.closeSession()
 		}
+	}
+	if b.fence, err = participant.NewFence(ctx, b, participant.FenceConfig{ForgetInterval: forgetEvery, Logger: b.log}); err != nil {
 		return err
 	}
 	ctx, b.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -98,8 +96,25 @@ func (b *broker) start(ctx context.Context, forgetEvery time.Duration) error {
 	return nil
 }
 
-// isTransient reports whether Kafka has responded with an error that usually passes within moments.
-func isTransient(err error) bool { return kerr.IsRetriable(err) || isFenced(err) }
+// findCoordinator checks that Kafka is ready for transactions with the given id. It affects no producer.
+func findCoordinator(ctx context.Context, client *kgo.Client, id string) (err error) {
+	for attempt := 1; ; attempt++ {
+		err = kadm.NewClient(client).FindTxnCoordinators(ctx, id).Error()
+		// A new cluster creates its transaction log on the first request.
+		if !errors.Is(err, kerr.CoordinatorNotAvailable) || attempt == 6 || !sleep(ctx, backoff(attempt, time.Second)) {
+			break
+		}
+	}
+	switch {
+	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
+		return errNoTransactionalID(id)
+	case errors.Is(err, kerr.CoordinatorNotAvailable):
+		return fmt.Errorf("find the transaction coordinator: %w If this persists with fewer than 3 brokers, lower their transaction.state.log.replication.factor and transaction.state.log.min.isr", err)
+	case err != nil:
+		return fmt.Errorf("find the transaction coordinator: %w", err)
+	}
+	return nil
+}
 
 // explain adds a hint to an error at startup, and marks it as retryable unless it needs an operator.
 func explain(err error, t *target) error {

@@ -40,6 +40,9 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			return "", err
 		}
+		if !backend.Registration("http://agent").Exclusive {
+			t.Error("the registration is not exclusive")
+		}
 		resource := participant.ActionsOnly(backend.(participant.ActionResource))
 		server := httptest.NewServer(participant.NewHandler(f.service, resource, participant.Limits{CallTimeout: testTimeout}, log))
 		stop = func() {
@@ -174,9 +177,9 @@ func TestTopicDeletedAfterValidation(t *testing.T) {
 	a := f.open()
 	doomed := f.createTopic("doomed", 1, nil)
 	both := func() *participant.Call {
-		return newCall(newID(time.Now(), 0), message(f.topic, "k"), message(doomed, "k"))
+		return newCall(newID(time.Now(), 1), message(f.topic, "k"), message(doomed, "k"))
 	}
-	before, waiting, neighbor := both(), both(), f.pair(0)
+	before, waiting, neighbor := both(), both(), f.pair(1)
 	f.deliverAll(a, before)
 	f.must(a.Validate(f.ctx(), waiting))
 	f.deleteTopic(doomed)
@@ -185,7 +188,11 @@ func TestTopicDeletedAfterValidation(t *testing.T) {
 	go func() { failed <- a.do(f.ctx(), waiting) }()
 	f.deliverAll(a, neighbor)
 	wantError(t, <-failed, "no_destination")
-	f.must(a.do(f.ctx(), before)) // it was published, so a repeated call must not get stuck
+	// This one was published, so a repeated call must not get stuck, even after a restart.
+	f.must(a.do(f.ctx(), before))
+	a.close()
+	a = f.open()
+	f.must(a.do(f.ctx(), before))
 	f.audit(f.topic, before, neighbor)
 
 	f.createTopic("doomed", 1, nil)
@@ -214,7 +221,10 @@ func TestPartitionsAdded(t *testing.T) {
 func TestMarkersAreDeletedBelowTheWatermark(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	standby := f.open() // its markers are out of date from here on
+	standby := f.open()
+	for _, l := range standby.broker.lanes {
+		f.must(retry(func() error { return l.load(f.ctx()) })) // its markers are out of date from here on
+	}
 	a := f.open()
 	now := time.Now()
 	inShard := func(shard uint32, at time.Time) *participant.Call {
@@ -239,7 +249,10 @@ func TestMarkersAreDeletedBelowTheWatermark(t *testing.T) {
 	f.must(errors.Join(err, altered[0].Err))
 	f.await("compaction", func() bool {
 		a.close()
-		a = f.open() // writes to every partition, so that its segment rolls
+		a = f.open()
+		for _, l := range a.broker.lanes {
+			_ = l.load(f.Context()) // writes to the partition, so that its segment rolls
+		}
 		records := slices.DeleteFunc(f.read(f.markerTopic()), func(r *kgo.Record) bool { return !strings.HasPrefix(string(r.Key), publishedPrefix) })
 		return len(records) == 2
 	})

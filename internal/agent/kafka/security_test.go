@@ -106,17 +106,16 @@ func TestPermissions(t *testing.T) {
 	ids := func() *kadm.ACLBuilder {
 		return kadm.NewACLs().TransactionalIDs(f.markerTopic() + "-").ResourcePatternType(kadm.ACLPatternPrefixed)
 	}
-	f.allow(ids(), kadm.OpDescribe)
+	f.allow(ids(), kadm.OpCreate) // meaningless for a transactional id, but ends the default permission
 	f.allow(topicACL(f.markerTopic()), kadm.OpDescribe, kadm.OpCreate)
+	for _, permission := range []kadm.ACLOperation{kadm.OpDescribeConfigs, kadm.OpWrite, kadm.OpRead} {
+		_, err := f.tryOpen(s)
+		wantError(t, err, "Read, Write and DescribeConfigs on the marker topic")
+		f.allow(topicACL(f.markerTopic()), permission)
+	}
 	_, err := f.tryOpen(s)
-	wantError(t, err, "Read, Write and DescribeConfigs on the marker topic")
-	f.allow(topicACL(f.markerTopic()), kadm.OpWrite, kadm.OpDescribeConfigs)
-	_, err = f.tryOpen(s)
 	wantError(t, err, "Write on the transactional id")
 	f.allow(ids(), kadm.OpWrite)
-	_, err = f.tryOpen(s)
-	wantError(t, err, "Read on the marker topic")
-	f.allow(topicACL(f.markerTopic()), kadm.OpRead)
 	a, err := f.tryOpen(s)
 	f.must(err)
 

@@ -65,9 +65,7 @@ func newSession(ctx context.Context, id string, options []kgo.Opt, ts *topics) (
 	producer, _, err := s.client.ProducerID(ctx)
 	switch {
 	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
-		err = configErrorf("the agent's Kafka user needs the permission Write on the transactional id %q", id)
-	case errors.Is(err, kerr.CoordinatorNotAvailable):
-		err = fmt.Errorf("%w If this persists with fewer than 3 brokers, lower their transaction.state.log.replication.factor and transaction.state.log.min.isr", err)
+		err = errNoTransactionalID(id)
 	case err == nil && producer < 0:
 		err = configErrorf("the broker does not support transactions")
 	}
@@ -77,6 +75,10 @@ func newSession(ctx context.Context, id string, options []kgo.Opt, ts *topics) (
 	}
 	s.initialized.Store(true)
 	return s, nil
+}
+
+func errNoTransactionalID(id string) error {
+	return configErrorf("the agent's Kafka user needs the permission Write on the transactional id %q", id)
 }
 
 // commit writes the records in one Kafka transaction. After an error the outcome is unknown, and the session

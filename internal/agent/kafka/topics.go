@@ -32,15 +32,21 @@ const (
 
 // topic is what the agent knows about a topic. Only stale changes after the lookup.
 type topic struct {
-	id         [16]byte
-	internal   bool
-	writable   bool              // the agent has the permission, or the broker does not say
-	settings   map[string]string // nil if the agent may not read them
-	partitions []bool            // whether each one accepts writes
-	replicas   int
+	id          [16]byte
+	internal    bool
+	permissions int32             // a bit for each kmsg.ACLOperation
+	settings    map[string]string // nil if the agent may not read them
+	partitions  []bool            // whether each one accepts writes
+	replicas    int
 
 	loaded time.Time
 	stale  atomic.Bool
+}
+
+// allows reports whether the agent has a permission, as far as is known. The lookup has succeeded, so a broker
+// that does not list Describe does not report permissions at all.
+func (t *topic) allows(op kmsg.ACLOperation) bool {
+	return t.permissions&(1<<op) != 0 || t.permissions&(1<<kmsg.ACLOperationDescribe) == 0
 }
 
 func (t *topic) number(setting string, fallback int) int {
@@ -107,7 +113,7 @@ func newTopics(client *kgo.Client, marker string, log *slog.Logger) *topics {
 // error always rests on a lookup that began after the call, so that a topic that was just created is found.
 func (ts *topics) route(ctx context.Context, op *operation) ([]*kgo.Record, error) {
 	records, err := ts.routeWith(ctx, op, ts.cached)
-	if _, refused := errors.AsType[*publish.RefusalError](err); refused || errors.Is(err, errPartitionOffline) {
+	if publish.IsRefusal(err) || errors.Is(err, errPartitionOffline) {
 		return ts.routeWith(ctx, op, ts.lookup)
 	}
 	return records, err
@@ -130,7 +136,7 @@ func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context
 		switch {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 			return nil, publish.Refuse(publish.NoDestination, "messages[%d]: topic %q does not exist: check the name, or create it", i, r.Topic)
-		case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && !t.writable:
+		case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && !t.allows(kmsg.ACLOperationWrite):
 			return nil, publish.Refuse(publish.NotAuthorized, "messages[%d]: the agent may not write to topic %q: check the name, or grant its Kafka user the permission Write", i, r.Topic)
 		case err != nil:
 			return nil, fmt.Errorf("look up topic %q: %w", r.Topic, err)
@@ -194,8 +200,7 @@ func (ts *topics) lookup(ctx context.Context, name string) (*topic, error) {
 		return nil, err
 	}
 	t.id, t.internal, t.replicas = m.TopicID, m.IsInternal, len(m.Partitions[0].Replicas)
-	// The lookup has succeeded, so a broker that denies Describe does not report permissions at all.
-	t.writable = m.AuthorizedOperations&(1<<kmsg.ACLOperationWrite) != 0 || m.AuthorizedOperations&(1<<kmsg.ACLOperationDescribe) == 0
+	t.permissions = m.AuthorizedOperations
 	t.partitions = make([]bool, len(m.Partitions))
 	for _, p := range m.Partitions {
 		if p.Partition >= 0 && int(p.Partition) < len(t.partitions) {
