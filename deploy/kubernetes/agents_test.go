@@ -35,12 +35,13 @@ func TestAgents(t *testing.T) {
 			}
 		}
 		for what, holds := range map[string]bool{
-			"only its own Service selects it": slices.Equal(routes, []string{d.Name}),
+			"only its own Service selects it": slices.Equal(routes, []string{d.Spec.ServiceName}),
 			"it is not counted as a node":     !selects(m.budget.Spec.Selector.MatchLabels, pod.Labels),
-			"it registers its Service":        slices.Contains(c.Args, "--service="+service) && slices.Contains(c.Args, "--advertise=https://"+d.Name+".$(POD_NAMESPACE).svc.cluster.local:7081"),
+			"each pod registers its own name": slices.Contains(c.Args, "--service="+service) && slices.Contains(c.Args, "--advertise=https://$(POD_NAME)."+d.Spec.ServiceName+".$(POD_NAMESPACE).svc.cluster.local:7081"),
 			"it can pull the nodes' image":    c.Image == m.set.Spec.Template.Spec.Containers[0].Image && len(pod.Spec.ImagePullSecrets) == 1,
 			"it is as restricted as a node":   reflect.DeepEqual(c.SecurityContext, m.set.Spec.Template.Spec.Containers[0].SecurityContext) && *pod.Spec.SecurityContext.RunAsNonRoot,
-			"it lacks the nodes' keys":        len(pod.Spec.Volumes) == 1 && pod.Spec.Volumes[0].Secret.SecretName != "tx",
+			"it lacks the nodes' keys":        !slices.ContainsFunc(pod.Spec.Volumes, func(v core.Volume) bool { return v.Secret != nil && v.Secret.SecretName == "tx" }),
+			"it has its replicas":             *d.Spec.Replicas == max(map[string]int32{"bank": 3}[service], 1),
 		} {
 			if !holds {
 				t.Errorf("%s: not true: %s", service, what)
@@ -53,6 +54,12 @@ func TestAgents(t *testing.T) {
 	args := pods["billing"].Spec.Containers[0].Args
 	if want := []string{"--isolation=read committed", "--max-in-flight=2000000", "--require-keys=true"}; !slices.Equal(args[len(args)-3:], want) {
 		t.Errorf("settings became %q", args)
+	}
+	bank := pods["bank"].Spec
+	const operations = "operations:\n  ping: {statements: [{sql: \"SELECT '{{x}}' WHERE 1 < 2\"}]}\n"
+	if len(m.operations) != 1 || m.operations[0].Data["operations.yaml"] != operations || bank.Volumes[1].ConfigMap.Name != m.operations[0].Name ||
+		!slices.Contains(bank.Containers[0].Args, "--operations="+bank.Containers[0].VolumeMounts[1].MountPath+"/operations.yaml") {
+		t.Errorf("the operations %+v do not reach %+v", m.operations, bank)
 	}
 	if p := pods["coupons"]; p.Spec.Volumes[0].Secret.SecretName != "keys" || p.Spec.Containers[0].Resources.Limits.Memory().String() != "128Mi" ||
 		len(p.Annotations) != 1 || len(p.Spec.NodeSelector) != 1 || len(p.Spec.Tolerations) != 1 {
@@ -68,7 +75,9 @@ func TestBadAgentsAreRejected(t *testing.T) {
 		"agents.a.kind=oracle":                              "kind",
 		"agents.a.secretName=keys":                          "kind",
 		"agents.Bank_1.kind=mysql":                          "Bank_1",
-		"agents." + strings.Repeat("a", 60) + ".kind=mysql": "longer than 63",
+		"agents." + strings.Repeat("a", 60) + ".kind=mysql": "longer than 52",
+		"agents.a.kind=redis,agents.a.operations=x":         "only for the kinds",
+		"agents.a.kind=redis,agents.a.replicas=0":           "replicas",
 		"agents.a.kind=redis,agents.a.settings.dsn=x":       "the agent's Secret",
 		"agents.a.kind=redis,agents.a.settings.listen=:1":   "agents.a.settings.listen",
 	} {

@@ -53,7 +53,9 @@ type manifests struct {
 	settings core.ConfigMap
 	budget   policy.PodDisruptionBudget
 	services []*core.Service
-	agents   []*apps.Deployment
+
+	agents     []*apps.StatefulSet
+	operations []*core.ConfigMap // of the agents
 }
 
 func render(t *testing.T, release string, flags ...string) *manifests {
@@ -75,19 +77,25 @@ func decode(t *testing.T, text string) *manifests {
 		}
 		check(t, err)
 		var into any
+		metadata, _ := document["metadata"].(map[string]any)
+		labels, _ := metadata["labels"].(map[string]any)
+		ofAgent := labels["app.kubernetes.io/name"] == "assent-agent"
 		switch kind := [2]any{document["apiVersion"], document["kind"]}; kind {
 		case [2]any{"apps/v1", "StatefulSet"}:
-			into = &m.set
+			if into = &m.set; ofAgent {
+				agent := &apps.StatefulSet{}
+				into, m.agents = agent, append(m.agents, agent)
+			}
 		case [2]any{"v1", "ConfigMap"}:
-			into = &m.settings
+			if into = &m.settings; ofAgent {
+				file := &core.ConfigMap{}
+				into, m.operations = file, append(m.operations, file)
+			}
 		case [2]any{"policy/v1", "PodDisruptionBudget"}:
 			into = &m.budget
 		case [2]any{"v1", "Service"}:
 			service := &core.Service{}
 			into, m.services = service, append(m.services, service)
-		case [2]any{"apps/v1", "Deployment"}:
-			agent := &apps.Deployment{}
-			into, m.agents = agent, append(m.agents, agent)
 		default:
 			t.Fatal("no type for", kind)
 		}

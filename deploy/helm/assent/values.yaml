@@ -17,10 +17,12 @@ settings:
   participant-cert: /etc/assent/secret/peer.pem
   participant-key: /etc/assent/secret/peer.key
 
-# Agents by service name, each in a pod of its own. See "Agents" in README.md.
+# Agents by service name, each in pods of its own. See "Agents" in README.md.
 agents: {}
 #  bank:
 #    kind: mysql       # postgres, mysql, redis, kafka, nats or rabbitmq
+#    replicas: 1       # each pod is an instance of the service
+#    operations: ""    # the text of an SQL agent's --operations file
 #    settings: {}      # further flags of `assent agent KIND` by name
 #    secretName: ""    # default: RELEASE-agent-bank
 #    resources: {}     # default: a request of 100m CPU, and a limit of 512Mi of memory

@@ -2,6 +2,10 @@ imagePullSecrets: [{name: registry}]
 agents:
   bank:
     kind: postgres
+    replicas: 3
+    operations: |
+      operations:
+        ping: {statements: [{sql: "SELECT '{{x}}' WHERE 1 < 2"}]}
   billing:
     kind: mysql
     settings: {isolation: read committed, max-in-flight: 2000000, require-keys: true}

@@ -59,7 +59,7 @@ app.kubernetes.io/component: {{ .service | quote }}
 - {{ .agent.kind }}
 - --service={{ .service }}
 - --listen=:7081
-- --advertise=https://{{ .name }}.{{ $domain }}:7081
+- --advertise=https://$(POD_NAME).{{ .name }}.{{ $domain }}:7081
 - --coordinator=https://{{ .root.Release.Name }}.{{ $domain }}:7070
 - --dsn-file=/etc/assent/secret/dsn
 - --ca=/etc/assent/secret/ca.pem
@@ -67,4 +67,7 @@ app.kubernetes.io/component: {{ .service | quote }}
 - --service-key-file=/etc/assent/secret/service.key
 - --tls-cert=/etc/assent/secret/tls.pem
 - --tls-key=/etc/assent/secret/tls.key
+{{- if .agent.operations }}
+- --operations=/etc/assent/operations/operations.yaml
+{{- end }}
 {{- end }}

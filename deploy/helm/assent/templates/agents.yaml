@@ -1,10 +1,25 @@
 {{- range $service, $agent := .Values.agents }}
 {{- $name := printf "%s-agent-%s" $.Release.Name $service }}
-{{- if gt (len $name) 63 }}
-  {{- fail (printf "agents.%s would have the name %s, which is longer than 63 characters: shorten it" $service $name) }}
+{{- /* Kubernetes appends a hash of 11 characters to a StatefulSet's name, in a label. */}}
+{{- if gt (len $name) 52 }}
+  {{- fail (printf "agents.%s would have the name %s, which is longer than 52 characters: shorten it" $service $name) }}
 {{- end }}
 {{- $scope := dict "root" $ "name" $name "service" $service "agent" $agent }}
 {{- $args := include "assent.agentArgs" $scope }}
+{{- with $agent.operations }}
+  {{- if not (has $agent.kind (list "postgres" "mysql")) }}
+    {{- fail (printf "agents.%s.operations is only for the kinds postgres and mysql: leave it out" $service) }}
+  {{- end }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "assent.agentLabels" $scope | nindent 4 }}
+data:
+  operations.yaml: {{ toJson . }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -13,21 +28,26 @@ metadata:
   labels:
     {{- include "assent.agentLabels" $scope | nindent 4 }}
 spec:
+  # Each pod registers its own DNS name, because a branch that is open between calls lives in one process.
+  clusterIP: None
+  # An agent registers before Kubernetes has found it ready.
+  publishNotReadyAddresses: true
   selector:
     {{- include "assent.agentLabels" $scope | nindent 4 }}
   ports:
     - {name: https, port: 7081}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels:
     {{- include "assent.agentLabels" $scope | nindent 4 }}
 spec:
-  replicas: 1
-  # A branch that is open between calls lives in one process, so calls must not be spread over two pods.
-  strategy: {type: Recreate}
+  replicas: {{ $agent.replicas | default 1 }}
+  serviceName: {{ $name }}
+  # With OrderedReady, a pod that never became ready would block the update that corrects its settings.
+  podManagementPolicy: Parallel
   selector:
     matchLabels:
       {{- include "assent.agentLabels" $scope | nindent 6 }}
@@ -49,6 +69,15 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "assent.agentLabels" $scope | nindent 20 }}
       {{- range $key, $value := merge (pick $agent "nodeSelector" "tolerations") (pick $.Values "imagePullSecrets") }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
@@ -69,6 +98,8 @@ spec:
             - {{ printf "--%s=%s" $flag (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
             {{- end }}
           env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           ports:
@@ -76,6 +107,8 @@ spec:
           # An agent responds only once it has reached its server. A liveness probe would restart it while it waits.
           readinessProbe:
             httpGet: {scheme: HTTPS, port: 7081, path: /healthz}
+            # As for the nodes: the next pod must not stop while DNS caches still have this pod's old address.
+            initialDelaySeconds: 30
             periodSeconds: 2
             timeoutSeconds: 2
           terminationMessagePolicy: FallbackToLogsOnError
@@ -87,9 +120,17 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: secret, mountPath: /etc/assent/secret, readOnly: true}
+            {{- if $agent.operations }}
+            - {name: operations, mountPath: /etc/assent/operations, readOnly: true}
+            {{- end }}
       volumes:
         - name: secret
           secret:
             secretName: {{ $agent.secretName | default $name | quote }}
             defaultMode: 288 # 0440: an agent rejects world-readable keys
+        {{- if $agent.operations }}
+        - name: operations
+          configMap:
+            name: {{ $name }}
+        {{- end }}
 {{- end }}
