@@ -31,7 +31,7 @@ func TestOptionalAgents(t *testing.T) {
 			}
 			c := e.container(name, nil)
 			c.Command = e.project.Services[name].HealthCheck.Test[1:]
-			if out, err := n.Host(name).Run(c); err == nil || !strings.Contains(out, "UNKNOWN_SERVICE") {
+			if out, err := n.Host(name).Run(c); err == nil || !strings.Contains(out, "NOT_FOUND") {
 				t.Errorf("the health check of %s before it has registered: %v\n%s", name, err, out)
 			}
 		}
