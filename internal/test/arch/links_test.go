@@ -26,6 +26,7 @@ func TestLinks(t *testing.T) {
 		t.Fatalf("only %d pages below %s: not the module's root?", len(repo.anchors), *root)
 	}
 	delete(repo.texts, "internal/test/arch/links_test.go") // its fixture is broken on purpose
+	delete(repo.texts, "internal/reason/reasons.yaml")     // its links are checked in the page that it generates
 	t.Run("pages", func(t *testing.T) { report(t, repo.brokenLinks()) })
 	t.Run("sources", func(t *testing.T) { report(t, repo.brokenReferences()) })
 	// The links of findings are computed, so no source file contains them in full.

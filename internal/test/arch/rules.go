@@ -51,7 +51,11 @@ func (t *Tree) library(f *File, spec *ast.ImportSpec, p string, ring Ring, libra
 		return []Finding{t.finding(spec.Pos(), "the pure ring may not import %s: its inputs are values, time and randomness included", p)}
 	}
 	for prefix, dirs := range libraries {
-		if under(p, prefix) && !slices.Contains(dirs, f.Dir) {
+		allowed := slices.ContainsFunc(dirs, func(dir string) bool {
+			tree, all := strings.CutSuffix(dir, "/...")
+			return dir == f.Dir || all && under(f.Dir, tree)
+		})
+		if under(p, prefix) && !allowed {
 			found = append(found, t.finding(spec.Pos(), "%s may not import %s; it belongs to %s", f.Dir, p, strings.Join(dirs, ", ")))
 		}
 	}

@@ -143,27 +143,27 @@ var Table = map[string]Package{
 }
 
 // Libraries maps an import path prefix to the packages whose non-test files may import it. Libraries
-// that are not listed are unrestricted.
+// that are not listed are unrestricted. "dir/..." stands for dir and the packages below it.
 var Libraries = map[string][]string{
 	"github.com/hashicorp/raft":           {"internal/replog"},
 	"github.com/hashicorp/go-hclog":       {"internal/replog"},
 	"github.com/cockroachdb/pebble":       {"internal/replog"},
-	"database/sql":                        {"participant", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
-	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo"},
-	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo"},
-	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo"},
-	"github.com/nats-io":                  {"internal/agent/nats", "internal/test/natstest", "internal/demo"},
-	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/demo"},
+	"database/sql":                        {"participant", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo/..."},
+	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo/..."},
+	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo/..."},
+	"github.com/nats-io":                  {"internal/agent/nats", "internal/test/natstest", "internal/demo/..."},
+	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/demo/..."},
 	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/cluster/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"internal/agent", "internal/agent/postgres", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
+	"github.com/prometheus/client_golang": {"internal/agent/...", "internal/test/publishtest", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
 	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
-	"github.com/tidwall/btree":            {"internal/driver"},
+	"github.com/tidwall/btree":            {"internal/driver", "internal/agent/kafka"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
 	"go.yaml.in/yaml":                     {"internal/auth/login", "cmd/assent", "internal/config", "internal/yamlfile"},
-	"math/rand":                           {"internal/demo/contention", "internal/test/sim", "internal/demo/bench", "internal/demo/ledger", "internal/replog", "internal/demo/serveproc", "internal/driver", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
+	"math/rand":                           {"internal/demo/...", "internal/test/sim", "internal/agent/kafka", "internal/replog", "internal/driver", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/test/check/linear"},
-	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test"},
+	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test/..."},
 }
 
 // pureImports lists the only packages from outside this module that the pure ring may import. All are
