@@ -1,3 +1,5 @@
+// Package brokertest has what the tests of message brokers share: certificates, and a proxy that breaks
+// connections.
 package brokertest
 
 import (

@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
@@ -39,13 +39,8 @@ type Broker struct {
 	// PEM files: the CA of all certificates, and a client's certificate and key for TLSAddr.
 	CAFile, CertFile, KeyFile string
 
-	libs, dir string
-	cmd       *exec.Cmd
-	exited    chan struct{}
+	node *localserver.Kafka
 }
-
-// startTimeout allows for a JVM on a heavily loaded machine.
-const startTimeout = 5 * time.Minute
 
 // ErrNotInstalled is returned by New if Java or Kafka's jars are missing.
 var ErrNotInstalled = errors.New("java or the jars of Kafka are missing: run scripts/install-kafka.sh")
@@ -64,16 +59,16 @@ func Start(t testing.TB, settings ...string) *Broker {
 
 // New is like Start, for a broker that several tests share. The caller must close it.
 func New(settings ...string) (*Broker, error) {
-	libs, err := findJars()
+	location, err := Installation()
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "assent-kafka-")
+	node, err := localserver.NewKafka(localserver.Options{Location: location})
 	if err != nil {
 		return nil, err
 	}
-	b := &Broker{libs: libs, dir: dir}
-	if err = b.create(settings); err == nil {
+	b := &Broker{Addr: node.Address, node: node}
+	if err = b.configure(settings); err == nil {
 		err = b.Restart()
 	}
 	if err != nil {
@@ -83,9 +78,9 @@ func New(settings ...string) (*Broker, error) {
 	return b, nil
 }
 
-// findJars returns the directory of Kafka's jars: under $ASSENT_TEST_KAFKA, or else under bin/kafka in the
+// Installation returns the directory that has Kafka's jars in libs: $ASSENT_TEST_KAFKA, or else bin/kafka in the
 // working directory or one of its parents.
-func findJars() (string, error) {
+func Installation() (string, error) {
 	if _, err := exec.LookPath("java"); err != nil {
 		return "", ErrNotInstalled
 	}
@@ -102,16 +97,15 @@ func findJars() (string, error) {
 	}
 	for _, dir := range candidates {
 		if _, err := os.Stat(filepath.Join(dir, "version")); err == nil {
-			return filepath.Abs(filepath.Join(dir, "libs"))
+			return filepath.Abs(dir)
 		}
 	}
 	return "", ErrNotInstalled
 }
 
-// create writes the configuration and formats the data directory.
-func (b *Broker) create(settings []string) error {
-	var controller string
-	for _, addr := range []*string{&b.Addr, &b.SASLAddr, &b.TLSAddr, &controller} {
+// configure adds the listeners with TLS, and authorization.
+func (b *Broker) configure(settings []string) error {
+	for _, addr := range []*string{&b.SASLAddr, &b.TLSAddr} {
 		var err error
 		if *addr, err = serveproc.FreeAddress(); err != nil {
 			return err
@@ -122,14 +116,9 @@ func (b *Broker) create(settings []string) error {
 	}
 	const scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
 	clients := "PLAINTEXT://" + b.Addr + ",SASL_SSL://" + b.SASLAddr + ",SSL://" + b.TLSAddr
-	lines := append([]string{
-		"process.roles=broker,controller", "node.id=1", "log.dirs=" + b.file("data"),
-		"controller.quorum.voters=1@" + controller, "controller.listener.names=CONTROLLER",
-		"listeners=" + clients + ",CONTROLLER://" + controller, "advertised.listeners=" + clients,
-		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,SSL:SSL,CONTROLLER:PLAINTEXT",
-		"inter.broker.listener.name=PLAINTEXT", "auto.create.topics.enable=false",
-
-		"ssl.keystore.type=PEM", "ssl.keystore.location=" + b.file("broker.pem"),
+	return b.node.Configure(append([]string{
+		"listeners=" + clients + ",CONTROLLER://" + b.node.Controller, "advertised.listeners=" + clients,
+		"ssl.keystore.type=PEM", "ssl.keystore.location=" + b.node.Path("broker.pem"),
 		"ssl.truststore.type=PEM", "ssl.truststore.location=" + b.CAFile, "ssl.client.auth=required",
 		"sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
 		"listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config=" + scram,
@@ -137,24 +126,7 @@ func (b *Broker) create(settings []string) error {
 		fmt.Sprintf("listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_%s=%q;", PlainUser, PlainPassword),
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"super.users=User:ANONYMOUS", "allow.everyone.if.no.acl.found=true",
-
-		// A single node, with small internal topics and few threads.
-		"offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1",
-		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1", "transaction.state.log.num.partitions=1",
-		"share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1",
-		"num.network.threads=1", "num.io.threads=4", "background.threads=2", "log.index.size.max.bytes=65536",
-		"log.cleaner.dedupe.buffer.size=4194304", "group.initial.rebalance.delay.ms=0",
-		// A restarted broker cannot register until its previous session has expired.
-		"broker.session.timeout.ms=6000", "broker.heartbeat.interval.ms=500",
-	}, settings...)
-	if err := os.WriteFile(b.file("server.properties"), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
-		return err
-	}
-	out, err := b.Java("kafka.tools.StorageTool", "format", "--cluster-id", "YXNzZW50LWthZmthdGVzdA", "--config", b.file("server.properties")).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("format the data directory: %w\n%s", err, out)
-	}
-	return nil
+	}, settings...)...)
 }
 
 func (b *Broker) writeCertificates() error {
@@ -167,24 +139,16 @@ func (b *Broker) writeCertificates() error {
 	if err != nil {
 		return err
 	}
-	b.CAFile, b.CertFile, b.KeyFile = b.file("ca.pem"), b.file("client.pem"), b.file("client.key")
+	b.CAFile, b.CertFile, b.KeyFile = b.node.Path("ca.pem"), b.node.Path("client.pem"), b.node.Path("client.key")
 	return errors.Join(
 		os.WriteFile(b.CAFile, ca.Cert, 0o600), os.WriteFile(b.CertFile, pair.Cert, 0o600), os.WriteFile(b.KeyFile, pair.Key, 0o600),
-		os.WriteFile(b.file("broker.pem"), slices.Concat(pair.Key, pair.Cert), 0o600),
+		os.WriteFile(b.node.Path("broker.pem"), slices.Concat(pair.Key, pair.Cert), 0o600),
 	)
 }
 
-// Java returns a command that runs a class or a source file with Kafka's jars. The JVM is tuned to use
-// little CPU time over a short life, not for throughput.
+// Java returns a command that runs a class or a source file with Kafka's jars.
 func (b *Broker) Java(args ...string) *exec.Cmd {
-	cmd := exec.Command("java", append([]string{
-		"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms128m", "-Xmx512m", "-XX:-UsePerfData",
-		"-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
-		"-Djava.net.preferIPv4Stack=true", "-Djava.io.tmpdir=" + b.dir, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-		"-cp", filepath.Join(b.libs, "*"),
-	}, args...)...)
-	cmd.SysProcAttr = attributes()
-	return cmd
+	return b.node.Cmd(context.Background(), b.node.Java(args...)...)
 }
 
 // DSN returns the connection string for an agent, without TLS or authentication.
@@ -192,73 +156,28 @@ func (b *Broker) DSN() string { return "kafka://" + b.Addr }
 
 // Restart starts the broker unless it is running, and returns when it serves clients.
 func (b *Broker) Restart() error {
-	if !b.Running() {
-		log, err := os.OpenFile(b.file("server.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-		if err != nil {
-			return err
-		}
-		defer log.Close() // the child has its own descriptor
-		cmd := b.Java("kafka.Kafka", b.file("server.properties"))
-		cmd.Stdout, cmd.Stderr = log, log
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		exited := make(chan struct{})
-		go func() {
-			_ = cmd.Wait() // usually an error, because it is killed
-			close(exited)
-		}()
-		b.cmd, b.exited = cmd, exited
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
-	defer cancel()
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr), kgo.RequestRetries(0), kgo.DisableClientMetrics())
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	for {
-		if m, err := kadm.NewClient(client).BrokerMetadata(ctx); err == nil && len(m.Brokers) > 0 {
-			return nil
+	return b.node.Start(context.Background(), func(ctx context.Context) error {
+		m, err := kadm.NewClient(client).BrokerMetadata(ctx)
+		if err == nil && len(m.Brokers) == 0 {
+			return errors.New("the broker has not registered yet")
 		}
-		select {
-		case <-b.exited:
-			return fmt.Errorf("the broker exited:\n%s", b.Log())
-		case <-ctx.Done():
-			return fmt.Errorf("the broker does not respond:\n%s", b.Log())
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
+		return err
+	})
 }
 
 // Running reports whether the broker's process exists.
-func (b *Broker) Running() bool {
-	select {
-	case <-b.exited:
-		return false
-	default:
-		return b.exited != nil
-	}
-}
+func (b *Broker) Running() bool { return b.node.Running() }
 
 // Kill simulates a crash with SIGKILL.
-func (b *Broker) Kill() {
-	if b.Running() {
-		_ = b.cmd.Process.Kill() // fails only if it has already exited
-		<-b.exited
-	}
-}
+func (b *Broker) Kill() { b.node.Kill() }
 
 // Close kills the broker and removes its data.
-func (b *Broker) Close() {
-	b.Kill()
-	_ = os.RemoveAll(b.dir) // best effort
-}
+func (b *Broker) Close() { b.node.Close() }
 
 // Log returns the tail of the broker's log.
-func (b *Broker) Log() string {
-	text, _ := os.ReadFile(b.file("server.log")) // best effort
-	return string(text[max(0, len(text)-8192):])
-}
-
-func (b *Broker) file(name string) string { return filepath.Join(b.dir, name) }
+func (b *Broker) Log() string { return b.node.Log() }

@@ -8,19 +8,20 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/localserver"
 )
+
+// InstallationVariable is the environment variable that selects the server to test: the prefix of an
+// installation, which has bin/mysqld or bin/mariadbd. The default is the system's server.
+const InstallationVariable = "ASSENT_TEST_MYSQL"
 
 // Options configure a server. The zero value is a durable server without a binary log.
 type Options struct {
@@ -36,16 +37,10 @@ type Server struct {
 	MariaDB bool   // false for MySQL
 	TLS     Certificates
 
-	program   string
-	flags     []string
-	dir       string
+	server    *localserver.Server
+	command   []string // without the flags of a single run
 	databases atomic.Int64
-	process   *os.Process
-	exited    chan struct{}
 }
-
-// startTimeout includes crash recovery on a busy machine.
-const startTimeout = 3 * time.Minute
 
 // Start starts a server, which is killed and removed when the test ends.
 func Start(t testing.TB, options Options) *Server {
@@ -60,20 +55,12 @@ func Start(t testing.TB, options Options) *Server {
 
 // New starts a server that several tests share. The caller must call Close.
 func New(options Options) (*Server, error) {
-	in, err := installed()
+	server, err := localserver.NewMySQL(context.Background(), localserver.Options{Location: os.Getenv(InstallationVariable)})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: run `make deps`, install Debian's package mariadb-server, or set %s", err, InstallationVariable)
 	}
-	address, err := serveproc.FreeAddress()
-	if err != nil {
-		return nil, err
-	}
-	dir, err := os.MkdirTemp("", "assent-mysql-") // t.TempDir may be too long for a socket's path
-	if err != nil {
-		return nil, err
-	}
-	s := &Server{Address: address, Socket: filepath.Join(dir, "socket"), MariaDB: in.mariaDB, program: in.server, dir: dir}
-	if err = s.configure(in, options); err == nil {
+	s := &Server{Address: server.Address, Socket: server.Path("socket"), MariaDB: server.Name == "MariaDB", server: server}
+	if err = s.configure(options); err == nil {
 		err = s.Restart()
 	}
 	if err != nil {
@@ -83,105 +70,40 @@ func New(options Options) (*Server, error) {
 	return s, nil
 }
 
-func (s *Server) configure(in *installation, options Options) error {
-	data := filepath.Join(s.dir, "data")
-	host, port, _ := strings.Cut(s.Address, ":")
-	s.flags = append([]string{
-		"--no-defaults", "--datadir=" + data, "--tmpdir=" + s.dir, "--socket=" + s.Socket, "--pid-file=" + filepath.Join(s.dir, "pid"),
-		"--bind-address=" + host, "--port=" + port, "--server-id=" + port, "--max-connections=300",
-	}, in.storageFlags()...)
-	if !s.MariaDB {
-		s.flags = append(s.flags, "--mysqlx=OFF") // it would listen on all addresses
-	}
+func (s *Server) configure(options Options) error {
+	s.command = s.server.Command
 	if options.Binlog {
-		s.flags = append(s.flags, "--log-bin=binlog", "--sync-binlog=1")
-	} else {
-		s.flags = append(s.flags, "--skip-log-bin")
+		s.command = append(slices.DeleteFunc(s.command, func(flag string) bool { return flag == "--skip-log-bin" }), "--log-bin=binlog", "--sync-binlog=1")
 	}
 	if options.TLS {
 		flags, err := s.enableTLS()
 		if err != nil {
 			return err
 		}
-		s.flags = append(s.flags, flags...)
+		s.command = append(s.command, flags...)
 	}
-	s.flags = append(s.flags, options.Flags...)
-	return os.CopyFS(data, os.DirFS(in.template))
+	s.command = append(s.command, options.Flags...)
+	return initialize(s.server)
 }
 
 // Close kills the server and removes its data.
-func (s *Server) Close() {
-	s.Kill()
-	_ = os.RemoveAll(s.dir)
-}
+func (s *Server) Close() { s.server.Close() }
 
 // Restart starts the server unless it is running, and returns when it accepts connections. flags apply
 // to this run only.
 func (s *Server) Restart(flags ...string) error {
-	if !s.Running() {
-		if err := s.launch(flags); err != nil {
-			return err
-		}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
-	defer cancel()
-	for {
-		err := s.SQL(ctx, "", "DO 1")
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-s.exited:
-			return fmt.Errorf("the server exited:\n%s", s.Log())
-		case <-ctx.Done():
-			return fmt.Errorf("the server accepts no connections: %w\n%s", err, s.Log())
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-}
-
-func (s *Server) launch(flags []string) error {
-	log, err := os.OpenFile(s.logFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer log.Close() // the child has its own descriptor
-	cmd := exec.Command(s.program, slices.Concat(s.flags, flags)...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = s.dir, log, log, attributes()
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	exited := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // usually an error, because it is killed
-		close(exited)
-	}()
-	s.process, s.exited = cmd.Process, exited
-	return nil
+	s.server.Command = slices.Concat(s.command, flags)
+	return s.server.Start(context.Background(), func(ctx context.Context) error { return s.SQL(ctx, "", "DO 1") })
 }
 
 // Running reports whether the server's process is running.
-func (s *Server) Running() bool {
-	select {
-	case <-s.exited:
-		return false
-	default:
-		return s.exited != nil
-	}
-}
+func (s *Server) Running() bool { return s.server.Running() }
 
 // Kill simulates a crash with SIGKILL.
-func (s *Server) Kill() { s.signal(syscall.SIGKILL) }
+func (s *Server) Kill() { s.server.Kill() }
 
 // Shutdown stops the server cleanly.
-func (s *Server) Shutdown() { s.signal(syscall.SIGTERM) }
-
-func (s *Server) signal(signal syscall.Signal) {
-	if s.Running() {
-		_ = s.process.Signal(signal) // fails only if it has already exited
-		<-s.exited
-	}
-}
+func (s *Server) Shutdown() { s.server.Stop(syscall.SIGTERM) }
 
 // DSN returns root's DSN for a database, in the Go driver's format and without parameters.
 func (s *Server) DSN(database string) string { return "root@tcp(" + s.Address + ")/" + database }
@@ -271,9 +193,4 @@ func appendRows(ctx context.Context, lines []string, conn *sql.Conn, statement s
 }
 
 // Log returns the tail of the server's log.
-func (s *Server) Log() string {
-	text, _ := os.ReadFile(s.logFile()) // best effort
-	return string(text[max(0, len(text)-4096):])
-}
-
-func (s *Server) logFile() string { return filepath.Join(s.dir, "server.log") }
+func (s *Server) Log() string { return s.server.Log() }

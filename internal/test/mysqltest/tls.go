@@ -10,7 +10,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"path/filepath"
 	"time"
 )
 
@@ -22,7 +21,7 @@ type Certificates struct {
 
 // enableTLS writes the certificates and returns the server's flags.
 func (s *Server) enableTLS() ([]string, error) {
-	path := func(name string) string { return filepath.Join(s.dir, name) }
+	path := s.server.Path
 	ca := &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
 	var caKey *ecdsa.PrivateKey
 	for _, c := range []struct {

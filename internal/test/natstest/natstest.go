@@ -19,8 +19,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
-	"github.com/assent-tx/assent/internal/test/brokertest"
 )
 
 // ProgramVariable is the environment variable that names the nats-server program. The default is
@@ -31,7 +31,7 @@ const ProgramVariable = "ASSENT_TEST_NATS"
 type Server struct {
 	Address string // 127.0.0.1:port
 
-	process brokertest.Process
+	server *localserver.Server
 }
 
 // Start starts a server, which is killed and removed when the test ends. config holds further lines of
@@ -52,18 +52,12 @@ func New(config ...string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	address, err := serveproc.FreeAddress()
+	server, err := localserver.NewNATS(localserver.Options{Location: program})
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "assent-nats-")
-	if err != nil {
-		return nil, err
-	}
-	s := &Server{Address: address, process: brokertest.Process{
-		Command: []string{program, "--config", "nats.conf"}, Dir: dir, LogFile: filepath.Join(dir, "server.log"),
-	}}
-	if err = s.configure(config); err == nil {
+	s := &Server{Address: server.Address, server: server}
+	if err = localserver.ConfigureNATS(server, config...); err == nil {
 		err = s.Restart()
 	}
 	if err != nil {
@@ -89,8 +83,8 @@ func StartCluster(t testing.TB) []*Server {
 		servers = append(servers, Start(t, fmt.Sprintf("server_name: n%d", i), fmt.Sprintf("cluster { name: test, listen: %q, routes: [%s] }", listener, routes)))
 	}
 	js := servers[0].Connect(t)
-	err := servers[0].process.Start(func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	err := servers[0].server.Start(t.Context(), func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err := js.AccountInfo(ctx)
 		return err
@@ -118,15 +112,10 @@ func Program() (string, error) {
 	return "", errors.New("no server is installed: run scripts/install-nats.sh, or set " + ProgramVariable)
 }
 
-func (s *Server) configure(config []string) error {
-	text := fmt.Sprintf("listen: %q\njetstream { store_dir: %q, sync_interval: always }\n%s\n", s.Address, s.process.Dir, strings.Join(config, "\n"))
-	return os.WriteFile(filepath.Join(s.process.Dir, "nats.conf"), []byte(text), 0o600)
-}
-
 // Reload replaces the further lines of the configuration file. A running server applies them shortly after.
 func (s *Server) Reload(config ...string) error {
-	err := s.configure(config)
-	s.process.Signal(syscall.SIGHUP)
+	err := localserver.ConfigureNATS(s.server, config...)
+	s.server.Signal(syscall.SIGHUP)
 	return err
 }
 
@@ -135,7 +124,7 @@ func (s *Server) URL() string { return "nats://" + s.Address }
 
 // Restart starts the server unless it is running, and returns when it accepts connections.
 func (s *Server) Restart() error {
-	return s.process.Start(func() error {
+	return s.server.Start(context.Background(), func(context.Context) error {
 		conn, err := net.Dial("tcp", s.Address)
 		if err != nil {
 			return err
@@ -148,19 +137,16 @@ func (s *Server) Restart() error {
 }
 
 // Kill simulates a crash.
-func (s *Server) Kill() { s.process.Stop(syscall.SIGKILL) }
+func (s *Server) Kill() { s.server.Kill() }
 
 // Shutdown stops the server gracefully.
-func (s *Server) Shutdown() { s.process.Stop(syscall.SIGINT) }
+func (s *Server) Shutdown() { s.server.Stop(syscall.SIGINT) }
 
 // Close kills the server and removes its data.
-func (s *Server) Close() {
-	s.Kill()
-	_ = os.RemoveAll(s.process.Dir)
-}
+func (s *Server) Close() { s.server.Close() }
 
 // Log returns the end of the server's log.
-func (s *Server) Log() string { return s.process.Log() }
+func (s *Server) Log() string { return s.server.Log() }
 
 // Connect returns a client that survives restarts of the server, and is closed when the test ends.
 func (s *Server) Connect(t testing.TB, options ...nats.Option) jetstream.JetStream {

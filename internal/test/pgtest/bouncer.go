@@ -1,15 +1,14 @@
 package pgtest
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"os"
+	"net/netip"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // Bouncer is a PgBouncer in front of a server.
@@ -31,65 +30,31 @@ func (c *Cluster) Bouncer(t testing.TB, settings ...string) *Bouncer {
 func (c *Cluster) startBouncer(t testing.TB, settings []string) (*Bouncer, error) {
 	bin, err := exec.LookPath("pgbouncer")
 	if err != nil {
-		if bin = "/usr/sbin/pgbouncer"; !exists(bin) { // /usr/sbin is not on every user's PATH
+		if bin, err = exec.LookPath("/usr/sbin/pgbouncer"); err != nil { // /usr/sbin is not on every user's PATH
 			return nil, errors.New("it is not installed: run `make deps`, or install Debian's package pgbouncer")
 		}
 	}
-	port, err := freePort()
+	address, err := serveproc.FreeAddress()
 	if err != nil {
 		return nil, err
 	}
+	port := int(netip.MustParseAddrPort(address).Port())
 	conf := append([]string{
 		"[databases]", fmt.Sprintf("* = host=127.0.0.1 port=%d user=postgres", c.Port),
 		"[pgbouncer]", "listen_addr = 127.0.0.1", fmt.Sprintf("listen_port = %d", port), "unix_socket_dir =", "auth_type = any",
 	}, settings...)
 	name := fmt.Sprintf("bouncer-%d", port)
-	ini, logFile := filepath.Join(c.dir, name+".ini"), filepath.Join(c.dir, name+".log")
-	if err := os.WriteFile(ini, []byte(strings.Join(conf, "\n")+"\n"), 0o644); err != nil {
+	if err := c.server.WriteFile(name+".ini", []byte(strings.Join(conf, "\n")+"\n")); err != nil {
 		return nil, err
 	}
-	log, err := os.Create(logFile)
-	if err != nil {
-		return nil, err
-	}
-	defer log.Close() // the child has its own descriptor
-	cmd := c.command("postgres", ini)
-	cmd.Path, cmd.Args[0] = bin, bin
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	exited := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // usually an error, because it is killed
-		close(exited)
-	}()
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill() // fails only if it has already exited
-		<-exited
-	})
-	b := &Bouncer{Port: port}
-	ctx, cancel := context.WithTimeout(t.Context(), startWait)
-	defer cancel()
-	for {
-		err := c.at(port).SQL(ctx, "postgres", "SELECT 1")
-		if err == nil {
-			return b, nil
-		}
-		select {
-		case <-exited:
-		case <-ctx.Done():
-		case <-time.After(20 * time.Millisecond):
-			continue
-		}
-		text, _ := os.ReadFile(logFile) // best effort
-		return nil, fmt.Errorf("it takes no connections: %w\n%s", err, text)
-	}
+	bouncer := c.server.Companion(name+".log", bin, name+".ini")
+	t.Cleanup(bouncer.Kill)
+	return &Bouncer{Port: port}, bouncer.Start(t.Context(), c.at(port).ping)
 }
 
 // at returns a handle that connects to this cluster through another port.
 func (c *Cluster) at(port int) *Cluster {
-	return &Cluster{Port: port, bin: c.bin, dir: c.dir, cred: c.cred}
+	return &Cluster{Port: port, server: c.server}
 }
 
 // DSN returns the connection string for a database behind the PgBouncer.

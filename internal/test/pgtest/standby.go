@@ -20,6 +20,7 @@ func (c *Cluster) backup() (*Cluster, error) {
 	if err != nil {
 		return s, err
 	}
+	s.server.Init = nil // the backup is its data directory
 	out, err := s.command("pg_basebackup", "--pgdata", s.data(), "--dbname", c.replication(), "--checkpoint", "fast", "--no-sync").CombinedOutput()
 	if err != nil {
 		return s, fmt.Errorf("pg_basebackup: %w\n%s", err, out)
@@ -30,7 +31,7 @@ func (c *Cluster) backup() (*Cluster, error) {
 // Follow configures this server, which must be stopped, as a standby of primary. This server is either
 // new, or a former primary that was shut down before primary was promoted.
 func (c *Cluster) Follow(primary *Cluster) error {
-	if err := c.configure(append(c.uniqueSettings(), fmt.Sprintf("primary_conninfo = '%s application_name=standby'", primary.replication()))); err != nil {
+	if err := c.configure([]string{fmt.Sprintf("primary_conninfo = '%s application_name=standby'", primary.replication())}); err != nil {
 		return err
 	}
 	return c.Provide("standby.signal", nil)

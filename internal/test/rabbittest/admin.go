@@ -15,7 +15,7 @@ import (
 func (s *Server) Eval(t testing.TB, format string, args ...any) {
 	t.Helper()
 	expressions := fmt.Sprintf(format, args...)
-	cmd := exec.Command(erlang("erl_call"), "-address", s.Distribution, "-c", s.Cookie, "-h", "admin"+rand.Text(), "-timeout", "120", "-e")
+	cmd := exec.Command(s.node.Erlang("erl_call"), "-address", s.node.Distribution, "-c", s.node.Cookie, "-h", "admin"+rand.Text(), "-timeout", "120", "-e")
 	cmd.Stdin = strings.NewReader(expressions + ", evaluated.\n")
 	if out, err := cmd.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != "{ok, evaluated}" {
 		t.Fatalf("evaluate %s: %v\n%s", expressions, err, out)

@@ -10,16 +10,14 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/test/brokertest"
 )
 
@@ -49,7 +47,7 @@ type Server struct {
 
 	options       Options
 	adminPassword string
-	process       brokertest.Process
+	server        *localserver.Server
 }
 
 // Start starts a server, which is killed and removed when the test ends.
@@ -69,21 +67,14 @@ func New(options Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	address, err := serveproc.FreeAddress()
+	server, err := localserver.NewRedis(localserver.Options{Location: program})
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "assent-redis-") // short, because the path of a socket is limited
-	if err != nil {
-		return nil, err
-	}
-	s := &Server{
-		Address: address, Socket: filepath.Join(dir, "socket"), options: options,
-		process: brokertest.Process{Dir: dir, LogFile: filepath.Join(dir, "server.log")},
-	}
+	s := &Server{Address: server.Address, Socket: server.Path("socket"), options: options, server: server}
 	args, err := s.arguments()
 	if err == nil {
-		s.process.Command = append([]string{program}, args...)
+		server.Command = append(server.Command, args...)
 		err = s.Restart()
 	}
 	if err != nil {
@@ -102,21 +93,15 @@ func Program() (string, error) {
 	return path, nil
 }
 
-func (s *Server) arguments() ([]string, error) {
-	_, port, err := net.SplitHostPort(s.Address)
-	if err != nil {
-		return nil, err
-	}
-	args := []string{
-		"--bind", "127.0.0.1", "--port", port, "--unixsocket", s.Socket, "--dir", s.process.Dir,
-		"--save", "", "--appendonly", "yes", "--appendfsync", "always", "--databases", "256",
-	}
+// arguments returns what the options add to the server's default arguments.
+func (s *Server) arguments() (args []string, err error) {
+	args = []string{"--unixsocket", s.Socket, "--databases", "256"}
 	if s.options.TLS {
-		if s.Certificates, err = brokertest.NewCertificates(s.process.Dir); err != nil {
+		if s.Certificates, err = brokertest.NewCertificates(s.server.Dir); err != nil {
 			return nil, err
 		}
 		c := s.Certificates
-		args = append(args, "--port", "0", "--tls-port", port, "--tls-cert-file", c.ServerCert, "--tls-key-file", c.ServerKey, "--tls-ca-cert-file", c.CA)
+		args = append(args, "--port", "0", "--tls-port", s.server.Port(), "--tls-cert-file", c.ServerCert, "--tls-key-file", c.ServerKey, "--tls-ca-cert-file", c.CA)
 	}
 	if len(s.options.ACL) > 0 {
 		s.adminPassword = "admin-" + Password
@@ -153,27 +138,24 @@ func (s *Server) newClient(database int) *redis.Client {
 
 // Restart starts the server unless it is running, and returns once it has loaded its data.
 func (s *Server) Restart() error {
-	return s.process.Start(func() error {
+	return s.server.Start(context.Background(), func(ctx context.Context) error {
 		conn, err := net.Dial("unix", s.Socket) // the client would log every failed attempt
 		if err != nil {
 			return err
 		}
 		client := s.newClient(0)
-		return errors.Join(conn.Close(), client.Ping(context.Background()).Err(), client.Close())
+		return errors.Join(conn.Close(), client.Ping(ctx).Err(), client.Close())
 	})
 }
 
 // Kill simulates a crash.
-func (s *Server) Kill() { s.process.Stop(syscall.SIGKILL) }
+func (s *Server) Kill() { s.server.Kill() }
 
 // Dir returns the directory of the server's data.
-func (s *Server) Dir() string { return s.process.Dir }
+func (s *Server) Dir() string { return s.server.Dir }
 
 // Log returns the end of the server's log.
-func (s *Server) Log() string { return s.process.Log() }
+func (s *Server) Log() string { return s.server.Log() }
 
 // Close kills the server and removes its data.
-func (s *Server) Close() {
-	s.Kill()
-	_ = os.RemoveAll(s.process.Dir) // best effort: the directory is temporary
-}
+func (s *Server) Close() { s.server.Close() }
