@@ -30,6 +30,10 @@ type demoCmd struct {
 	Kills     int           `default:"4" help:"Number of times that a node is killed with SIGKILL."`
 	Every     time.Duration `default:"1500ms" help:"Time between kills."`
 	Dir       string        `help:"Keep all data here instead of a temporary directory; must be empty or not exist." type:"path"`
+
+	Full    bool     `help:"Run a shop on the databases and the broker that are installed, instead of the two ledgers."`
+	Broker  string   `placeholder:"NAME" help:"With --full, the broker to use: nats, rabbitmq or kafka (default: the first of these that is installed)."`
+	Without []string `placeholder:"NAME" help:"With --full, leave out postgres, mysql, redis, nats, rabbitmq or kafka; repeatable."`
 }
 
 const (
@@ -51,7 +55,15 @@ repeatedly killed with SIGKILL and restarted, and the other nodes keep working.
 At the end, an audit reads the ledgers and the hotel. Every transfer must be on both
 ledgers or on neither, as reported to its client, with no money created or lost, nothing
 in doubt and no lock left. A paid trip must have one room and one email, and any other
-trip none. The exit code is 1 if anything is wrong.`
+trip none. The exit code is 1 if anything is wrong.
+
+With --full, each transfer is an order in a shop. It debits a wallet in PostgreSQL,
+credits an account in MariaDB or MySQL, redeems a coupon in Redis, charges a card over
+HTTP, and publishes two events to NATS, RabbitMQ or Kafka. The demo starts its own
+temporary instances of the servers that are installed, on loopback, and names those that
+are missing. It needs at least one database. Besides the leader, it kills every server
+and every agent once, unless --kills is 0. The audit also checks that each customer's
+events arrived in commit order. The servers' data is always removed, even with --dir.`
 }
 
 // Run runs the demo.
@@ -62,8 +74,13 @@ func (d *demoCmd) Run() error {
 	if d.Transfers < 1 || d.Clients < 1 || d.Accounts < 1 || d.Kills < 0 || d.Every <= 0 {
 		return &exitError{exitUsage, errors.New("--transfers, --clients and --accounts must be at least 1, and --every must be greater than 0s")}
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	if err := d.checkShopFlags(); err != nil {
+		return &exitError{exitUsage, err}
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	// A closed standard output, as in `assent demo | head`, must not end the process before it has cleaned up.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
 	dir := d.Dir
 	if dir == "" {
@@ -77,7 +94,23 @@ func (d *demoCmd) Run() error {
 	} else if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return d.run(ctx, dir, os.Stdout)
+	run := d.run
+	if d.Full {
+		run = d.runShop
+	}
+	err := run(ctx, dir, os.Stdout)
+	if err != nil && ctx.Err() != nil {
+		return errors.New("the demo was interrupted")
+	}
+	return err
+}
+
+// demoLogger returns a function that prints a line with the time since the logger was created.
+func demoLogger(out io.Writer) func(format string, args ...any) {
+	start := time.Now()
+	return func(format string, args ...any) {
+		fmt.Fprintf(out, "%5.1fs  %s\n", time.Since(start).Seconds(), fmt.Sprintf(format, args...))
+	}
 }
 
 func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error) {
@@ -89,10 +122,7 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
 	}()
-	start := time.Now()
-	logf := func(format string, args ...any) {
-		fmt.Fprintf(out, "%5.1fs  %s\n", time.Since(start).Seconds(), fmt.Sprintf(format, args...))
-	}
+	logf := demoLogger(out)
 
 	names := []string{"bank-a", "bank-b"}
 	var ledgers []*ledger.Ledger
