@@ -10,6 +10,7 @@ KILLS    ?= 100
 HISTORY_SECONDS ?= 60
 SESSIONS ?= 5000
 MUTANTS  ?=
+PARTS    ?=
 BENCH    ?= .
 
 # Everything is compiled as a release is, so that checks, tests and packages share what has been compiled.
@@ -21,11 +22,11 @@ packages = $$($(GO) list ./... | grep $(1) -E '$(2)')
 
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. internal/test/sim/single runs with it, to show that shards share no memory.
-SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|sessions|steady)$$
+SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|steady)$$
 CHECKERS    = /internal/test/(check|compat)$$
 
 # `make check` leaves out these packages, whose tests take minutes or need other programs.
-SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(agent/.*|cluster|console|replog|test/(check|client|e2e|[a-z]+test|sim/(cluster|exhaust|sessions|steady))))$$
+SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(agent/.*|cluster|console|replog|test/(check|client|e2e|[a-z]+test|sim/(cluster|exhaust|order|sessions|steady))))$$
 
 # `make lint` includes every check of vet, so `go test` need not repeat them for each kind of build.
 GOTEST = $(GO) test -vet=off
@@ -48,7 +49,7 @@ help: ## this list
 	@echo
 	@echo "  make sim SEEDS=$(SEEDS) CLUSTERS=$(CLUSTERS)   make fuzz FUZZTIME=$(FUZZTIME)   make kill ROUNDS=$(ROUNDS)   make mutants MUTANTS='name name'"
 
-deps: ## install the missing programs that the tests need (a C compiler for the race detector, databases, Prometheus, a browser)
+deps: ## install the missing programs that the tests need (a C compiler for the race detector, databases, brokers, Prometheus, a browser)
 	@scripts/install-test-deps.sh
 
 build: ## bin/assent, static
@@ -83,9 +84,9 @@ test-simulated:
 	CGO_ENABLED=1 nice $(GOTEST) -race -timeout 90m ./internal/test/sim/single
 	scripts/mutants.sh $(MUTANTS)
 
-test-servers: ## the agents and the SDK against other servers and versions, which it installs
+test-servers: ## the agents and the SDK against other servers and versions, which it installs, and their long runs; or only PARTS
 	@scripts/install-test-deps.sh servers
-	scripts/test-servers.sh
+	scripts/test-servers.sh $(PARTS)
 
 test-deploy: ## the whole release, packages under systemd, the chart and the Compose file, with real processes
 	@scripts/install-test-deps.sh deploy
@@ -114,9 +115,10 @@ lint-console: $(NPM)/node_modules/.package-lock.json
 fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...
 
-sim: ## SEEDS simulated coordinators, as many with actions, and CLUSTERS simulated clusters; a failing seed prints how to run it alone
+sim: ## SEEDS simulated coordinators, as many with actions and with order keys, and CLUSTERS simulated clusters; a failing seed prints how to run it alone
 	$(GO) test ./internal/test/sim/single -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
 	$(GO) test ./internal/test/sim/actions -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
+	$(GO) test ./internal/test/sim/order -count=1 -timeout 0 -v -run TestSeeds -seeds $(SEEDS)
 	$(GO) test ./internal/test/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seeds $(CLUSTERS)
 
 fuzz: ## every fuzz target for FUZZTIME

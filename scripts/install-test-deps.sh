@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Installs what the tests need and this machine lacks. Nothing is installed, and
 # nothing printed, where all is there. Debian and its kin; elsewhere it says what
-# to install. With the argument "deploy": for `make test-deploy` as well.
+# to install. With the argument "deploy" or "servers": for `make test-deploy` or
+# `make test-servers` as well. No system service is started or enabled.
 set -euo pipefail
+
+root=$(cd "$(dirname "$0")/.." && pwd)
 
 missing=()
 command -v make >/dev/null || missing+=(make)
@@ -14,6 +17,13 @@ fi
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null || missing+=(postgresql)
 # A pooler in front of such servers.
 command -v pgbouncer >/dev/null || [ -x /usr/sbin/pgbouncer ] || missing+=(pgbouncer)
+# The other agents' servers, of which the tests also start their own instances.
+command -v mariadbd >/dev/null || [ -x /usr/sbin/mariadbd ] || missing+=(mariadb-server)
+command -v redis-server >/dev/null || missing+=(redis-server)
+[ -d "${ASSENT_TEST_RABBITMQ:-/usr}/lib/rabbitmq" ] || missing+=(rabbitmq-server)
+# Kafka runs from jars that Maven fetches.
+command -v java >/dev/null || missing+=(default-jre-headless)
+command -v mvn >/dev/null || missing+=(maven)
 # Networks that a test cuts, in namespaces of its own: ip.
 command -v ip >/dev/null || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || missing+=(iproute2)
 # The examples of the manual are run as they are written.
@@ -46,69 +56,99 @@ if ! command -v go >/dev/null; then
 	exit 1
 fi
 
-# Debian has neither Helm nor Kubernetes' servers, so they come from conda-forge, into bin/.
-install_kubernetes() {
-	local version=$1 helm=$2 bin conda
-	bin=$(cd "$(dirname "$0")/.." && pwd)/bin
-	if [ ! -e "$bin/kubernetes/$version/complete" ]; then
-		if ! conda=$(command -v micromamba || command -v mamba || command -v conda); then
-			echo "The tests of the Helm chart need micromamba, mamba or conda to install Kubernetes $version: put one on the PATH." >&2
-			exit 1
-		fi
-		echo "installing for the tests: Kubernetes $version, etcd and Helm $helm"
-		rm -rf "$bin/kubernetes/$version"
-		"$conda" create --yes --quiet --prefix "$bin/kubernetes/$version" --override-channels --channel conda-forge \
-			"kubernetes-server=$version" "kubernetes-helm=$helm" etcd=3.4.16 >/dev/null
-		touch "$bin/kubernetes/$version/complete"
-	fi
-	ln -sf "kubernetes/$version/bin/helm" "$bin/helm"
-}
-if [ "${1:-}" = deploy ]; then
-	install_kubernetes 1.30.3 3.19.0 # the oldest that the chart supports
-	install_kubernetes 1.34.3 4.2.0
-fi
-
-[ ${#missing[@]} -gt 0 ] || exit 0
-
-if ! command -v apt-get >/dev/null; then
-	echo "The tests need: ${missing[*]} (Debian's names). There is no apt-get here; install them as this system does." >&2
-	exit 1
-fi
-as_root=()
-if [ "$(id -u)" -ne 0 ]; then
-	if ! sudo -n true 2>/dev/null; then
-		echo "The tests need packages that are not installed. As root, run:" >&2
-		echo "  apt-get update && apt-get install -y --no-install-recommends ${missing[*]}" >&2
+install_packages() (
+	if ! command -v apt-get >/dev/null; then
+		echo "The tests need: ${missing[*]} (Debian's names). There is no apt-get here; install them as this system does." >&2
 		exit 1
 	fi
-	as_root=(sudo -n)
-fi
-echo "installing for the tests: ${missing[*]}"
-case " ${missing[*]} " in *" postgresql "*)
-	# Without the cluster that the package would make and start.
-	if [ ! -e /etc/postgresql-common/createcluster.conf ]; then
-		"${as_root[@]}" mkdir -p /etc/postgresql-common
-		echo "create_main_cluster = false" | "${as_root[@]}" tee /etc/postgresql-common/createcluster.conf >/dev/null
+	as_root=()
+	if [ "$(id -u)" -ne 0 ]; then
+		if ! sudo -n true 2>/dev/null; then
+			echo "The tests need packages that are not installed. As root, run:" >&2
+			echo "  apt-get update && apt-get install -y --no-install-recommends ${missing[*]}" >&2
+			exit 1
+		fi
+		as_root=(sudo -n)
 	fi
+	echo "installing for the tests: ${missing[*]}"
+	case " ${missing[*]} " in *" postgresql "*)
+		# Without the cluster that the package would make and start.
+		if [ ! -e /etc/postgresql-common/createcluster.conf ]; then
+			"${as_root[@]}" mkdir -p /etc/postgresql-common
+			echo "create_main_cluster = false" | "${as_root[@]}" tee /etc/postgresql-common/createcluster.conf >/dev/null
+		fi
+		;;
+	esac
+	case " ${missing[*]} " in *" pgbouncer "*)
+		# Without the service that the package would start, under either kind of init.
+		if [ ! -e /etc/default/pgbouncer ]; then
+			"${as_root[@]}" mkdir -p /etc/systemd/system
+			"${as_root[@]}" ln -sf /dev/null /etc/systemd/system/pgbouncer.service
+			echo "START=0" | "${as_root[@]}" tee /etc/default/pgbouncer >/dev/null
+		fi
+		;;
+	esac
+	for service in prometheus prometheus-alertmanager; do
+		# Likewise. Their init scripts have no such switch, but begin by running this file.
+		if [[ " ${missing[*]} " == *" $service "* && ! -e /etc/default/$service && ! -e /etc/systemd/system/$service.service ]]; then
+			"${as_root[@]}" mkdir -p /etc/systemd/system
+			"${as_root[@]}" ln -s /dev/null "/etc/systemd/system/$service.service"
+			echo "exit 0" | "${as_root[@]}" tee "/etc/default/$service" >/dev/null
+		fi
+	done
+	# These packages' services have no switch. Mask them for systemd; for other inits, forbid starts while the
+	# packages are installed, and disable them afterwards.
+	services=()
+	[[ " ${missing[*]} " != *" mariadb-server "* ]] || services+=(mariadb)
+	[[ " ${missing[*]} " != *" redis-server "* ]] || services+=(redis-server)
+	[[ " ${missing[*]} " != *" rabbitmq-server "* ]] || services+=(rabbitmq-server)
+	units=("${services[@]/%/.service}")
+	[[ " ${missing[*]} " != *" rabbitmq-server "* ]] || command -v epmd >/dev/null || units+=(epmd.service epmd.socket)
+	for unit in "${units[@]}"; do
+		"${as_root[@]}" mkdir -p /etc/systemd/system
+		[ -e "/etc/systemd/system/$unit" ] || "${as_root[@]}" ln -sf /dev/null "/etc/systemd/system/$unit"
+	done
+	if [ ${#services[@]} -gt 0 ] && [ ! -e /usr/sbin/policy-rc.d ]; then
+		trap '"${as_root[@]}" rm -f /usr/sbin/policy-rc.d' EXIT
+		printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin /usr/sbin/policy-rc.d
+	fi
+	"${as_root[@]}" apt-get update -qq
+	"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+		-o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null
+	for service in "${services[@]}"; do
+		[ ! -e "/etc/init.d/$service" ] || "${as_root[@]}" /usr/sbin/update-rc.d "$service" disable >/dev/null 2>&1 || true
+	done
+)
+[ ${#missing[@]} -eq 0 ] || install_packages
+
+"$root/scripts/install-kafka.sh"
+"$root/scripts/install-nats.sh"
+
+# What Debian lacks comes from conda-forge: install_conda DIRECTORY PACKAGE... installs into bin/DIRECTORY.
+install_conda() {
+	local prefix=$root/bin/$1 conda
+	shift
+	[ ! -e "$prefix/complete" ] || return 0
+	if ! conda=$(command -v micromamba || command -v mamba || command -v conda); then
+		echo "These tests need micromamba, mamba or conda to install $*: put one on the PATH." >&2
+		exit 1
+	fi
+	echo "installing for the tests: $*"
+	rm -rf "$prefix"
+	"$conda" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" >/dev/null
+	touch "$prefix/complete"
+}
+case "${1:-}" in
+deploy)
+	install_conda kubernetes/1.30.3 kubernetes-server=1.30.3 kubernetes-helm=3.19.0 etcd=3.4.16 # the oldest that the chart supports
+	install_conda kubernetes/1.34.3 kubernetes-server=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
+	ln -sf kubernetes/1.34.3/bin/helm "$root/bin/helm"
+	;;
+servers)
+	install_conda servers/mysql-8.4 mysql-server=8.4
+	install_conda servers/mysql-9 mysql-server=9.6
+	install_conda servers/valkey valkey-server=9.1
+	install_conda servers/rabbitmq-4 rabbitmq-server=4.2
+	ASSENT_TEST_KAFKA=$root/bin/servers/kafka-3.9 "$root/scripts/install-kafka.sh" 3.9.1
 	;;
 esac
-case " ${missing[*]} " in *" pgbouncer "*)
-	# Without the service that the package would start, under either kind of init.
-	if [ ! -e /etc/default/pgbouncer ]; then
-		"${as_root[@]}" mkdir -p /etc/systemd/system
-		"${as_root[@]}" ln -sf /dev/null /etc/systemd/system/pgbouncer.service
-		echo "START=0" | "${as_root[@]}" tee /etc/default/pgbouncer >/dev/null
-	fi
-	;;
-esac
-for service in prometheus prometheus-alertmanager; do
-	# Likewise. Their init scripts have no such switch, but begin by running this file.
-	if [[ " ${missing[*]} " == *" $service "* && ! -e /etc/default/$service && ! -e /etc/systemd/system/$service.service ]]; then
-		"${as_root[@]}" mkdir -p /etc/systemd/system
-		"${as_root[@]}" ln -s /dev/null "/etc/systemd/system/$service.service"
-		echo "exit 0" | "${as_root[@]}" tee "/etc/default/$service" >/dev/null
-	fi
-done
-"${as_root[@]}" apt-get update -qq
-"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-	-o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null

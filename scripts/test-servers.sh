@@ -1,0 +1,71 @@
+#!/usr/bin/env bash
+# Runs the tests of the agents and the SDK on the servers that `make test` does not use, and their long runs.
+# `make test-servers` installs those servers into bin/servers, and then calls this script.
+#
+#   scripts/test-servers.sh [PART...]     the parts are listed below; the default is all of them
+#
+# AUDIT_ROUNDS (default 3) is the number of times that the long audits go through all faults.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+servers=$PWD/bin/servers
+all=(mysql-8.4 mysql-9 valkey rabbitmq-4 kafka-3.9 mariadb brokers audits)
+
+# run reports a failure and goes on, so that one run shows all of them. The long runs must not be cached.
+failed=()
+run() {
+	echo "== $part: go test $*"
+	go test -vet=off -count=1 -timeout 90m "$@" || failed+=("$part: go test $*")
+}
+
+run_part() {
+	case $part in
+	mysql-8.4 | mysql-9)
+		local -x ASSENT_TEST_MYSQL=$servers/$part
+		run ./internal/test/mysqltest ./internal/agent/mysql
+		run ./participant -run MySQL
+		run ./internal/test/e2e -run 'TestShopDatabases$'
+		;;
+	valkey)
+		local -x ASSENT_TEST_REDIS=$servers/valkey/bin/valkey-server
+		run ./internal/test/redistest ./internal/agent/redis
+		run ./internal/test/e2e -run 'TestShopDatabases$'
+		;;
+	rabbitmq-4)
+		local -x ASSENT_TEST_RABBITMQ=$servers/rabbitmq-4
+		run ./internal/agent/rabbitmq
+		run ./internal/test/e2e -run 'TestShopBrokers$/rabbitmq'
+		;;
+	kafka-3.9)
+		local -x ASSENT_TEST_KAFKA=$servers/kafka-3.9
+		run ./internal/agent/kafka
+		;;
+	mariadb)
+		# MariaDB can confirm a commit that it has not made, if the preparing connection has just been closed.
+		run ./participant -v -run 'TestMySQL$/XA_cut_connections' -xa-attempts 5000
+		run ./internal/agent/mysql -run TestServerCrashAtEveryStep -all-crashes
+		;;
+	brokers)
+		run ./internal/agent/kafka -kafka.rounds 4 -kafka.overflow
+		run ./internal/agent/nats ./internal/agent/rabbitmq -crashes 10
+		;;
+	audits)
+		run ./internal/test/e2e -v -run 'TestShop|TestDemoFull$' -kill.slow -kill.rounds "${AUDIT_ROUNDS:-3}"
+		;;
+	esac
+}
+
+[ $# -gt 0 ] || set -- "${all[@]}"
+for part; do
+	if [[ " ${all[*]} " != *" $part "* ]]; then
+		echo "unknown part $part: use ${all[*]}" >&2
+		exit 2
+	fi
+done
+for part; do
+	run_part
+done
+if [ ${#failed[@]} -gt 0 ]; then
+	printf 'FAILED %s\n' "${failed[@]}" >&2
+	exit 1
+fi
