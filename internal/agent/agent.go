@@ -49,7 +49,8 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 		OnRegistered: func() { a.log.Info("registered", "coordinator", coord.nodes.String(), "at", baseURL) },
 	})
 	backend, err := s.Database.Open(ctx, &Environment{
-		Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer, SyncRegistration: a.registrar.Sync,
+		Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer,
+		SyncRegistration: a.registrar.Sync, OperationsPending: a.OperationsPending,
 	})
 	if err == nil {
 		err = a.attach(backend, registerer)

@@ -44,6 +44,8 @@ type Environment struct {
 	// it apply to every transaction; see participant.Registrar.Sync. It blocks until the agent runs, so Open must
 	// not wait for it.
 	SyncRegistration func(ctx context.Context) error
+	// OperationsPending is Agent.OperationsPending.
+	OperationsPending func(ctx context.Context) (bool, error)
 }
 
 // Backend is the database or queue that an agent connects to. It must implement at least one of the first two

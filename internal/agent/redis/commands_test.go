@@ -278,12 +278,18 @@ func TestReservedFieldsDoNotExpire(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.do("HSET h added 1 replaced 1 read 1")
-	const at, query = "12345678901234", "HPEXPIRETIME h FIELDS 3 added replaced read"
+	const (
+		at, query = "12345678901234", "HPEXPIRETIME h FIELDS 3 added replaced read"
+		list      = `{"op":"add","key":"h","field":"added","by":1},{"op":"set","key":"h","field":"replaced","value":"2"},{"op":"get","key":"h","field":"read"}`
+	)
 	if f.do("COMMAND INFO HPEXPIREAT") == "[<nil>]" {
-		t.Skip("fields cannot expire on this server; `make test-servers` runs this test on Valkey")
+		// Fields cannot expire before Redis 7.4, and the agent must not depend on the commands for that.
+		// `make test-servers` runs the rest on Valkey.
+		f.commit(f.prepare(list))
+		f.expect("HMGET h added replaced read", "[2 2 1]")
+		return
 	}
 	f.do("HPEXPIREAT h " + at + " FIELDS 3 added replaced read")
-	const list = `{"op":"add","key":"h","field":"added","by":1},{"op":"set","key":"h","field":"replaced","value":"2"},{"op":"get","key":"h","field":"read"}`
 	c := f.prepare(list)
 	f.expect(query, "[-1 -1 -1]")
 	f.rollback(c)
