@@ -58,6 +58,7 @@ app.kubernetes.io/component: {{ .service | quote }}
 - agent
 - {{ .agent.kind }}
 - --service={{ .service }}
+- --instance=$(POD_NAME)
 - --listen=:7081
 - --advertise=https://$(POD_NAME).{{ .name }}.{{ $domain }}:7081
 - --coordinator=https://{{ .root.Release.Name }}.{{ $domain }}:7070
