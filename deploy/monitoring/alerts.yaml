@@ -92,6 +92,22 @@ groups:
           summary: "The prepared branches of {{ $labels.service }} cannot be listed"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
 
+      - alert: AssentInstanceFailing
+        expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
+        for: 5m
+        labels: {severity: warning, finding: instance_failing}
+        annotations:
+          summary: "An instance of {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
+
+      - alert: AssentOperationsPending
+        expr: max by (job, cluster, service) (assent_service_operations_pending) > 0
+        for: 15m
+        labels: {severity: warning, finding: operations_pending}
+        annotations:
+          summary: "The new operations of {{ $labels.service }} have not taken full effect"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
+
       - alert: AssentClusterHeld
         expr: max by (job, cluster) (assent_shards_held) > 0
         labels: {severity: critical, finding: cluster_held}

@@ -495,6 +495,38 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
       - {alertname: AssentSweepFailing, eval_time: 17m, exp_alerts: []}
 
+  - name: an instance fails
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_failing_instance_seconds{cluster="a", instance="a1", service="bank"}', values: 180x5 0}
+      - {series: 'assent_service_failing_instance_seconds{cluster="b", instance="b1", service="bank"}', values: 179x6}
+    alert_rule_test:
+      - {alertname: AssentInstanceFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: AssentInstanceFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: instance_failing, severity: warning, service: bank}
+            exp_annotations:
+              summary: "An instance of bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
+      - {alertname: AssentInstanceFailing, eval_time: 6m, exp_alerts: []}
+
+  - name: operations stay pending
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_operations_pending{cluster="a", instance="a1", service="bank"}', values: 1x15 0}
+      - {series: 'assent_service_operations_pending{cluster="b", instance="b1", service="bank"}', values: 0x16}
+    alert_rule_test:
+      - {alertname: AssentOperationsPending, eval_time: 14m, exp_alerts: []}
+      - alertname: AssentOperationsPending
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: operations_pending, severity: warning, service: bank}
+            exp_annotations:
+              summary: "The new operations of bank have not taken full effect"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
+      - {alertname: AssentOperationsPending, eval_time: 16m, exp_alerts: []}
+
   - name: a held cluster
     interval: 1m
     input_series:

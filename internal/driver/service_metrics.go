@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/rm/queue"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -29,14 +30,16 @@ var (
 	descOutbox       = serviceDesc("outbox_actions", "Pending after-commit actions.")
 	descMessages     = serviceDesc("failing_messages", "After-commit actions whose latest attempt failed.")
 	descMessagesAge  = serviceDesc("failing_message_seconds", "How long the longest-failing after-commit action has been failing; 0 if there is none.")
+	descInstanceAge  = serviceDesc("failing_instance_seconds", "How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
 
+	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
 	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descOrphans, descSweep} {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descInstanceAge, descPending, descOrphans, descSweep} {
 		ch <- d
 	}
 }
@@ -59,7 +62,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		unlisted[e.Service] = e.Since
 	}
 	healthy := func(s wire.Service) bool {
-		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+swept.Counts[s.Name] == 0 && unlisted[s.Name].IsZero()
+		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+swept.Counts[s.Name] == 0 && unlisted[s.Name].IsZero() &&
+			!s.OperationsPending && n.instanceFailingSince(s.Name).IsZero()
 	}
 	for _, s := range shownServices(services, healthy) {
 		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
@@ -84,6 +88,12 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descOutbox, float64(h.Outbox))
 		gauge(descMessages, float64(h.FailingMessages))
 		gauge(descMessagesAge, secondsSince(h.MessagesFailingSince))
+		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
+		pending := 0.0
+		if s.OperationsPending {
+			pending = 1
+		}
+		gauge(descPending, pending)
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))
 	}
@@ -106,9 +116,27 @@ func (n *Node) servicesHere(ctx context.Context) ([]wire.Service, error) {
 	list := make([]wire.Service, len(names))
 	for i, name := range names {
 		list[i].Name, list[i].Registered = name, unixMs(known[name].service.RegisteredMs)
+		list[i].OperationsPending = !known[name].service.Settled()
 		list[i].Add(parts[i])
 	}
 	return list, nil
+}
+
+// instanceFailingSince returns since when this node's calls to some instance of a service have been failing,
+// or the zero time if none is failing.
+func (n *Node) instanceFailingSince(service string) (since time.Time) {
+	calls, ok := n.caller.(interface {
+		Failures(service string) map[string]queue.Failure
+	})
+	if !ok {
+		return since
+	}
+	for _, f := range calls.Failures(service) { // order does not matter: the earliest wins
+		if !f.Since.IsZero() && (since.IsZero() || f.Since.Before(since)) {
+			since = f.Since
+		}
+	}
+	return since
 }
 
 // shownServices bounds the number of series. Beyond maxShownServices, healthy services are omitted.

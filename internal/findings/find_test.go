@@ -101,6 +101,15 @@ func (w *world) expires(in time.Duration) {
 	w.vitals[0].Certificates = []wire.Certificate{{Use: "api", Expires: ago(-90 * day)}, {Use: "peer", Expires: ago(-in)}}
 }
 
+func (w *world) failingInstance(d time.Duration, lastError string) {
+	w.a.Instances = []wire.Instance{{Name: "pod-1"}, {Name: "pod-2", Health: wire.InstanceHealth{FailingSince: ago(d), LastError: lastError}}}
+}
+
+func (w *world) pendingOperations(d time.Duration) {
+	w.a.OperationsVersion, w.a.OperationsPending, w.a.Updated = 2, true, ago(day)
+	w.a.Instances = []wire.Instance{{Name: "pod-1", Updated: ago(d)}}
+}
+
 var cases = []struct {
 	name, want, says string
 	change           func(w *world)
@@ -202,6 +211,11 @@ var cases = []struct {
 	{"never backed up", "notice backup_old", "No backup", func(w *world) { w.vitals[0].Started = ago(9 * day) }},
 	{"old backup", "warning backup_old", "3 days old", func(w *world) { w.vitals[0].Backup, w.vitals[1].Backup = ago(3*day), ago(9*day) }},
 	{"overload", "warning overload", "7 were rejected with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},
+	{"an instance restarts", "", "", func(w *world) { w.failingInstance(time.Minute, "refused") }},
+	{"an instance fails", "warning instance_failing a", "remove-instance a pod-2", func(w *world) { w.failingInstance(time.Hour, "refused") }},
+	{"silence covers instances", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.failingInstance(time.Hour, "refused") }},
+	{"new operations", "", "", func(w *world) { w.pendingOperations(time.Minute) }},
+	{"operations stay pending", "warning operations_pending a", "Version 2", func(w *world) { w.pendingOperations(time.Hour) }},
 	{"no keys", "notice no_keys a", "one at a time", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1} }},
 	{"no keys explain a queue", "warning no_keys a", "1 transaction is waiting now", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1}; w.queue("a", "", "h", "t") }},
 	{"longer queue first", "warning key_queue b, warning key_queue a", "for k of b", func(w *world) { w.queue("a", "k", "h", "t"); w.queue("b", "k", "h", "u", "v") }},
@@ -250,14 +264,15 @@ func TestFindings(t *testing.T) {
 func TestRedactedQuotesNoService(t *testing.T) {
 	w := calm()
 	w.failingMessages(time.Hour, "secret")
+	w.failingInstance(time.Hour, "secret")
 	w.vitals[0].SweepErrors = []wire.SweepError{{Service: "b", Error: "secret"}}
 	w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", Cause: wire.OrphanRollbackFailed, Error: "secret"}}
 	s := NewCache(w).Get()
 	if redacted := fmt.Sprint(*s.Redacted(func(string, string) string { return "" })); strings.Contains(redacted, "secret") {
 		t.Errorf("the copy: %s", redacted)
 	}
-	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 6 {
-		t.Errorf("the shared snapshot has %d of its 6 quotations", n)
+	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 8 {
+		t.Errorf("the shared snapshot has %d of its 8 quotations", n)
 	}
 }
 

@@ -5,8 +5,8 @@
 //   - finding.go: the types that make up a finding
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
-//   - services.go, messages.go, sweep.go, hazards.go, restore.go, waits.go, cluster.go, nodes.go:
-//     the rules for each subject
+//   - services.go, instances.go, messages.go, sweep.go, hazards.go, restore.go, waits.go, cluster.go,
+//     nodes.go: the rules for each subject
 //   - format.go: formats numbers and durations for sentences
 package findings
 
@@ -28,6 +28,8 @@ const (
 	MessageFailing     Kind = "message_failing"
 	Orphan             Kind = "orphan"
 	SweepFailing       Kind = "sweep_failing"
+	InstanceFailing    Kind = "instance_failing"
+	OperationsPending  Kind = "operations_pending"
 	ClusterHeld        Kind = "cluster_held"
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
@@ -59,6 +61,8 @@ var Alerts = map[Kind]string{
 	MessageFailing:     "AssentMessageFailing",
 	Orphan:             "AssentOrphanedBranch",
 	SweepFailing:       "AssentSweepFailing",
+	InstanceFailing:    "AssentInstanceFailing",
+	OperationsPending:  "AssentOperationsPending",
 	ClusterHeld:        "AssentClusterHeld",
 	Restored:           "AssentRestoredUnresolved",
 	NoLeader:           "AssentShardWithoutLeader",
@@ -162,6 +166,7 @@ const (
 	Drain           Action = "drain"            // a node
 	RemoveNode      Action = "remove_node"      // a node
 	ShowMessages    Action = "show_messages"    // a service: its failing messages
+	ShowService     Action = "show_service"     // a service: its instances and operations
 	ShowCluster     Action = "show_cluster"
 	ResolveRestored Action = "resolve_restored"
 	Release         Action = "release"

@@ -146,15 +146,19 @@ func (s *Snapshot) Redacted(redact func(service, message string) string) *Snapsh
 	copied := false // copy on write: there may be thousands of services, and every page calls this
 	for i := range s.Services {
 		v := &s.Services[i]
-		h := v.Health
-		if h.LastError == "" && h.MessageError == "" {
+		quoted := func(instance wire.Instance) bool { return instance.Health.LastError != "" }
+		if v.Health.LastError == "" && v.Health.MessageError == "" && !slices.ContainsFunc(v.Instances, quoted) {
 			continue
 		}
-		if h.LastError, h.MessageError = redact(v.Name, h.LastError), redact(v.Name, h.MessageError); h != v.Health {
-			if !copied {
-				c.Services, copied = slices.Clone(s.Services), true
-			}
-			c.Services[i].Health = h
+		if !copied {
+			c.Services, copied = slices.Clone(s.Services), true
+		}
+		v = &c.Services[i]
+		v.Health.LastError, v.Health.MessageError = redact(v.Name, v.Health.LastError), redact(v.Name, v.Health.MessageError)
+		v.Instances = slices.Clone(v.Instances)
+		for j := range v.Instances {
+			h := &v.Instances[j].Health
+			h.LastError = redact(v.Name, h.LastError)
 		}
 	}
 	c.Vitals = slices.Clone(s.Vitals)

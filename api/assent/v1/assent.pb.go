@@ -6184,7 +6184,7 @@ type WayOut struct {
 	// A command line. Words in capitals are placeholders.
 	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	// For a button: wake, change_address, settle (a service); resolve, rollback, show_transaction
-	// (a transaction); drain, remove_node (a node); show_messages (a service); show_cluster,
+	// (a transaction); drain, remove_node (a node); show_messages, show_service (a service); show_cluster,
 	// release, resolve_restored.
 	Action string `protobuf:"bytes,4,opt,name=action,proto3" json:"action,omitempty"`
 	// The service, transaction or node of the action.
