@@ -37,6 +37,9 @@ func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
 		return view{}, err
 	}
 	title := "Change the address of " + s.Name
+	if onlyNamedInstances(&s) {
+		return nothingToDo(title, "Each instance of %s registers its own address. Restart it with the new one.", s.Name)
+	}
 	f := &form{Lead: "Use this for a service that has moved with its data. An instance that starts empty cannot finish the branches that the old one prepared.", Button: "Change address"}
 	var urls []string
 	for _, u := range urlsOf(&s.ServiceSpec) {
@@ -61,6 +64,9 @@ func changeAddress(ctx context.Context, v *pageRequest) (flash, error) {
 	s, err := v.api.Service(ctx, v.Query.Get("service"))
 	if err != nil {
 		return flash{}, err
+	}
+	if onlyNamedInstances(&s) { // the registration would add a nameless instance, which never expires
+		return flash{}, reason.New(reason.InvalidField, "restart the instances with their new addresses", "each instance of %s registers its own address", s.Name)
 	}
 	var t flash
 	for _, u := range urlsOf(&s.ServiceSpec) {

@@ -42,6 +42,7 @@ var buttons = map[findings.Action]struct{ label, page, parameter string }{
 	findings.ShowMessages:    {"See messages", "transactions", "service"},
 	findings.ResolveRestored: {"Resolve all…", "resolve", ""},
 	findings.Release:         {"Release…", "release", ""},
+	findings.ShowService:     {"See service", "service", "service"},
 	findings.ShowCluster:     {"See cluster", "cluster", "node"},
 }
 
@@ -79,7 +80,7 @@ func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView
 		return remedyView{Way: w}
 	}
 	var services []string
-	if b.parameter == "service" && w.Action != findings.ShowMessages {
+	if b.parameter == "service" && w.Action != findings.ShowMessages && w.Action != findings.ShowService {
 		services = []string{w.Target}
 	}
 	switch {

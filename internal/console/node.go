@@ -36,6 +36,7 @@ type Operator interface { //nolint:interfacebloat // one method for each form
 	Changed()
 	Wake(ctx context.Context, service string) (wire.Waking, error)
 	DeleteService(ctx context.Context, name string) (wire.Service, error)
+	RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error)
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
 	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)

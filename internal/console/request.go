@@ -54,6 +54,7 @@ func (v *pageRequest) Root() string {
 //	settle    service, or id and branch
 //	retry     id and branch (POST only)
 //	drop      id and branch
+//	remove-instance  service and instance
 //	rollback  id
 //	resolve   id, service, state=restored, or nothing for all
 //	release

@@ -25,16 +25,18 @@ type serviceRow struct {
 
 // serviceKinds maps the kinds of findings whose subject is a service to their badge labels.
 var serviceKinds = map[findings.Kind]string{
-	findings.ServiceSilent:   "Unresponsive",
-	findings.ServiceRefusing: "Rejecting calls",
-	findings.Hazard:          "Hazard",
-	findings.UndoStuck:       "Undo stuck",
-	findings.NotDelivered:    "Lagging",
-	findings.MessageFailing:  "Messages failing",
-	findings.Orphan:          "Has orphans",
-	findings.SweepFailing:    "Sweep failing",
-	findings.KeyQueue:        "Long queue",
-	findings.NoKeys:          "Declares no keys",
+	findings.ServiceSilent:     "Unresponsive",
+	findings.ServiceRefusing:   "Rejecting calls",
+	findings.Hazard:            "Hazard",
+	findings.UndoStuck:         "Undo stuck",
+	findings.NotDelivered:      "Lagging",
+	findings.MessageFailing:    "Messages failing",
+	findings.Orphan:            "Has orphans",
+	findings.SweepFailing:      "Sweep failing",
+	findings.InstanceFailing:   "Instance failing",
+	findings.OperationsPending: "Operations pending",
+	findings.KeyQueue:          "Long queue",
+	findings.NoKeys:            "Declares no keys",
 }
 
 // failing reports whether the latest call failed. A service that responds with 202 is working.

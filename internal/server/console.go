@@ -137,6 +137,13 @@ func (a consoleAPI) Wake(ctx context.Context, service string) (wire.Waking, erro
 	return a.guard.Wake(ctx, service)
 }
 
+func (a consoleAPI) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error) {
+	if err := cmp.Or(wire.CheckServiceName(at.Service), checkInstance(at.Instance)); err != nil {
+		return wire.Service{}, err
+	}
+	return a.guard.RemoveInstance(ctx, at)
+}
+
 func (a consoleAPI) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Service, error) {
 	if err := spec.Check(); err != nil {
 		return wire.Service{}, err
