@@ -67,6 +67,7 @@ func (c *serveCmd) shard() shard.Config {
 	s.MaxKeyWaiters = c.MaxKeyWaiters
 	s.MaxLockWaitUs = c.MaxLockWait.Microseconds()
 	s.MaxPreparedUs = c.MaxPreparedTime.Microseconds()
+	s.InstanceLifetimeUs = c.InstanceLifetime.Microseconds()
 	s.MaxOutboxActions = c.MaxOutboxActions
 	s.MaxOutboxBytes = int(c.MaxOutboxBytes)
 	s.RetainedTransactions = c.TransactionsRetained

@@ -22,6 +22,8 @@ type serviceCmd struct {
 	Delete serviceDeleteCmd `cmd:"" help:"Drain a service, then remove it."`
 	Wake   serviceWakeCmd   `cmd:"" help:"Retry a service's pending calls now, after it has been fixed."`
 	Key    serviceKeyCmd    `cmd:"" help:"Print the key with which a service verifies the coordinator's calls."`
+
+	RemoveInstance serviceRemoveInstanceCmd `cmd:"" help:"Remove one instance of a service."`
 }
 
 type servicePutCmd struct {
@@ -46,6 +48,10 @@ type servicePutCmd struct {
 	PrepareTimeout time.Duration `placeholder:"D" help:"Timeout for one prepare attempt."`
 	FinishTimeout  time.Duration `placeholder:"D" help:"Timeout for one commit or rollback attempt."`
 
+	Operations string `placeholder:"FILE" help:"YAML or JSON file that declares the service's operations, and the parameters and locks of its actions."`
+	Instance   string `placeholder:"NAME" help:"Register one named instance instead of the nameless one. It expires unless it renews itself or is the last."`
+	Exclusive  bool   `help:"Send calls to only one instance at a time."`
+
 	actionFlags
 }
 
@@ -56,8 +62,14 @@ func (*servicePutCmd) Help() string {
   assent service put bank-c --base http://c/assent --execute http://c/assent/execute --in-doubt http://c/assent/in-doubt
   assent service put hotel --action book=http://h/book --undo book=http://h/cancel --action mail=http://h/mail
   assent service put mail --action send=http://m/send --done send=200,202 --validate send=http://m/check
+  assent service put bank-d --base http://d1/assent --instance d1 --operations operations.yaml
 
-A service prepares operations, has actions, or both.
+A service prepares operations, has actions, or both. The file for --operations looks like this:
+
+  operations:
+    debit: {params: {account: integer}, locks: ["account/{account}"]}
+  actions:
+    book: {params: {room: string}, locks: [{key: "room/{room}", mode: shared}]}
 
 For a registered service, the endpoints, actions and limits are replaced immediately; any that
 you omit are removed. The identity of the service's data is kept.`
@@ -73,10 +85,16 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 		Actions:      actions,
 		HTTP:         rest.HTTPEndpoints{Prepare: c.Prepare, Commit: c.Commit, Rollback: c.Rollback, Status: c.Status, Execute: c.Execute, InDoubt: c.InDoubt},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys, LockPartitions: c.LockPartitions,
+		Instance: c.Instance, Exclusive: c.Exclusive,
 		Limits: rest.ServiceLimits{
 			PrepareTimeout: rest.NonZero(c.PrepareTimeout),
 			FinishTimeout:  rest.NonZero(c.FinishTimeout),
 		},
+	}
+	if c.Operations != "" {
+		if err := readDeclarations(c.Operations, &body); err != nil {
+			return &exitError{exitUsage, fmt.Errorf("--operations %s: %w", c.Operations, err)}
+		}
 	}
 	if c.MaxInFlight != 0 {
 		body.Limits.MaxInFlight = &c.MaxInFlight
@@ -201,6 +219,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 		row(w, "CALLS", calls)
 	}
 	backlogRows(w, s)
+	instanceRows(w, s)
 	row(w, "GENERATION", fmt.Sprint(s.Generation))
 	optional(w, "IDENTITY", s.Identity)
 	if s.HTTP.Prepare != "" {
@@ -221,6 +240,8 @@ func serviceText(out io.Writer, s *rest.Service) {
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	actionsText(out, s)
+	declarationsText(out, s)
+	instancesText(out, s)
 }
 
 // failureLabels name the causes of failed calls at a service that is reachable.

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/yamlfile"
+)
+
+const maxDeclarationsBytes = 1 << 20
+
+// readDeclarations adds the declarations in a YAML or JSON file to a registration, which must have its actions.
+func readDeclarations(file string, body *rest.PutServiceBody) error {
+	text, err := typed.ReadFile(file, maxDeclarationsBytes)
+	if err != nil {
+		return err
+	}
+	node, err := yamlfile.Parse(text)
+	if err != nil {
+		return err
+	}
+	var content any
+	if node != nil {
+		if err := node.Decode(&content); err != nil {
+			return err
+		}
+	}
+	// Decode it as the API would, so that a file and a request accept the same fields.
+	encoded, err := json.Marshal(content)
+	if err != nil {
+		return errors.New("a name is not a string: put it in quotes, and likewise each lock that contains {")
+	}
+	var declared struct {
+		Operations map[string]rest.Declaration `json:"operations"`
+		Actions    map[string]rest.Declaration `json:"actions"`
+	}
+	if err := rest.Decode(encoded, &declared); err != nil {
+		return err
+	}
+	if len(declared.Operations)+len(declared.Actions) == 0 {
+		return errors.New(`it declares nothing: see "assent service put --help" for an example`)
+	}
+	body.Operations = declared.Operations
+	for _, name := range slices.Sorted(maps.Keys(declared.Actions)) {
+		a, ok := body.Actions[name]
+		if !ok {
+			return fmt.Errorf("it declares the action %q, which has no --action", name)
+		}
+		a.Params, a.Locks = declared.Actions[name].Params, declared.Actions[name].Locks
+		body.Actions[name] = a
+	}
+	return nil
+}
+
+// declarationsText lists the declared operations of a service, and the actions that declare anything.
+func declarationsText(out io.Writer, s *rest.Service) {
+	var rows [][]string
+	add := func(name string, d rest.Declaration, withoutLocks string) {
+		var params, locks []string
+		for _, param := range slices.Sorted(maps.Keys(d.Params)) {
+			params = append(params, param+": "+d.Params[param])
+		}
+		for _, l := range d.Locks {
+			if l.Mode != "" {
+				l.Key += " (" + l.Mode + ")"
+			}
+			locks = append(locks, l.Key)
+		}
+		rows = append(rows, []string{name, strings.Join(params, ", "), cmp.Or(strings.Join(locks, ", "), withoutLocks)})
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Operations)) {
+		add(name, s.Operations[name], "the whole service")
+	}
+	for _, name := range actionNames(s) {
+		if a := s.Actions[name]; len(a.Params)+len(a.Locks) > 0 {
+			add(name+" (action)", rest.Declaration{Params: a.Params, Locks: a.Locks}, "")
+		}
+	}
+	if len(rows) == 0 {
+		return
+	}
+	fmt.Fprintln(out)
+	w := table(out, "OPERATION", "PARAMETERS", "LOCKS")
+	for _, cells := range rows {
+		row(w, cells...)
+	}
+	_ = w.Flush() // writes to a buffer, so it cannot fail
+}

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+func writeDeclarations(t *testing.T, text string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "operations.yaml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+func TestInstancesAndDeclaredOperations(t *testing.T) {
+	url, _ := serving(t)
+	o := operator{t, url}
+	file := writeDeclarations(t, `
+operations:
+  debit: {params: {account: integer}, locks: ["account/{account}", {key: rates, mode: shared}]}
+  reset: {}
+actions:
+  book: {params: {room: string}, locks: ["room/{room}"]}
+`)
+	put := func(port string) string {
+		base := "http://127.0.0.1:" + port
+		return "service put bank --base " + base + " --action book=" + base + "/do --undo book=" + base + "/undo"
+	}
+	o.says(put("1"), exitOK)
+	o.says(put("2")+" --instance pod:2 --operations "+file, exitOK, "- http://127.0.0.1:1/commit", "pod:2 http://127.0.0.1:2/commit", "outdated: debit, reset")
+	o.says("service remove-instance bank - --reason replaced", exitOK, "removed instance - of bank")
+	o.says("service get bank", exitOK, "OPERATIONS version", "debit account: integer account/{account}, rates (shared)", "reset - the whole service", "book (action) room: string room/{room}", "current")
+	o.says("service remove-instance bank pod:2", , "LAST_INSTANCE")
+	o.says("service remove-instance bank other", , "NOT_FOUND")
+}
+
+func TestFailingInstanceIsReported(t *testing.T) {
+	mail := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer mail.Close()
+	url, _ := serving(t, "--shards", "1")
+	o := operator{t, url}
+	o.says("service put mail --instance up --action send="+mail.URL, exitOK)
+	o.says("service put mail --instance down --action send=http://127.0.0.1:1/", exitOK)
+	failing := regexp.MustCompile(`(?m)^assent_service_failing_instance_seconds\{service="mail"\} .*[1-9]`)
+	metrics := awaitBody(t, url+"/metrics", func(body string) bool {
+		o.submits(`--op mail/send=1`, exitOK)
+		return failing.MatchString(body)
+	})
+	if !strings.Contains(metrics, `assent_service_operations_pending{service="mail"} 0`) {
+		t.Error("there is no metric for pending operations")
+	}
+	o.says("service get mail", exitOK, "FAILING since", "no failure")
+}
+
+// awaitBody fetches a URL until accept returns true for its body. It gives up before the default lifetime of
+// an instance has passed.
+func awaitBody(t *testing.T, url string, accept func(string) bool) string {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		response, err := http.Get(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
+		if err == nil && response.StatusCode == http.StatusOK && accept(string(body)) {
+			return string(body)
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%s still returns %.2000s (%v)", url, body, err)
+		}
+	}
+}
+
+func TestInstancesExpire(t *testing.T) {
+	url, _ := serving(t, "--instance-lifetime", "1s")
+	o := operator{t, url}
+	o.says("service put bank --base http://127.0.0.1:1", exitOK)
+	o.says("service put bank --base http://127.0.0.1:2 --instance brief", exitOK)
+	awaitBody(t, url+"/v1/services/bank", func(body string) bool { return !strings.Contains(body, "brief") })
+}
+
+func TestBadDeclarationFiles(t *testing.T) {
+	_, url := startFake(t, response{200, `{}`})
+	for text, want := range map[string]string{
+		"":                                "declares nothing",
+		"debit: {}":                       `"debit" is not known`,
+		"operations: {debit: {lock: []}}": `"operations.debit.lock" is not known`,
+		"actions: {book: {}}":             "has no --action",
+		`{"operations": {"debit": {"locks": [1]}}}`: "locks[0]",
+	} {
+		operator{t, url}.says("service put bank --base http://127.0.0.1:1 --operations "+writeDeclarations(t, text), exitUsage, want)
+	}
+}
+
+func TestFailingInstanceIsShownQuoted(t *testing.T) {
+	_, url := startFake(t, response{200, `{"name":"bank","instances":[{"name":"a","health":{"failing_since":"2026-01-02T03:04:05Z","last_error":"x\nSTATE removed"}}]}`})
+	operator{t, url}.says("service get bank", exitOK, `"FAILING since 2026-01-02T03:04:05Z: x\nSTATE removed"`)
+}
