@@ -23,8 +23,8 @@ const (
 // each makes progress while the other backs off.
 const maxLaneBackoff = 2 * time.Second
 
-// manyMarkers take about a third of the 150 MiB that an agent should stay within.
-const manyMarkers = 1_000_000
+// manyMarkers bring an agent close to the 150 MiB that it should stay within.
+const manyMarkers = 500_000
 
 // job is a write that takes effect atomically.
 type job struct {
@@ -270,6 +270,7 @@ func (l *lane) readThrough(ctx context.Context, end int64) error {
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{l.topics.marker: {l.partition: kgo.NewOffset().At(l.offset)}}),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.DisableFetchSessions(), kgo.FetchMaxWait(100 * time.Millisecond),
+		kgo.FetchMaxPartitionBytes(128 << 10), // decoded markers take several times as much memory
 	})...)
 	if err != nil {
 		return err
