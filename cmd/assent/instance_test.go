@@ -39,8 +39,8 @@ actions:
 	o.says(put("2")+" --instance pod:2 --operations "+file, exitOK, "- http://127.0.0.1:1/commit", "pod:2 http://127.0.0.1:2/commit", "outdated: debit, reset")
 	o.says("service remove-instance bank - --reason replaced", exitOK, "removed instance - of bank")
 	o.says("service get bank", exitOK, "OPERATIONS version", "debit account: integer account/{account}, rates (shared)", "reset - the whole service", "book (action) room: string room/{room}", "current")
-	o.says("service remove-instance bank pod:2", , "LAST_INSTANCE")
-	o.says("service remove-instance bank other", , "NOT_FOUND")
+	o.says("service remove-instance bank pod:2", exitRefused, "LAST_INSTANCE")
+	o.says("service remove-instance bank other", exitRefused, "NOT_FOUND")
 }
 
 func TestFailingInstanceIsReported(t *testing.T) {
