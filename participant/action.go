@@ -41,6 +41,10 @@ type Action struct {
 	// second, lets the transaction proceed, so Do must not rely on Validate.
 	Validate func(ctx context.Context, payload json.RawMessage) error
 
+	// Params and Locks declare the lock keys of an action that has an Undo, as those of an Operation do.
+	Params map[string]string
+	Locks  []LockTemplate
+
 	marked bool // the action is the check for Mark; see Marked
 }
 
@@ -62,6 +66,8 @@ func checkActions(actions map[string]Action) error {
 			return fmt.Errorf("Config.Actions: %q is not a valid action name: use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or digit", clip(name, 64))
 		case a.Do == nil && !a.marked:
 			return fmt.Errorf("Config.Actions: %s has no Do", name)
+		case a.Undo == nil && len(a.Params)+len(a.Locks) > 0:
+			return fmt.Errorf("Config.Actions: %s has Params or Locks but no Undo: it runs after the commit, when no locks are held", name)
 		}
 	}
 	return nil

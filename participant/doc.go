@@ -1,7 +1,8 @@
 // Package participant makes a Go service a participant in Assent's two-phase commit.
 //
 // The service implements Handler on its own database: Prepare reserves, Commit confirms and Rollback
-// cancels. (Preparer, below, is an alternative.) The package provides the rest of the participant
+// cancels. (Preparer, below, is an alternative, and Config.Operations declares either kind of work
+// together with its lock keys.) The package provides the rest of the participant
 // contract: one execution per branch despite duplicate calls, even across processes; votes that
 // survive a crash; tombstones; and checks of ordering, digests and fencing tokens. It keeps one
 // outcome row per branch in the service's database. The row is written first, in the same local

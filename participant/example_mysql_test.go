@@ -42,7 +42,7 @@ func (wallets) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) ([
 
 // A service whose work MySQL or MariaDB holds as XA transactions.
 func ExampleMySQLPrepared() {
-	db, err := sql.Open("mysql", os.Getenv("DATABASE_DSN")) // such as app@tcp(db:3306)/bank?interpolateParams=true
+	db, err := sql.Open("mysql", os.Getenv("DATABASE_DSN")) // such as app@tcp(db:3306)/bank
 	if err != nil {
 		slog.Error("open the database", "error", err)
 		return

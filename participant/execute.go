@@ -120,6 +120,9 @@ func (p *Participant) executeOrRefuse(ctx context.Context, c *Call, b *openBranc
 	n, last := len(b.operations), c.First+len(c.Operations)
 	switch {
 	case b.transaction == nil && (c.First > 0 || c.Execution != "" || c.Opened):
+		if err := p.checkUnheld(ctx, c); err != nil {
+			return Execution{}, err
+		}
 		if x, err := p.endedExecution(ctx, c); err != nil || x != nil {
 			return deref(x), err
 		}

@@ -91,6 +91,7 @@ func mysqlQueries() queries {
 		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms, session, connection_id)
 		VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, @assent_session, CONNECTION_ID())`
 	q.lock = readQuery + ` FOR UPDATE`
+	q.claim = `SELECT 1 FROM assent_outcome WHERE txn = ? AND branch = ? FOR UPDATE NOWAIT`
 	q.finish = "" // there is no UPDATE … RETURNING
 	q.touch = strings.Replace(q.touch, "SET ", "SET session = @assent_session, ", 1)
 	q.insertForgotten = `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE shard = shard`

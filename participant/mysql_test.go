@@ -30,6 +30,7 @@ func TestMySQL(t *testing.T) {
 			{"conformance", testMySQLConformance},
 			{"conformance with two processes", testMySQLTwoProcesses},
 			{"actions", testMySQLActions},
+			{"instances", testMySQLInstances},
 			{"inbox", testMySQLInbox},
 			{"sessions are restored", testMySQLSessionsRestored},
 			{"ignored deadlock", testMySQLIgnoredDeadlock},

@@ -48,13 +48,13 @@ func (r *row) reasonColumn() string {
 
 // queries are a participant's statements, in its database's SQL dialect.
 type queries struct {
-	insert, read, lock, finish, touch, vote, settle, inDoubt, insertCluster,
+	insert, read, lock, finish, touch, vote, settle, inDoubt, insertCluster, claim,
 	readForgotten, readForgottenAction, insertForgotten, raiseForgotten, services, page, find, remove string
 }
 
 func (q *queries) all() []*string {
 	return []*string{
-		&q.insert, &q.read, &q.lock, &q.finish, &q.touch, &q.vote, &q.settle, &q.inDoubt, &q.insertCluster,
+		&q.insert, &q.read, &q.lock, &q.finish, &q.touch, &q.vote, &q.settle, &q.inDoubt, &q.insertCluster, &q.claim,
 		&q.readForgotten, &q.readForgottenAction, &q.insertForgotten, &q.raiseForgotten, &q.services, &q.page, &q.find, &q.remove,
 	}
 }
@@ -131,6 +131,9 @@ func (p *Participant) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r row)
 	if err != nil {
 		return "", false, err
 	}
+	if r.state == stateRefused {
+		operations = nil // never passed to a handler, and perhaps too large for the database
+	}
 	list := p.cfg.Dialect.list
 	args := []any{
 		c.Transaction, c.Branch, r.state, r.digest, r.opCount, r.onePhase,
@@ -152,6 +155,23 @@ func (p *Participant) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r row)
 		return "", false, fmt.Errorf("%w: %w", errBranchBusy, err)
 	}
 	return "", false, fmt.Errorf("insert outcome row: %w", err)
+}
+
+// checkUnheld returns errBranchBusy if another process holds the branch, without waiting for LockTimeout.
+// The coordinator then tries the next instance. The call must not be refused instead: the holder may
+// still prepare or commit the branch, so only a stored refusal is safe, and that has to wait for the row.
+func (p *Participant) checkUnheld(ctx context.Context, c *Call) error {
+	if p.queries.claim == "" {
+		return nil
+	}
+	err := p.transact(ctx, p.bookkeeping, func(tx *sql.Tx) (bool, error) {
+		_, err := tx.ExecContext(ctx, p.queries.claim, c.Transaction, c.Branch)
+		return false, err
+	})
+	if p.cfg.Dialect.lockTimeout(err) {
+		return errBranchBusy
+	}
+	return err
 }
 
 // newRow returns the initial row of a prepare.

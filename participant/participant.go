@@ -14,14 +14,18 @@ import (
 	"time"
 )
 
-// Config configures a Participant. Service, DB, Dialect and one of Handler, Preparer and Actions are
-// required.
+// Config configures a Participant. Service, DB, Dialect and one of Handler, Preparer, Operations and
+// Actions are required.
 type Config struct {
 	Service  string  // the name it is registered under
 	DB       *sql.DB // holds the service's data and the outcome rows; the caller closes it after Close
 	Dialect  Dialect
 	Handler  Handler  // with SQLite, PostgreSQL and MySQL
 	Preparer Preparer // with PostgreSQLPrepared and MySQLPrepared
+
+	// Operations are the service's operations, by the "op" of their payloads. They take the place of
+	// Handler and Preparer, with any dialect.
+	Operations map[string]Operation
 
 	// Actions are the service's actions, by name. A service that has actions needs neither a Handler
 	// nor a Preparer.
@@ -203,6 +207,19 @@ func (p *Participant) createTables(ctx context.Context, schema []string) error {
 
 // complete checks the configuration and fills in its defaults.
 func (cfg *Config) complete() error {
+	if operations := dispatcher(cfg.Operations); len(operations) > 0 {
+		if cfg.Handler != nil || cfg.Preparer != nil {
+			return errors.New("Config.Operations takes the place of Config.Handler and Config.Preparer: set only one of them")
+		}
+		if err := operations.check(&cfg.Dialect); err != nil {
+			return err
+		}
+		if cfg.Dialect.prepared {
+			cfg.Preparer = operations
+		} else {
+			cfg.Handler = operations
+		}
+	}
 	if len(cfg.Actions) > 0 && cfg.Handler == nil && cfg.Preparer == nil {
 		if cfg.Dialect.prepared {
 			cfg.Preparer = onlyActions{}

@@ -173,6 +173,9 @@ func postgresQueries(insertWait time.Duration, work timeouts, remember string) q
 		FROM ` + setLockTimeout(insertWait) + remember + `
 		ON CONFLICT DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + noStandbyCondition
 	q.finish = finishQuery("FROM "+work.set(), noStandbyCondition)
+	// Only an insert notices a row that is not committed. It is rolled back.
+	q.claim = `INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms)
+		SELECT ?::text, ?::bigint, '', '', 0, FALSE, '', 0, 0, 0 FROM ` + setLockTimeout(min(work.lock, duplicateWait)) + ` ON CONFLICT DO NOTHING`
 	// Without the lock, a duplicate call could write back stale state after the branch has moved on.
 	q.lock = readQuery + ` FOR UPDATE`
 	// If the lookup of the row sees a deletion, this query must see the raised watermark. At read

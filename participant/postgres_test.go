@@ -53,6 +53,7 @@ func TestPostgreSQL(t *testing.T) {
 		{"the pool is left clean by open branches", openPoolIsClean},
 		{"one cluster", oneCluster},
 		{"actions", postgresActions},
+		{"instances", testPostgresInstances},
 		{"inbox", testPostgresInbox},
 		{"bound anew", boundAnew},
 		{"identities of databases", postgresIdentities},

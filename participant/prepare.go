@@ -50,6 +50,11 @@ func (p *Participant) prepareLocal(ctx context.Context, c *Call) (Vote, error) {
 		if p.prepared != nil && p.prepared.holds(c) { // prepared by the previous holder of the turn
 			return Vote{}, errBranchBusy
 		}
+		if c.Executed > 0 {
+			if err := p.checkUnheld(ctx, c); err != nil {
+				return Vote{}, err
+			}
+		}
 	}
 	v, ended, err := p.work(ctx, c)
 	if err != nil && !errors.Is(err, errBranchBusy) {

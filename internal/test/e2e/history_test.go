@@ -79,6 +79,7 @@ type history struct {
 	services map[string]listService
 	names    []string
 	locks    bool            // off: a planted bug
+	declared bool            // the services declare their locks, and clients name no keys
 	whole    bool            // submit transactions as a whole: an open branch would hold all of an SQLite database
 	mixed    bool            // submit every third as a whole
 	alone    map[string]bool // services whose operations are only submitted as a whole
@@ -104,11 +105,14 @@ func (h *history) atOnce(mops []check.Mop) bool {
 	})
 }
 
-func (h *history) lock(key string, mode assent.Mode) assent.Lock {
+func (h *history) lock(key string, mode assent.Mode) []assent.Lock {
+	if h.declared {
+		return nil
+	}
 	if !h.locks { // a key that nobody else locks
 		key = fmt.Sprintf("%s/%d", key, h.salt.Add(1))
 	}
-	return assent.Lock{Key: key, Mode: mode}
+	return []assent.Lock{{Key: key, Mode: mode}}
 }
 
 func (h *history) clients(ctx context.Context, t *testing.T, n int) {
@@ -184,10 +188,10 @@ func (h *history) submit(ctx context.Context, process int, mops []check.Mop) err
 	for i := range mops {
 		m := &mops[i]
 		service, key, _ := strings.Cut(m.Key, "/")
-		op := assent.Operation{Service: service, Payload: h.services[service].list(key), Locks: []assent.Lock{h.lock(key, assent.ModeShared)}}
+		op := assent.Operation{Service: service, Payload: h.services[service].list(key), Locks: h.lock(key, assent.ModeShared)}
 		if m.Append {
 			m.Value = h.values.Add(1)
-			op.Payload, op.Locks = h.services[service].appendTo(key, m.Value), []assent.Lock{h.lock(key, assent.ModeExclusive)}
+			op.Payload, op.Locks = h.services[service].appendTo(key, m.Value), h.lock(key, assent.ModeExclusive)
 		}
 		s.Operations = append(s.Operations, op)
 	}
@@ -235,14 +239,14 @@ func (h *history) operation(ctx context.Context, tx *assent.Tx, m *check.Mop) er
 	service, key, _ := strings.Cut(m.Key, "/")
 	s := h.services[service]
 	if m.Append {
-		_, err := tx.Now(ctx, service, s.appendTo(key, m.Value), h.lock(key, assent.ModeExclusive))
+		_, err := tx.Now(ctx, service, s.appendTo(key, m.Value), h.lock(key, assent.ModeExclusive)...)
 		return err
 	}
 	mode := assent.ModeShared
 	if rand.IntN(3) == 0 {
 		mode = assent.ModeUpdate
 	}
-	result, err := tx.Now(ctx, service, s.list(key), h.lock(key, mode))
+	result, err := tx.Now(ctx, service, s.list(key), h.lock(key, mode)...)
 	if err != nil {
 		return err
 	}

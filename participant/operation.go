@@ -1,0 +1,174 @@
+package participant
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Operation is one kind of work that a service offers. The payload's field "op" selects it. The service
+// registers Params and Locks, from which the coordinator derives the lock keys, so that clients need not
+// name any.
+//
+// The functions follow the rules of Handler. A branch may contain several operations, which share one
+// local transaction and one vote.
+type Operation struct {
+	// Params maps the name of each parameter, a top-level field of the payload, to its type; see
+	// Declaration. The coordinator rejects a payload in which one is missing or has another type.
+	Params map[string]string
+	// Locks must cover everything that the operation reads or writes. Without any, it locks the whole
+	// service.
+	Locks []LockTemplate
+	// ReadOnly declares that Prepare writes nothing. A branch with only such operations votes read_only.
+	ReadOnly bool
+
+	// Prepare does the work, or with SQLite, PostgreSQL and MySQL reserves it, and returns its result, a
+	// JSON value or nil. It runs before the prepare if an interactive client requests the result; see
+	// Executor. An error created by No or Conflict refuses the whole branch.
+	Prepare func(ctx context.Context, tx *sql.Tx, r Request) (result json.RawMessage, err error)
+	// Commit confirms the reservation, and Rollback cancels it. A branch's operations are committed in
+	// order and rolled back in reverse order. Both are required, except that they must be nil if ReadOnly
+	// is set, or with PostgreSQLPrepared and MySQLPrepared.
+	Commit, Rollback func(ctx context.Context, tx *sql.Tx, r Request) error
+}
+
+// Request is one operation of a branch. Transaction, Branch and Index together identify it, and are the
+// same in every phase.
+type Request struct {
+	Transaction string
+	Branch      uint32
+	Index       int             // position within the branch, starting at 0
+	Token       string          // see Branch.Token
+	Payload     json.RawMessage // exactly as received, including "op"
+}
+
+// Decode unmarshals the payload into v. Prepare can return its error to refuse the operation.
+func (r Request) Decode(v any) error {
+	if err := json.Unmarshal(r.Payload, v); err != nil {
+		return No("invalid payload: " + err.Error())
+	}
+	return nil
+}
+
+// dispatcher is the Handler, Preparer and Executor of a service that has Config.Operations.
+type dispatcher map[string]Operation
+
+// check rejects operations that do not fit the dialect. The coordinator checks types and templates.
+func (d dispatcher) check(dialect *Dialect) error {
+	for _, name := range slices.Sorted(maps.Keys(d)) {
+		op := d[name]
+		switch hasFinish := op.Commit != nil || op.Rollback != nil; {
+		case name == "":
+			return errors.New("Config.Operations: a name is empty")
+		case op.Prepare == nil:
+			return fmt.Errorf("Config.Operations: %s has no Prepare", name)
+		case hasFinish && op.ReadOnly:
+			return fmt.Errorf("Config.Operations: %s is ReadOnly, so its Commit and Rollback would not be called: remove them", name)
+		case hasFinish && dialect.prepared:
+			return fmt.Errorf("Config.Operations: %s has a Commit or Rollback, but with this dialect the database commits and rolls back: remove them", name)
+		case !op.ReadOnly && !dialect.prepared && (op.Commit == nil || op.Rollback == nil):
+			return fmt.Errorf("Config.Operations: %s needs Commit and Rollback, or ReadOnly, or a dialect with prepared transactions", name)
+		}
+	}
+	return nil
+}
+
+// declarations returns what the service registers, or nil if it has no operations.
+func (d dispatcher) declarations() map[string]Declaration {
+	if len(d) == 0 {
+		return nil
+	}
+	declared := make(map[string]Declaration, len(d))
+	for name, op := range d { // in any order: the result is a map
+		declared[name] = Declaration{Params: maps.Clone(op.Params), Locks: slices.Clone(op.Locks)}
+	}
+	return declared
+}
+
+// find returns the operation that a payload of the branch names.
+func (d dispatcher) find(b Branch, index int) (Operation, Request, error) {
+	r := Request{Transaction: b.Transaction, Branch: b.Number, Index: index, Token: b.Token, Payload: b.Operations[index]}
+	// A struct would also match "Op", for which the coordinator derives no locks.
+	var fields map[string]json.RawMessage
+	var name string
+	problem := `the payload must be an object whose "op" names an operation`
+	if json.Unmarshal(r.Payload, &fields) == nil && json.Unmarshal(fields["op"], &name) == nil {
+		if op, ok := d[name]; ok {
+			return op, r, nil
+		}
+		problem = fmt.Sprintf("unknown operation %q", clip(name, 64))
+	}
+	return Operation{}, r, No(problem + "; the service has: " + strings.Join(slices.Sorted(maps.Keys(d)), ", "))
+}
+
+// Prepare implements Handler and Preparer.
+func (d dispatcher) Prepare(ctx context.Context, tx *sql.Tx, b Branch) (results []json.RawMessage, err error) {
+	vote := ReadOnly
+	for i := range b.Operations {
+		op, r, err := d.find(b, i)
+		if err != nil {
+			return nil, err
+		}
+		if !op.ReadOnly {
+			vote = nil
+		}
+		if i >= b.Executed {
+			result, err := op.prepare(ctx, tx, r)
+			if err != nil {
+				return nil, err
+			}
+			results = append(results, result)
+		}
+	}
+	return results, vote
+}
+
+// Execute implements Executor.
+func (d dispatcher) Execute(ctx context.Context, tx *sql.Tx, b Branch) (json.RawMessage, error) {
+	op, r, err := d.find(b, b.Executed)
+	if err != nil {
+		return nil, err
+	}
+	return op.prepare(ctx, tx, r)
+}
+
+func (op *Operation) prepare(ctx context.Context, tx *sql.Tx, r Request) (json.RawMessage, error) {
+	result, err := op.Prepare(ctx, tx, r)
+	if errors.Is(err, ReadOnly) { // as the branch's vote, it would discard the writes of other operations
+		return nil, No("an operation returned participant.ReadOnly: the service must set Operation.ReadOnly instead")
+	}
+	return result, err
+}
+
+// Commit implements Handler.
+func (d dispatcher) Commit(ctx context.Context, tx *sql.Tx, b Branch) error {
+	for i := range b.Operations {
+		op, r, err := d.find(b, i)
+		if err == nil && !op.ReadOnly {
+			err = op.Commit(ctx, tx, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Rollback implements Handler.
+func (d dispatcher) Rollback(ctx context.Context, tx *sql.Tx, b Branch) error {
+	for i := range slices.Backward(b.Operations) {
+		op, r, err := d.find(b, i)
+		if err == nil && !op.ReadOnly {
+			err = op.Rollback(ctx, tx, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
