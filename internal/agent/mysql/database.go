@@ -73,12 +73,31 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if err := d.warnAboutSettings(ctx, s); err != nil {
 		return err
 	}
+	if d.worker.catalog, err = s.OpenCatalog(ctx, env, d.checkDeclared); err != nil {
+		return err
+	}
 	config := s.Config(env, d.db)
 	config.Dialect, config.Preparer, config.LockTimeout = participant.MySQLPrepared(), d.worker, lockTimeout
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
 	}
 	return d.registerMetrics(env.Registerer)
+}
+
+// checkDeclared implements sqlagent.CheckFunc. Preparing a statement makes the server check its syntax, its names
+// and the account's privileges.
+func (d *database) checkDeclared(ctx context.Context, source *sqlagent.Statement) error {
+	st, err := parseStatement(source)
+	if err != nil {
+		return err
+	}
+	return onSession(ctx, d.db, func(s *session) error {
+		prepared, err := s.PrepareContext(ctx, source.SQL)
+		if err != nil {
+			return err
+		}
+		return errors.Join(prepared.Close(), d.worker.engines.check(ctx, s, st.targets))
+	})
 }
 
 // warnAboutSettings logs warnings about server settings that work, but poorly.
@@ -106,7 +125,7 @@ func (d *database) registerMetrics(r prometheus.Registerer) error {
 		s := d.db.Stats()
 		return sqlagent.PoolStats{InUse: int64(s.InUse), Open: int64(s.OpenConnections), Waits: s.WaitCount}
 	}
-	return sqlagent.Register(r, pool, d.worker.irreversible,
+	return sqlagent.Register(r, pool, append(d.worker.catalog.Collectors(), d.worker.irreversible,
 		counter("lost_decisions", "Commits and rollbacks that the server confirmed without applying them. The server must be restarted.",
 			func() uint64 { return d.XAStats().LostDecisions }),
 		counter("server_changes", "Times the database was found on a different server, which may lack prepared branches.",
@@ -114,7 +133,7 @@ func (d *database) registerMetrics(r prometheus.Registerer) error {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "assent_agent_connections_held", Help: "Connections that prepared branches keep until their decision.",
 		}, func() float64 { return float64(d.XAStats().HeldConnections) }),
-	)
+	)...)
 }
 
 // Execute handles the calls that run operations before the prepare.
@@ -122,6 +141,11 @@ func (d *database) Execute(ctx context.Context, c *participant.Call) (participan
 	x, err := d.Participant.Execute(ctx, c)
 	d.worker.metrics.Executed(&x, err)
 	return x, err
+}
+
+// Registration implements agent.Backend.
+func (d *database) Registration(baseURL string) participant.Registration {
+	return d.worker.catalog.Declare(d.Participant.Registration(baseURL))
 }
 
 // Cluster implements agent.Binder.
@@ -147,6 +171,7 @@ func (d *database) Rebind(ctx context.Context, from, to string) error {
 
 // Close implements agent.Backend.
 func (d *database) Close() {
+	d.worker.catalog.Close()
 	if d.Participant != nil {
 		d.Participant.Close()
 	}

@@ -37,8 +37,8 @@ type session struct {
 	mariaDB  bool
 	settings string // the value of sessionSettings when the session began
 
-	// writesBefore is the result of rowWrites at the start of the current branch. It is valid only if that branch
-	// began with a query.
+	// writesBefore is the result of rowWrites at the start of the current branch. It is "" if that branch
+	// cannot be read-only.
 	writesBefore string
 	tainted      bool // the session must not be reused once its branch has ended
 }

@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,11 +28,12 @@ type statement struct {
 	targets      []target
 }
 
-// decode parses and validates the payload at index in its branch. Its error is a no vote.
-func decode(payload []byte, index int) (*operation, error) {
-	decoded, err := sqlagent.Decode(payload)
+// decode returns the statements of the payload at index in its branch. Its error is a no vote, unless the call
+// must be retried.
+func decode(ctx context.Context, catalog *sqlagent.Catalog, payload []byte, index int) (*operation, error) {
+	decoded, err := catalog.Resolve(ctx, payload, index)
 	if err != nil {
-		return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: %v", index, err)
+		return nil, err
 	}
 	op := &operation{Operation: decoded, index: index, statements: make([]statement, len(decoded.Statements))}
 	for i := range op.statements {
@@ -82,6 +84,9 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 		previous, next := ts.at(i-1), ts.at(i+1)
 		switch {
 		case t.is("?"):
+			if n := len(placeholders); n < len(source.Lists) && source.Lists[n] && (!ts.at(i-2).is("IN") || !previous.is("(") || !next.is(")")) {
+				return s, fmt.Errorf("args[%d] is a list, which can be used only as IN (?); declare it as json to pass it as text", n)
+			}
 			placeholders = append(placeholders, t.offset)
 		case t.is(";"):
 			return s, errSeveralStatements
@@ -107,7 +112,7 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
 	}
 	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
-	s.text, err = bind(sql, placeholders, source.Args)
+	s.text, err = bind(sql, placeholders, source)
 	return s, err
 }
 

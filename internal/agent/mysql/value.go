@@ -17,15 +17,20 @@ import (
 // parameter, and the server computes with a string in floating point, so balance - ? would lose digits.
 
 // bind replaces the placeholders at the given offsets with the arguments.
-func bind(sql string, placeholders []int, args []json.RawMessage) (string, error) {
+func bind(sql string, placeholders []int, source *sqlagent.Statement) (string, error) {
+	args := source.Args
 	if len(args) == 0 {
 		return sql, nil
 	}
 	b, from := make([]byte, 0, len(sql)+16*len(args)), 0
 	for i, at := range placeholders {
+		appendArg := appendLiteral
+		if source.Lists != nil && source.Lists[i] {
+			appendArg = appendList
+		}
 		var err error
 		// The spaces keep the literal from merging with its neighbors, as in 1-? with a negative argument.
-		if b, err = appendLiteral(append(append(b, sql[from:at]...), ' '), args[i]); err != nil {
+		if b, err = appendArg(append(append(b, sql[from:at]...), ' '), args[i]); err != nil {
 			return "", fmt.Errorf("args[%d]: %w", i, err)
 		}
 		b, from = append(b, ' '), at+1
@@ -46,6 +51,22 @@ func appendLiteral(b []byte, raw json.RawMessage) ([]byte, error) {
 	default:
 		return append(b, exactNumber(string(raw))...), nil
 	}
+}
+
+// appendList appends the elements of a JSON array as the contents of IN (…).
+func appendList(b []byte, raw json.RawMessage) ([]byte, error) {
+	var elements []json.RawMessage
+	err := json.Unmarshal(raw, &elements)
+	if len(elements) == 0 { // IN () is a syntax error, and NOT IN (NULL) is never true
+		return append(b, "SELECT NULL FROM DUAL WHERE FALSE"...), err
+	}
+	for i := 0; i < len(elements) && err == nil; i++ {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b, err = appendLiteral(b, elements[i])
+	}
+	return b, err
 }
 
 // appendString appends a string literal that means the same in every sql_mode.

@@ -22,6 +22,7 @@ const inspectTimeout = 10 * time.Second
 type worker struct {
 	killer       killer
 	engines      engineCheck
+	catalog      *sqlagent.Catalog
 	metrics      sqlagent.Metrics
 	irreversible prometheus.Counter
 	log          *slog.Logger
@@ -41,10 +42,10 @@ func (w *worker) Prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 }
 
 func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch) ([]json.RawMessage, error) {
-	operations := make([]*operation, len(b.Operations))
-	for i, payload := range b.Operations {
+	operations := make([]*operation, len(b.Operations)-b.Executed)
+	for i, payload := range b.Operations[b.Executed:] {
 		var err error
-		if operations[i], err = decode(payload, i); err != nil {
+		if operations[i], err = decode(ctx, w.catalog, payload, b.Executed+i); err != nil {
 			return nil, err
 		}
 	}
@@ -56,11 +57,14 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch)
 				return err
 			}
 		}
-		if results, err = w.run(ctx, s, b, operations[b.Executed:]); err != nil || !readOnly {
+		if results, err = w.run(ctx, s, b, operations); err != nil {
 			return err
 		}
+		if readOnly = readOnly && s.writesBefore != ""; !readOnly {
+			return nil
+		}
 		writes, err := s.rowWrites(ctx)
-		readOnly = writes != "" && writes == s.writesBefore
+		readOnly = writes == s.writesBefore
 		return err
 	})
 	switch {
@@ -74,7 +78,7 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch)
 
 // Execute runs the last operation. It classifies errors in the same way as Prepare.
 func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
-	op, err := decode(b.Operations[b.Executed], b.Executed)
+	op, err := decode(ctx, w.catalog, b.Operations[b.Executed], b.Executed)
 	if err != nil {
 		return nil, err
 	}
@@ -84,6 +88,9 @@ func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 			if err := beginBranch(ctx, s, !op.mayWrite(), true); err != nil {
 				return err
 			}
+		}
+		if op.mayWrite() {
+			s.writesBefore = ""
 		}
 		results, err = w.run(ctx, s, &b, []*operation{op})
 		return err

@@ -51,6 +51,7 @@ func TestAgent(t *testing.T) {
 		"execute connections cut": executeConnectionsCut,
 		"writes by functions":     writesByFunctions, "standby": standby, "pooler": behindPooler, "idle session ended": idleSessionEnded,
 		"values": values, "arrays": arrays, "encodings": encodings, "definitions change": definitionsChange,
+		"declared operations": declaredOperations, "declared statements are checked": declaredStatementsAreChecked,
 		"roles": roles, "sessions": sessions, "reads count": readsCount,
 		"conflicts are waited out": conflictsAreWaitedOut, "conflicts do not deadlock": conflictsDoNotDeadlock,
 	} {
@@ -412,7 +413,7 @@ func forgottenDuringFastPath(t *testing.T, b *fixture) {
 		if !ok {
 			t.Fatal("no script")
 		}
-		work, ok := a.plainWork(prepareCall(id, op(take5)))
+		work, ok := a.plainWork(t.Context(), prepareCall(id, op(take5)))
 		if !ok {
 			t.Fatal("not plain")
 		}

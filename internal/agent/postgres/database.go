@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -23,6 +24,7 @@ type database struct {
 	db        *sql.DB // backed by pool
 	pool      *pgxpool.Pool
 	metrics   *metrics
+	catalog   *sqlagent.Catalog
 	textCache textCache
 	log       *slog.Logger
 }
@@ -65,15 +67,19 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		return nil, err
 	}
 	d := &database{db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
+	if d.catalog, err = s.OpenCatalog(ctx, env, d.checkDeclared); err != nil {
+		d.Close()
+		return nil, err
+	}
 	cfg := s.Config(env, d.db)
-	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), &worker{d.metrics}
+	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), &worker{d.metrics, d.catalog}
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
 		err = d.warnAboutSettings(ctx, &s, env.MaxInFlight)
 	}
 	if err == nil {
-		err = d.metrics.register(env.Registerer, pool)
+		err = d.metrics.register(env.Registerer, pool, d.catalog)
 	}
 	if err != nil {
 		d.Close()
@@ -114,6 +120,11 @@ func (d *database) warnAboutSettings(ctx context.Context, s *Settings, maxInFlig
 	return nil
 }
 
+// Registration implements agent.Backend.
+func (d *database) Registration(baseURL string) participant.Registration {
+	return d.catalog.Declare(d.Participant.Registration(baseURL))
+}
+
 // Cluster implements agent.Database.
 func (d *database) Cluster(ctx context.Context) (cluster string, err error) {
 	err = d.db.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
@@ -145,6 +156,7 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 
 // Close implements agent.Database.
 func (d *database) Close() {
+	d.catalog.Close()
 	if d.Participant != nil {
 		d.Participant.Close()
 	}

@@ -26,7 +26,7 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 
 func (d *database) prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
 	if script, ok := d.Script(c); ok {
-		if work, ok := d.plainWork(c); ok {
+		if work, ok := d.plainWork(ctx, c); ok {
 			done, timeout := d.prepareInOneTrip(ctx, &script, work)
 			if done {
 				d.Prepared(c)
@@ -87,10 +87,10 @@ func (d *database) commit(ctx context.Context, sql string) bool {
 
 // plainWork returns the statements of a call if all of them qualify for the fast path: they return no rows,
 // and the server can check their expectations.
-func (d *database) plainWork(c *participant.Call) ([]participant.Statement, bool) {
+func (d *database) plainWork(ctx context.Context, c *participant.Call) ([]participant.Statement, bool) {
 	var work []participant.Statement
-	for _, payload := range c.Operations {
-		op, err := decode(payload)
+	for index, payload := range c.Operations {
+		op, err := decode(ctx, d.catalog, payload, index)
 		if err != nil {
 			return nil, false
 		}

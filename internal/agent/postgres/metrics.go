@@ -25,9 +25,9 @@ func newMetrics(all *agent.Metrics) *metrics {
 }
 
 // register registers the PostgreSQL-specific metrics and those of the connection pool.
-func (m *metrics) register(r prometheus.Registerer, conns *pgxpool.Pool) error {
+func (m *metrics) register(r prometheus.Registerer, conns *pgxpool.Pool, catalog *sqlagent.Catalog) error {
 	return sqlagent.Register(r, func() sqlagent.PoolStats {
 		s := conns.Stat()
 		return sqlagent.PoolStats{InUse: int64(s.AcquiredConns()), Open: int64(s.TotalConns()), Waits: s.EmptyAcquireCount()}
-	}, m.fast, m.slow)
+	}, append(catalog.Collectors(), m.fast, m.slow)...)
 }

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,26 +11,50 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
-// decode parses and validates a payload. Its errors are addressed to the payload's author. The result shares
-// memory with payload.
-func decode(payload []byte) (*sqlagent.Operation, error) {
-	op, err := sqlagent.Decode(payload)
+// decode returns the statements of the payload at index in its branch. Its error is a no vote, unless the call
+// must be retried. The result shares memory with payload.
+func decode(ctx context.Context, catalog *sqlagent.Catalog, payload []byte, index int) (*sqlagent.Operation, error) {
+	op, err := catalog.Resolve(ctx, payload, index)
 	if err != nil {
 		return nil, err
 	}
 	for i := range op.Statements {
-		s := &op.Statements[i]
-		if word := transactionControl(s.SQL); word != "" {
-			return nil, fmt.Errorf("statements[%d]: %s is not allowed: the agent begins and ends the transaction", i, word)
-		}
-		if why := sessionEffect(s.SQL); why != "" {
-			return nil, fmt.Errorf("statements[%d]: %s", i, why)
-		}
-		if len(s.Args) > 0 && usesQuestionMarks(s.SQL) {
-			return nil, fmt.Errorf("statements[%d]: ? is a MySQL placeholder, but this service is a PostgreSQL database: use $1, $2 and so on", i)
+		if err := checkText(&op.Statements[i]); err != nil {
+			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: statements[%d]: %v", index, i, err)
 		}
 	}
 	return op, nil
+}
+
+// checkText rejects a statement that could end its branch or leave state in the session.
+func checkText(s *sqlagent.Statement) error {
+	if word := transactionControl(s.SQL); word != "" {
+		return fmt.Errorf("%s is not allowed: the agent begins and ends the transaction", word)
+	}
+	if why := sessionEffect(s.SQL); why != "" {
+		return errors.New(why)
+	}
+	if len(s.Args) > 0 && usesQuestionMarks(s.SQL) {
+		return errors.New("? is a MySQL placeholder, but this service is a PostgreSQL database: use $1, $2 and so on")
+	}
+	return nil
+}
+
+// checkDeclared implements sqlagent.CheckFunc. The server parses the statement and resolves its names.
+func (d *database) checkDeclared(ctx context.Context, s *sqlagent.Statement) error {
+	if err := checkText(s); err != nil {
+		return err
+	}
+	conn, err := d.pool.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	description, err := conn.Conn().PgConn().Prepare(ctx, "", s.SQL, nil)
+	if err == nil && len(description.ParamOIDs) != len(s.Args) {
+		err = fmt.Errorf("it has %d placeholders and %d args", len(description.ParamOIDs), len(s.Args))
+	}
+	return err
 }
 
 // onlyQueries reports whether all statements of an operation appear to be read-only.

@@ -23,12 +23,13 @@ func Kind() agent.Kind {
 statements of an operation run in a local transaction that ends with PREPARE
 TRANSACTION, and with COMMIT PREPARED or ROLLBACK PREPARED after the decision.
 
-  ASSENT_AGENT_DSN=postgres://app@127.0.0.1:5432/bank assent agent postgres --service bank --isolation 'read committed'
-  assent txn submit --op bank='{"statements":[{"sql":"UPDATE account SET balance = balance - $1 WHERE id = $2",
-    "args":[30,1],"expect":{"rows":1}}]}' --lock bank=account/1
+  ASSENT_AGENT_DSN=postgres://app@127.0.0.1:5432/bank assent agent postgres --service bank --operations bank.yaml
+  assent txn submit --op bank='{"op":"debit","account":1,"amount":30}'
 
-Use read committed where lock keys protect the data: at the default, serializable,
-operations on different rows may have to wait for each other.
+The file declares each operation's parameters, lock keys and SQL. Without it, clients
+send their own SQL and name the lock keys themselves. In that case, use --isolation
+'read committed' where those keys protect the data: at serializable, operations on
+different rows may have to wait for each other.
 
 The server needs max_prepared_transactions above 0: ALTER SYSTEM SET
 max_prepared_transactions = 200, then restart it. The agent creates its tables,

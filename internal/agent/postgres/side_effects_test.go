@@ -86,7 +86,7 @@ func TestSessionEffect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := decode(payload); (err != nil) != refused {
+		if _, err := decode(t.Context(), nil, payload, 0); (err != nil) != refused {
 			t.Errorf("%s: %v", sql, err)
 		}
 	}

@@ -24,7 +24,10 @@ const (
 
 // worker executes operations; it implements participant.Preparer and
 // participant.Executor.
-type worker struct{ metrics *metrics }
+type worker struct {
+	metrics *metrics
+	catalog *sqlagent.Catalog
+}
 
 var _ interface {
 	participant.Preparer
@@ -43,9 +46,12 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 	operations := make([]*sqlagent.Operation, len(b.Operations))
 	queries := true
 	for i, payload := range b.Operations {
-		op, err := decode(payload)
+		if i < b.Executed && w.catalog != nil {
+			continue // the file may have changed since; wroteSetting records what the operation did
+		}
+		op, err := decode(ctx, w.catalog, payload, i)
 		if err != nil {
-			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: %v", i, err)
+			return nil, err
 		}
 		operations[i] = op
 		queries = queries && onlyQueries(op)
@@ -85,9 +91,9 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 
 // Execute runs the statements of the last operation. It classifies errors in the same way as Prepare.
 func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
-	op, err := decode(b.Operations[b.Executed])
+	op, err := decode(ctx, w.catalog, b.Operations[b.Executed], b.Executed)
 	if err != nil {
-		return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: %v", b.Executed, err)
+		return nil, err
 	}
 	operations := make([]*sqlagent.Operation, b.Executed+1)
 	operations[b.Executed] = op
@@ -103,6 +109,8 @@ func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 			}
 			return results[0].Encoded, nil
 		}
+	}
+	if onlyQueries(op) || w.catalog != nil {
 		if _, err := tx.ExecContext(ctx, `SELECT set_config('`+wroteSetting+`', 'on', true)`); err != nil {
 			return nil, err
 		}
@@ -114,8 +122,8 @@ func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 	return results[0].Encoded, nil
 }
 
-// wroteSetting is set in a local transaction after an executed operation that looked like a query turned out
-// to write. It is reset when that transaction ends.
+// wroteSetting is set in a local transaction by an executed operation that writes, unless the prepare can see
+// that from its payload. It is reset when that transaction ends.
 const wroteSetting = "assent.executed_wrote"
 
 func executedWrote(ctx context.Context, tx *sql.Tx) (bool, error) {

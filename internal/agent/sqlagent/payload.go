@@ -28,6 +28,9 @@ type Statement struct {
 	SQL    string            `json:"sql"`
 	Args   []json.RawMessage `json:"args"`
 	Expect *Expectation      `json:"expect"`
+
+	// Lists marks the arguments that are declared as lists. It is nil unless the statement is from a file.
+	Lists []bool `json:"-"`
 }
 
 // Expectation is a condition on a statement's result. If it does not hold, the branch votes no.
@@ -50,30 +53,36 @@ func Decode(payload []byte) (*Operation, error) {
 			return nil, errors.New("the payload contains more than one JSON value")
 		}
 	}
+	return op, op.checkLimits()
+}
+
+func (op *Operation) checkLimits() error {
 	if n := len(op.Statements); n == 0 || n > maxStatements {
-		return nil, fmt.Errorf("%d statements; 1 to %d are allowed", n, maxStatements)
+		return fmt.Errorf("%d statements; 1 to %d are allowed", n, maxStatements)
 	}
 	for i := range op.Statements {
 		switch s := &op.Statements[i]; {
 		case strings.TrimSpace(s.SQL) == "":
-			return nil, fmt.Errorf("statements[%d].sql is empty", i)
+			return fmt.Errorf("statements[%d].sql is empty", i)
 		case len(s.SQL) > maxStatementBytes:
-			return nil, fmt.Errorf("statements[%d].sql has %d bytes; at most %d are allowed", i, len(s.SQL), maxStatementBytes)
+			return fmt.Errorf("statements[%d].sql has %d bytes; at most %d are allowed", i, len(s.SQL), maxStatementBytes)
 		case strings.ContainsRune(s.SQL, 0):
-			return nil, fmt.Errorf("statements[%d].sql contains a NUL", i)
+			return fmt.Errorf("statements[%d].sql contains a NUL", i)
 		case len(s.Args) > maxArguments:
-			return nil, fmt.Errorf("statements[%d] has %d args; at most %d are allowed", i, len(s.Args), maxArguments)
+			return fmt.Errorf("statements[%d] has %d args; at most %d are allowed", i, len(s.Args), maxArguments)
 		case s.Expect != nil && (s.Expect.Rows == nil || *s.Expect.Rows < 0):
-			return nil, fmt.Errorf("statements[%d].expect: rows must be set to 0 or more", i)
+			return fmt.Errorf("statements[%d].expect: rows must be set to 0 or more", i)
 		}
 	}
-	return op, nil
+	return nil
 }
 
 // otherAgentHint returns advice for a payload that is meant for another kind of agent, or "".
 func otherAgentHint(payload []byte) string {
-	var fields struct{ Commands, Messages json.RawMessage }
+	var fields struct{ Commands, Messages, Op json.RawMessage }
 	switch err := json.Unmarshal(payload, &fields); {
+	case err == nil && fields.Op != nil:
+		return `; "op" names a declared operation, but this service's agent has no --operations file`
 	case err == nil && fields.Commands != nil:
 		return `; "commands" are for a Redis agent, but this service is an SQL database`
 	case err == nil && fields.Messages != nil:

@@ -9,10 +9,13 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Sessions holds the flags that configure an SQL agent's connections and local transactions. The lock timeout
-// is not among them, because its default and its resolution depend on the server.
+// Sessions holds the flags that configure an SQL agent's operations, connections and local transactions.
+// The lock timeout is not among them, because its default and its resolution depend on the server.
 type Sessions struct {
-	Isolation        string        `group:"database" enum:"serializable,repeatable read,read committed" default:"serializable" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. A branch that executes before prepare uses read committed."`
+	Operations string `type:"path" placeholder:"FILE" help:"YAML file that declares the service's operations: their parameters, lock keys and SQL. It is reloaded when it changes."`
+	AllowSQL   bool   `name:"allow-sql" help:"Accept SQL from clients even though --operations is set."`
+
+	Isolation        string        `group:"database" enum:"auto,serializable,repeatable read,read committed" default:"auto" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. auto is read committed if only declared operations are accepted, and otherwise serializable. A branch that executes before prepare uses read committed."`
 	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`
 	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
 	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
@@ -31,6 +34,9 @@ func (s *Sessions) Check() error {
 		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; the other half prepares and ends branches", s.MaxOpenBranches, half)
 	case s.OpenIdle < minOpenIdle:
 		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
+	case s.Operations != "":
+		_, _, err := readFile(s.Operations)
+		return err
 	}
 	return nil
 }
@@ -52,15 +58,22 @@ func (s *Sessions) WithDefaults() Sessions {
 	return c
 }
 
-var isolations = map[string]sql.IsolationLevel{
-	"": sql.LevelSerializable, "serializable": sql.LevelSerializable,
-	"repeatable read": sql.LevelRepeatableRead, "read committed": sql.LevelReadCommitted,
+// isolation returns the level of the branches. Declared operations always have their lock keys, but a client's SQL
+// may not, and one level applies to both.
+func (s *Sessions) isolation() sql.IsolationLevel {
+	switch {
+	case s.Isolation == "repeatable read":
+		return sql.LevelRepeatableRead
+	case s.Isolation == "read committed", s.Isolation != "serializable" && s.Operations != "" && !s.AllowSQL:
+		return sql.LevelReadCommitted
+	}
+	return sql.LevelSerializable
 }
 
 // Config returns the SDK's configuration, except for the dialect, the work and the timeouts.
 func (s *Sessions) Config(env *agent.Environment, db *sql.DB) participant.Config {
 	return participant.Config{
-		Service: env.Service, DB: db, Isolation: isolations[s.Isolation], MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
+		Service: env.Service, DB: db, Isolation: s.isolation(), MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
 		Limits: participant.Limits{MaxInFlight: env.MaxInFlight}, Logger: env.Logger,
 	}
 }

@@ -1,0 +1,261 @@
+package sqlagent
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/declare"
+	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/participant"
+)
+
+const (
+	watchInterval = 500 * time.Millisecond
+	checkTimeout  = 30 * time.Second // for checking a file against the database
+)
+
+// Catalog turns payloads into statements. It holds the operations of --operations, and follows changes to that file.
+//
+// A file's statements may run only in a transaction that holds that file's locks. After a change, the coordinator
+// derives the locks of both files, and reports the change as pending, until no transaction with only the old
+// locks is left. So the old statements are safe exactly while the change is pending, and the new ones afterwards.
+//
+// A nil Catalog stands for an agent without a file, which accepts only SQL.
+type Catalog struct {
+	path     string
+	allowSQL bool
+	check    CheckFunc
+	register func(context.Context) error // returns once the change is no longer pending
+	pending  func(context.Context) (bool, error)
+	log      *slog.Logger
+	versions atomic.Pointer[versions]
+	valid    prometheus.Gauge
+
+	// Only one goroutine at a time uses the following fields.
+	loaded, seen []byte // the text of the current file, and of the last poll
+	rejected     []byte // the last text that the coordinator rejected
+	lastError    string
+
+	stop     context.CancelFunc
+	watching sync.WaitGroup
+}
+
+// versions is an immutable snapshot of the files in use.
+type versions struct {
+	current  operationsFile
+	previous operationsFile // nil after a start, when the locks of open transactions are unknown
+	settled  bool           // every open transaction has the locks of current
+}
+
+// CheckFunc reports why the database could not run a statement, without running it. The arguments are null.
+type CheckFunc func(ctx context.Context, s *Statement) error
+
+// OpenCatalog loads the operations file and watches it until Close. It returns nil if there is no file.
+func (s *Sessions) OpenCatalog(ctx context.Context, env *agent.Environment, check CheckFunc) (*Catalog, error) {
+	if s.Operations == "" {
+		return nil, nil //nolint:nilnil // a nil Catalog is valid
+	}
+	c, err := loadCatalog(ctx, s, env, check)
+	if err != nil {
+		return nil, err
+	}
+	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
+	c.watching.Go(func() {
+		if c.apply(ctx) != nil {
+			return // canceled, or the agent stops because it cannot register
+		}
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(watchInterval):
+				c.poll(ctx)
+			}
+		}
+	})
+	return c, nil
+}
+
+func loadCatalog(ctx context.Context, s *Sessions, env *agent.Environment, check CheckFunc) (*Catalog, error) {
+	c := &Catalog{
+		path: s.Operations, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
+		log: env.Logger.With("service", env.Service),
+		valid: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
+		}),
+	}
+	c.valid.Set(1)
+	text, file, err := readFile(c.path)
+	if err == nil {
+		err = c.checkStatements(ctx, file)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.loaded = text
+	c.versions.Store(&versions{current: file})
+	return c, nil
+}
+
+func readFile(path string) (text []byte, file operationsFile, err error) {
+	if text, err = typed.ReadFile(path, maxFileBytes); err != nil {
+		return nil, nil, fmt.Errorf("--operations: %w", err)
+	}
+	if file, err = parseFile(text); err != nil {
+		err = fmt.Errorf("--operations %s: %w", path, err)
+	}
+	return text, file, err
+}
+
+func (c *Catalog) checkStatements(ctx context.Context, file operationsFile) error {
+	for _, name := range slices.Sorted(maps.Keys(file)) {
+		for _, s := range file[name].statements {
+			if err := c.check(ctx, &s.Statement); err != nil {
+				return fmt.Errorf("--operations %s: line %d: operation %s: %w", c.path, s.line, name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// poll reloads the file if it has changed.
+func (c *Catalog) poll(ctx context.Context) {
+	text, err := typed.ReadFile(c.path, maxFileBytes)
+	stable := bytes.Equal(text, c.seen)
+	c.seen = text
+	switch {
+	case !stable: // a file that is being written may be valid although it lacks its last statements
+		return
+	case c.rejected != nil && bytes.Equal(text, c.rejected):
+		return
+	case err == nil && !bytes.Equal(text, c.loaded):
+		err = c.reload(ctx, text) // repeated after an error, because a missing table may yet be created
+	}
+	if err == nil {
+		c.lastError = ""
+		c.valid.Set(1)
+	} else if err.Error() != c.lastError && ctx.Err() == nil {
+		c.lastError = err.Error()
+		c.valid.Set(0)
+		c.log.Error("cannot reload the operations file; keeping the previous one", "file", c.path, "error", err)
+	}
+}
+
+func (c *Catalog) reload(ctx context.Context, text []byte) error {
+	file, err := parseFile(text)
+	if err == nil {
+		checking, cancel := context.WithTimeout(ctx, checkTimeout)
+		defer cancel()
+		err = c.checkStatements(checking, file)
+	}
+	if err != nil {
+		return err
+	}
+	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
+	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
+	if err := c.apply(ctx); err != nil {
+		if ctx.Err() == nil { // otherwise the coordinator may have the new declarations
+			c.versions.Store(before)
+			c.rejected = text
+		}
+		return fmt.Errorf("register the operations: %w", err)
+	}
+	c.loaded, c.rejected = text, nil
+	return nil
+}
+
+// apply registers the current file, waits until the change is no longer pending, and then switches to the file.
+func (c *Catalog) apply(ctx context.Context) error {
+	if err := c.register(ctx); err != nil {
+		return err
+	}
+	file := c.versions.Load().current
+	c.versions.Store(&versions{current: file, settled: true})
+	c.log.Info("the operations file is in effect", "file", c.path, "operations", len(file))
+	return nil
+}
+
+// Resolve returns the statements of the payload at index in its branch. Its error is a no vote, or wraps
+// participant.ErrOverloaded if the call must be retried.
+func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Operation, error) {
+	orVote := func(op *Operation, err error) (*Operation, error) {
+		if err != nil {
+			return nil, No(ClassPayload, "operations[%d]: %v", index, err)
+		}
+		return op, nil
+	}
+	if c == nil {
+		return orVote(Decode(payload))
+	}
+	fields, err := declare.Fields(payload)
+	name, named := fields.Op()
+	switch {
+	case err != nil:
+		return orVote(nil, fmt.Errorf("the payload %w", err))
+	case !named && c.allowSQL:
+		return orVote(Decode(payload))
+	case !named:
+		return orVote(nil, fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`, c.versions.Load().current.names()))
+	}
+	v := c.versions.Load()
+	switch old := v.previous[name]; {
+	case v.settled, v.previous != nil && old == nil: // only the new declarations could have admitted it
+		return orVote(v.current.expand(name, fields))
+	case sameDeclaration(old, v.current[name]):
+		return orVote(v.previous.expand(name, fields))
+	}
+	// apply learns late that the change has ended, and this transaction may have begun after that.
+	if op, err := v.previous.expand(name, fields); err == nil {
+		if pending, err := c.pending(ctx); err == nil && pending && c.versions.Load() == v {
+			return op, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: the agent is waiting for the coordinator to apply its declared operations", participant.ErrOverloaded)
+}
+
+// Declare adds the operations of the latest file to a registration.
+func (c *Catalog) Declare(r participant.Registration) participant.Registration {
+	if c == nil {
+		return r
+	}
+	r.Operations = map[string]participant.Declaration{}
+	for name, t := range c.versions.Load().current {
+		d := participant.Declaration{Params: t.Params}
+		for _, l := range t.Locks {
+			lock := participant.LockTemplate{Key: l.Key}
+			if l.Mode == wire.Shared {
+				lock.Mode = "shared"
+			}
+			d.Locks = append(d.Locks, lock)
+		}
+		r.Operations[name] = d
+	}
+	return r
+}
+
+// Collectors returns the catalog's metrics.
+func (c *Catalog) Collectors() []prometheus.Collector {
+	if c == nil {
+		return nil
+	}
+	return []prometheus.Collector{c.valid}
+}
+
+// Close stops watching the file.
+func (c *Catalog) Close() {
+	if c != nil {
+		c.stop()
+		c.watching.Wait()
+	}
+}
