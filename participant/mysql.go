@@ -11,7 +11,8 @@ import (
 // MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // reserves, confirms and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN
 // that names a database, and InnoDB tables: a write to any other table survives a rollback. New warns
-// of such tables in the database. If it finds any, a Prepare that has written to one votes no.
+// of such tables in the database. If it finds any, a Prepare that has written to one votes no, as does
+// one that has read an Aria table.
 //
 // New rejects a server that could lose votes: one that is read-only, is a Galera node, or does not sync
 // its logs at every commit. Replication is asynchronous or falls back to that, so a failover can lose
@@ -178,7 +179,9 @@ func adviseOnEngines(ctx context.Context, db *sql.DB) string {
 // checkUndoable refuses work that has written to a table that is not transactional. The server reveals
 // that only with a warning on a rollback, even if that is to a savepoint and undoes nothing.
 func checkUndoable(ctx context.Context, tx *sql.Tx) error {
-	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_undoable`); err != nil {
+	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_undoable`); isMySQLError(err, mysqlEngineUnsupported) {
+		return No("the work read or wrote an Aria table, and a write to it cannot be undone: convert the table to InnoDB")
+	} else if err != nil {
 		return err
 	}
 	incomplete, err := mysqlRollback(ctx, tx, `ROLLBACK TO SAVEPOINT assent_undoable`)

@@ -13,6 +13,7 @@ const (
 	mysqlDuplicateKey       = 1062
 	mysqlSyntax             = 1064
 	mysqlUnknownThread      = 1094
+	mysqlEngineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table
 	mysqlIncompleteRollback = 1196 // a warning
 	mysqlLockWaitTimeout    = 1205
 	mysqlDeadlock           = 1213

@@ -16,7 +16,8 @@ import (
 
 // MySQLPrepared returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // implements Preparer and lets the database hold its branches as XA transactions. The notes at MySQL
-// apply here too. In addition, on MySQL the account needs XA_RECOVER_ADMIN.
+// apply here too. In addition, on MySQL the account needs XA_RECOVER_ADMIN. If the server
+// stops syncing its logs at every commit, new branches get a 503 until that is corrected.
 //
 // As with PostgreSQLPrepared, the outcome row is the first write of the branch's own transaction and
 // becomes visible when that commits. Every call must name its cluster, and the database is bound to the
@@ -181,7 +182,8 @@ func (x *xaBranches) prepare(ctx context.Context, c *Call) (Vote, error) {
 
 func (x *xaBranches) holds(c *Call) bool { return x.attached.has(keyOf(c)) }
 
-// repeat returns the vote of a branch that is already prepared.
+// repeat returns the vote of a branch that is already prepared. A one-phase branch is prepared only if its
+// commit was interrupted, and repeat then completes that.
 func (x *xaBranches) repeat(ctx context.Context, c *Call) (v Vote, found bool, err error) {
 	if listed, err := x.isListed(ctx, c); err != nil || !listed {
 		return Vote{}, false, err
@@ -192,6 +194,14 @@ func (x *xaBranches) repeat(ctx context.Context, c *Call) (v Vote, found bool, e
 		return err
 	})
 	switch mismatch := c.Mismatch(); {
+	case err == nil && r != nil && r.onePhase && c.OnePhase:
+		commit := *c
+		commit.Phase = PhaseCommit
+		if _, err := x.endDetached(ctx, &commit, "XA COMMIT "+x.xid(c)); err != nil {
+			return Vote{}, false, err
+		}
+		v, err = x.p.prepare(ctx, c) // votes according to the row, and only once that is committed
+		return v, true, err
 	case err != nil || r == nil || r.state != stateCommitted: // rolled back since it was listed
 		return Vote{}, false, err
 	case mismatch != "":

@@ -30,6 +30,7 @@ type mysqlServer struct {
 	// in a transaction use it, and would deadlock if they all waited for a second one from the pool.
 	reserved chan *sql.Conn
 
+	binlog  atomic.Bool   // log_bin when it was last read; a restart can change it
 	changes atomic.Uint64 // see XAStats.ServerChanges
 }
 
@@ -57,6 +58,7 @@ func newMySQLServer(ctx context.Context, cfg *Config) (*mysqlServer, error) {
 		return nil, fmt.Errorf("query the server's settings: %w", err)
 	}
 	m.variables["version"], m.variables["database"] = version, database.String
+	m.binlog.Store(m.variables["log_bin"] == "ON")
 	m.mariaDB, m.version = strings.Contains(version, "MariaDB"), make([]int, 3)
 	if _, err := fmt.Sscanf(version, "%d.%d.%d", &m.version[0], &m.version[1], &m.version[2]); err != nil {
 		return nil, fmt.Errorf("the server's version %q is not one of MySQL or MariaDB", version)
@@ -103,10 +105,6 @@ func (m *mysqlServer) check() error {
 		return errors.New("the server is a Galera node (wsrep_provider is set), whose row locks and prepared transactions do not span the cluster: use a single primary")
 	case v["group_replication_single_primary_mode"] == "OFF":
 		return errors.New("the server has group_replication_single_primary_mode=OFF, and row locks do not span the group: use a single primary")
-	case v["innodb_flush_log_at_trx_commit"] != "1" && v["innodb_flush_log_at_trx_commit"] != "3": // 3 is MariaDB's, and syncs more
-		return fmt.Errorf("the server has innodb_flush_log_at_trx_commit=%s: a vote could be lost in a power failure; set it to 1", v["innodb_flush_log_at_trx_commit"])
-	case on("log_bin") && v["sync_binlog"] != "1":
-		return fmt.Errorf("the server writes a binary log with sync_binlog=%s: a vote could be lost in a power failure; set it to 1", v["sync_binlog"])
 	case on("log_bin") && v["binlog_format"] == "STATEMENT":
 		return errors.New("the server has binlog_format=STATEMENT, which does not allow writes at READ COMMITTED: set it to ROW")
 	case !on("autocommit"):
@@ -119,15 +117,53 @@ func (m *mysqlServer) check() error {
 	if conns := m.db.Stats().MaxOpenConnections; conns > 0 && conns < minMySQLConns {
 		return fmt.Errorf("the pool allows %d connections, but at least %d are needed", conns, minMySQLConns)
 	}
+	return checkSyncing(v["innodb_flush_log_at_trx_commit"], on("log_bin"), v["sync_binlog"])
+}
+
+// mysqlNotSyncing is the SQL condition for the settings that checkSyncing rejects.
+const mysqlNotSyncing = `@@global.innodb_flush_log_at_trx_commit NOT IN (1, 3) OR (@@global.log_bin AND @@global.sync_binlog <> 1)`
+
+// checkSyncing rejects a server that does not sync its logs at every commit.
+func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
+	switch {
+	case flushLog != "1" && flushLog != "3": // 3 is MariaDB's, and syncs more
+		return fmt.Errorf("the server has innodb_flush_log_at_trx_commit=%s: a vote could be lost in a power failure; set it to 1", flushLog)
+	case binlog && syncBinlog != "1":
+		return fmt.Errorf("the server writes a binary log with sync_binlog=%s: a vote could be lost in a power failure; set it to 1", syncBinlog)
+	}
 	return nil
 }
 
+// recheck returns the reason why the statement from sessionSettings has rejected the server. It is never nil.
+func (m *mysqlServer) recheck(ctx context.Context, conn *sql.Conn) error {
+	var readOnly, binlog bool
+	var flushLog, syncBinlog string
+	err := conn.QueryRowContext(ctx, `SELECT `+mysqlReadOnly+`, @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog`).
+		Scan(&readOnly, &flushLog, &binlog, &syncBinlog)
+	switch {
+	case err != nil:
+		return fmt.Errorf("query the server's settings: %w", err)
+	case readOnly:
+		return errMySQLReadOnly
+	}
+	m.binlog.Store(binlog)
+	if err := checkSyncing(flushLog, binlog, syncBinlog); err != nil {
+		return fmt.Errorf("%w: %w", ErrOverloaded, err)
+	}
+	return fmt.Errorf("%w: the server's settings have just changed", ErrOverloaded)
+}
+
 // sessionSettings returns the statement that configures a session for one local transaction, and the one
-// that undoes it. The first also takes the user-level lock with the given name.
-func (m *mysqlServer) sessionSettings(lock string, level sql.IsolationLevel, xa bool) (set, restore string) {
+// that undoes it. The first also takes the user-level lock with the given name. It fails with
+// mysqlSubqueryRows on a read-only server, and for an XA transaction also if the server does not sync its
+// logs or log_bin differs from binlog.
+func (m *mysqlServer) sessionSettings(lock string, level sql.IsolationLevel, xa, binlog bool) (set, restore string) {
 	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
-	// read_only does not stop a privileged account from writing to a replica. The subquery then fails.
-	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + mysqlReadOnly + `)`
+	unfit := mysqlReadOnly // read_only does not stop a privileged account from writing to a replica
+	if xa {
+		unfit += ` OR ` + mysqlNotSyncing + ` OR @@global.log_bin <> ` + strconv.FormatBool(binlog)
+	}
+	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + unfit + `)`
 	restore = `SET @assent_session = NULL, @assent_locked = RELEASE_LOCK('` + lock + `')`
 	add := func(name, value string) {
 		set += `, @assent_` + name + ` = @@session.` + name + `, @@session.` + name + ` = ` + value

@@ -36,6 +36,7 @@ func TestMySQL(t *testing.T) {
 			{"ignored deadlock", testMySQLIgnoredDeadlock},
 			{"abandoned statement", testMySQLAbandonedStatement},
 			{"non-transactional table", testMySQLNonTransactional},
+			{"Aria table", testMySQLAria},
 			{"cleanup", testMySQLCleanup},
 			{"Mark with an old snapshot", testMySQLMarkOldSnapshot},
 			{"redaction", testMySQLRedaction},
@@ -73,6 +74,10 @@ func TestMySQL(t *testing.T) {
 func TestMySQLWithBinlog(t *testing.T) {
 	s := mysqltest.Start(t, mysqltest.Options{Binlog: true})
 	t.Run("crash", func(t *testing.T) { testMySQLCrash(t, s) })
+	t.Run("one-phase crash", func(t *testing.T) { testXAOnePhaseCrash(t, s) })
+	t.Run("one-phase interrupted", func(t *testing.T) { testXAOnePhaseInterrupted(t, s) })
+	t.Run("binlog turned on", func(t *testing.T) { testXABinlogTurnedOn(t, s) })
+	t.Run("settings changed", func(t *testing.T) { testXASettingsChanged(t, s) })
 	name := mysqlLedgerDatabase(t, s)
 	expectRejected(t, s.Open(t, name+"?binlog_format=STATEMENT"), true, "binlog_format")
 	mustSQL(t, s, "", "SET GLOBAL sync_binlog = 0")
@@ -303,6 +308,27 @@ func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
 		p.Close()
 		mustSQL(t, s, name, `ALTER TABLE assent_cluster ENGINE = MyISAM`)
 		expectRejected(t, db, xa, "assent_cluster uses the engine MyISAM")
+	})
+}
+
+// Aria rejects savepoints. That must be a vote, because each retry would repeat the write.
+func testMySQLAria(t *testing.T, s *mysqltest.Server) {
+	if !s.MariaDB {
+		t.Skip("only MariaDB has Aria")
+	}
+	eachMySQLDialect(t, func(t *testing.T, xa bool) {
+		db := s.Open(t, s.Database(t, `CREATE TABLE legacy (n INT) ENGINE = Aria`))
+		p := start(t, db, withMySQL(xa, withWork(func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
+			_, err := tx.ExecContext(ctx, `INSERT INTO legacy VALUES (1)`)
+			return nil, err
+		})))
+		c := prepareCall(newID(), "1")
+		for range 2 {
+			if v := vote(t, p, c, "no"); !strings.Contains(v.Reason, "Aria") {
+				t.Errorf("reason %q", v.Reason)
+			}
+		}
+		expectCount(t, db, 1, `SELECT count(*) FROM legacy`)
 	})
 }
 

@@ -25,6 +25,7 @@ type mysqlTx struct {
 	lock    string // the name of the user-level lock
 	restore string // the statement that restores the session
 	xid     string // as written in statements; empty unless it is an XA transaction
+	binlog  bool   // the server writes a binary log; begin verifies that for an XA transaction
 	state   mysqlTxState
 	onEnd   func(attached bool) // optional; takes over the connection if a prepared transaction is attached to it
 }
@@ -45,9 +46,9 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid s
 	if err != nil {
 		return nil, err
 	}
-	t := &mysqlTx{conn: conn, server: m, lock: "assent:" + rand.Text()}
+	t := &mysqlTx{conn: conn, server: m, lock: "assent:" + rand.Text(), binlog: m.binlog.Load()}
 	var set string
-	set, t.restore = m.sessionSettings(t.lock, level, xid != "")
+	set, t.restore = m.sessionSettings(t.lock, level, xid != "", t.binlog)
 	if _, err = conn.ExecContext(ctx, set); err == nil {
 		life, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		stop := context.AfterFunc(ctx, cancel)
@@ -55,10 +56,10 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid s
 		stop()
 	}
 	if err != nil {
-		discard(conn)
 		if isMySQLError(err, mysqlSubqueryRows) {
-			err = errMySQLReadOnly
+			err = m.recheck(ctx, conn)
 		}
+		discard(conn)
 		return nil, err
 	}
 	if xid == "" {
@@ -84,13 +85,20 @@ func (t *mysqlTx) exec(ctx context.Context, statement string) error {
 	return err
 }
 
-// commit commits the transaction, in one phase. It may have committed even if an error is returned.
-func (t *mysqlTx) commit(ctx context.Context) error {
-	statement := "COMMIT"
-	if t.xid != "" {
-		statement = "XA COMMIT " + t.xid + " ONE PHASE"
+// commit commits the transaction. After an error it may have committed, and an XA transaction may be
+// prepared; see xaBranches.repeat.
+func (t *mysqlTx) commit(ctx context.Context) (err error) {
+	switch {
+	case t.xid == "":
+		err = t.conclude(ctx, txEnded, "COMMIT")
+	case t.server.mariaDB && t.binlog:
+		// With ONE PHASE, MariaDB syncs only the binary log, but does not use it to recover an XA
+		// transaction. After a crash the transaction would be prepared, not committed.
+		err = t.conclude(ctx, txEnded, "XA PREPARE "+t.xid, "XA COMMIT "+t.xid)
+	default:
+		err = t.conclude(ctx, txEnded, "XA COMMIT "+t.xid+" ONE PHASE")
 	}
-	if err := t.conclude(ctx, statement, txEnded); err != nil {
+	if err != nil {
 		return &commitError{err}
 	}
 	return nil
@@ -98,18 +106,20 @@ func (t *mysqlTx) commit(ctx context.Context) error {
 
 // prepare prepares the XA transaction. It may be prepared even if an error is returned.
 func (t *mysqlTx) prepare(ctx context.Context) error {
-	return t.conclude(ctx, "XA PREPARE "+t.xid, txPrepared)
+	return t.conclude(ctx, txPrepared, "XA PREPARE "+t.xid)
 }
 
-func (t *mysqlTx) conclude(ctx context.Context, statement string, next mysqlTxState) error {
+func (t *mysqlTx) conclude(ctx context.Context, next mysqlTxState, statements ...string) error {
 	if t.xid != "" {
 		if err := t.exec(ctx, "XA END "+t.xid); err != nil {
 			return err
 		}
 	}
 	t.state = txUncertain
-	if err := t.exec(ctx, statement); err != nil {
-		return err
+	for _, statement := range statements {
+		if err := t.exec(ctx, statement); err != nil {
+			return err
+		}
 	}
 	t.state = next
 	return nil
