@@ -42,6 +42,8 @@ var (
 	// goForm matches the Go driver's DSN, whose password is not escaped and may contain any character.
 	goForm     = regexp.MustCompile(`^(?:(.*)@)?(?:(tcp[46]?|unix)(?:\(([^)]*)\))?)?/([^/?@]*)(?:\?(.*))?$`)
 	unexpanded = regexp.MustCompile(`^\$\{\w+\}$`)
+	// passwordParameter matches a URL, without its scheme, that has a host and the parameter password.
+	passwordParameter = regexp.MustCompile(`^[^@/?()]+/[^@?]*\?(?:.*&)?password=`)
 
 	errUnreadableDSN = errors.New("the DSN cannot be read: use a mysql:// or JDBC URL, or the Go driver's form with tcp(host:3306)/database")
 )
@@ -62,6 +64,8 @@ func parseDSN(text string) (*dsn, error) {
 	var parameters url.Values
 	var err error
 	switch parts := goForm.FindStringSubmatch(rest); {
+	case scheme != nil && passwordParameter.MatchString(rest): // a password with @/ would match goForm
+		parameters, err = d.readURL("mysql://" + rest)
 	case parts != nil: // some tools put mysql:// before this form, and then escape the password
 		parameters, err = d.readGoForm(parts, scheme != nil)
 	case scheme != nil, strings.Contains(rest, "@") && !strings.ContainsAny(rest, "();") && !strings.Contains(rest, "://"):

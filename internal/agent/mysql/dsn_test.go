@@ -25,9 +25,10 @@ func TestDSNForms(t *testing.T) {
 		"jdbc:mysql://db/bank?user=app&password=s3cret&serverTimezone=UTC":      usual,
 		"spring.datasource.url=jdbc:mariadb://db/bank?user=app&password=s3cret": usual,
 
-		"app:a@b/c?d:(e)%f://@tcp([::1])/bank":       "app|a@b/c?d:(e)%f://|tcp|[::1]:3306|bank|map[]",
-		"mysql://app:a%40b%2Fc@[::1]:3307/bank":      "app|a@b/c|tcp|[::1]:3307|bank|map[]",
-		"jdbc:mysql://db/bank?user=app&password=a@b": "app|a@b|tcp|db:3306|bank|map[]",
+		"app:a@b/c?d:(e)%f://@tcp([::1])/bank":        "app|a@b/c?d:(e)%f://|tcp|[::1]:3306|bank|map[]",
+		"mysql://app:a%40b%2Fc@[::1]:3307/bank":       "app|a@b/c|tcp|[::1]:3307|bank|map[]",
+		"jdbc:mysql://db/bank?user=app&password=a@b":  "app|a@b|tcp|db:3306|bank|map[]",
+		"jdbc:mysql://db/bank?user=app&password=a@/b": "app|a@/b|tcp|db:3306|bank|map[]",
 		"app@/bank":                                                                "app||tcp|127.0.0.1:3306|bank|map[]",
 		"app@unix(/run/mysqld/mysqld.sock)/bank":                                   "app||unix|/run/mysqld/mysqld.sock|bank|map[]",
 		"mysql+pymysql://app@/bank?unix_socket=/run/my.sock":                       "app||unix|/run/my.sock|bank|map[]",

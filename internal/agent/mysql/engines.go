@@ -96,9 +96,13 @@ func followTarget(ctx context.Context, s *session, t target, path string, seen m
 		definition, _ := tokenize(views[0][0]) // a definition may use what a payload may not
 		return true, follow(viewTargets(definition, t.events), fmt.Sprintf("view %q", t.table))
 	case engine != "" && !strings.EqualFold(engine, "InnoDB"):
+		alternative := ", or only read it in a subquery"
+		if engine == "Aria" { // see worker.run
+			alternative = ""
+		}
 		return true, sqlagent.Reject(sqlagent.ClassStatement,
-			"it writes or joins table %q%s, whose engine is %s, so it could not be rolled back: convert the table with ALTER TABLE … ENGINE=InnoDB, or only read it in a subquery",
-			t.schema+"."+t.table, path, engine)
+			"it writes or joins table %q%s, whose engine is %s, so it could not be rolled back: convert the table with ALTER TABLE … ENGINE=InnoDB%s",
+			t.schema+"."+t.table, path, engine, alternative)
 	}
 	triggers, err := s.query(ctx, `SELECT trigger_name, event_manipulation, action_statement FROM information_schema.triggers
 		WHERE event_object_schema = `+schema+` AND event_object_table = `+table)

@@ -73,6 +73,25 @@ func TestNontransactionalWriteIsReported(t *testing.T) {
 	f.expect("SELECT sum(balance) FROM account", "395")
 }
 
+// Aria rejects the savepoint by which the agent detects such writes.
+func TestAriaIsReported(t *testing.T) {
+	f := newFixture(t)
+	if !f.server.MariaDB {
+		t.Skip("only MariaDB has Aria")
+	}
+	f.exec("CREATE TABLE audit (n int) ENGINE=Aria", "CREATE FUNCTION note() RETURNS int BEGIN INSERT INTO audit VALUES (1); RETURN 1; END")
+	a := f.open()
+	a.refuses("whose engine is Aria", stmt("INSERT INTO audit VALUES (1)"))
+	const reason = "read or wrote an Aria table"
+	a.refuses(reason, withdraw(1, 5), stmt("SELECT count(*) FROM audit"))
+	a.refuses(reason, stmt("SELECT note()"))
+	a.refuses(reason, stmt("SELECT note()"), withdraw(77, 5))
+	f.expect("SELECT count(*) FROM audit", "2")
+	if n := strings.Count(a.logs.String(), "rollback was incomplete"); n != 2 {
+		t.Errorf("%d writes were logged, want 2:\n%s", n, a.logs.String())
+	}
+}
+
 // The victim of a deadlock is not retried, because that would repeat the write.
 func TestNontransactionalWriteBeforeDeadlock(t *testing.T) {
 	f := newFixture(t, nontransactional...)

@@ -26,6 +26,7 @@ const (
 	codeUnknownDatabase    = 1049
 	codeShutdown           = 1053
 	codeTableAccessDenied  = 1142
+	codeEngineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table
 	codeUnknownVariable    = 1193
 	codeIncompleteRollback = 1196
 	codeUserConnections    = 1203

@@ -79,20 +79,21 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 		return s, err
 	}
 	s.query = verb == "SELECT"
-	var placeholders []int
+	var placeholders []placeholder
 	for i, t := range ts {
 		previous, next := ts.at(i-1), ts.at(i+1)
 		switch {
 		case t.is("?"):
-			if n := len(placeholders); n < len(source.Lists) && source.Lists[n] && (!ts.at(i-2).is("IN") || !previous.is("(") || !next.is(")")) {
+			p := placeholderAt(ts, i)
+			if n := len(placeholders); n < len(source.Lists) && source.Lists[n] && !p.list {
 				return s, fmt.Errorf("args[%d] is a list, which can be used only as IN (?); declare it as json to pass it as text", n)
 			}
-			placeholders = append(placeholders, t.offset)
+			placeholders = append(placeholders, p)
 		case t.is(";"):
 			return s, errSeveralStatements
 		case t.is("@"):
 			return s, errUserVariable
-		case t.is("INTO") && !previous.is("INSERT", "REPLACE") && !previous.is(modifiers...):
+		case t.is("INTO") && !followsInsert(ts, i):
 			return s, errInto
 		case t.isName() && next.is("(") && slices.Contains(lockFunctions, strings.ToUpper(t.text)):
 			return s, errNamedLock
@@ -112,8 +113,17 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
 	}
 	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
-	s.text, err = bind(sql, placeholders, source)
+	s.text, err = bind(sql, placeholders, source.Args)
 	return s, err
+}
+
+// followsInsert reports whether only modifiers separate the token at index i from INSERT or REPLACE. A modifier
+// alone proves nothing, because QUICK is also a valid alias.
+func followsInsert(ts tokens, i int) bool {
+	for ts.at(i - 1).is(modifiers...) {
+		i--
+	}
+	return ts.at(i-1).is("INSERT", "REPLACE")
 }
 
 func computesColumns(ts tokens) bool {

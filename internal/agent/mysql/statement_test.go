@@ -28,7 +28,7 @@ func TestRejectedStatements(t *testing.T) {
 		"depends on sql_mode":             {`SELECT 'it\'s'`, `SELECT "a\"b"`, `SELECT 'a\'`},
 		"not closed":                      {"SELECT 'a", "SELECT `", "SELECT 1 /*/", `SELECT 'a\`},
 		"outside quotes":                  {"SELECT [a'] FROM b", `SELECT \NINTO OUTFILE 'a'`},
-		"INTO is not allowed":             {"SELECT 1 INTO OUTFILE 'a'", "SELECT 1.5INTO DUMPFILE 'a'", "SELECT 1e1into outfile 'a'", "SELECT 1. INTO OUTFILE 'a'", "SELECT .5INTO OUTFILE 'a'"},
+		"INTO is not allowed":             {"SELECT 1 INTO OUTFILE 'a'", "SELECT 1.5INTO DUMPFILE 'a'", "SELECT 1e1into outfile 'a'", "SELECT 1. INTO OUTFILE 'a'", "SELECT .5INTO OUTFILE 'a'", "SELECT 1 AS quick INTO OUTFILE 'a'"},
 		"user variables":                  {"SELECT @a", "UPDATE a SET b = (@`c` := 1)", "SELECT @assent_session"},
 		"named locks":                     {"SELECT get_lock('a', 0)", "SELECT `GET_LOCK` /* */ ('a', 0)", "SELECT RELEASE_ALL_LOCKS()"},
 		"PostgreSQL placeholder":          {"UPDATE a SET b = $1 WHERE c = $2"},
@@ -100,7 +100,7 @@ func FuzzBind(f *testing.F) {
 	f.Add("INSERT INTO `a` VALUES ('b'?'c');", "")
 	f.Fuzz(func(t *testing.T, sql, text string) {
 		s, err := parse(sql, string(sqlagent.Quote(text)))
-		if err != nil {
+		if err != nil || quotedDecimal.Match(sqlagent.Quote(text)) { // as an operand, its sign is a token
 			return
 		}
 		before, _ := tokenize(sql)

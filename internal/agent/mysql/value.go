@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -16,24 +17,45 @@ import (
 // Arguments are sent as literals, not as parameters of a prepared statement. The driver has no DECIMAL
 // parameter, and the server computes with a string in floating point, so balance - ? would lose digits.
 
-// bind replaces the placeholders at the given offsets with the arguments.
-func bind(sql string, placeholders []int, source *sqlagent.Statement) (string, error) {
-	args := source.Args
+// placeholder is a ? in a statement. Its position decides how an argument is written.
+type placeholder struct {
+	offset  int
+	list    bool // it is alone in IN (…), where an array as JSON text would silently match nothing
+	operand bool // it is next to an arithmetic operator, where a string would lose digits
+}
+
+func placeholderAt(ts tokens, i int) placeholder {
+	operators := []string{"+", "-", "*", "/", "%", "DIV", "MOD"}
+	return placeholder{
+		offset:  ts[i].offset,
+		list:    ts.at(i-2).is("IN") && ts.at(i-1).is("(") && ts.at(i+1).is(")"),
+		operand: ts.at(i-1).is(operators...) || ts.at(i+1).is(operators...),
+	}
+}
+
+// quotedDecimal matches a JSON string with a number that a DECIMAL can hold. Many clients send amounts that way.
+var quotedDecimal = regexp.MustCompile(`^"-?\d{1,35}(?:\.\d{1,30})?"$`)
+
+// bind replaces the placeholders with the arguments.
+func bind(sql string, placeholders []placeholder, args []json.RawMessage) (string, error) {
 	if len(args) == 0 {
 		return sql, nil
 	}
 	b, from := make([]byte, 0, len(sql)+16*len(args)), 0
-	for i, at := range placeholders {
-		appendArg := appendLiteral
-		if source.Lists != nil && source.Lists[i] {
+	for i, p := range placeholders {
+		arg, appendArg := args[i], appendLiteral
+		switch {
+		case p.list && arg[0] == '[':
 			appendArg = appendList
+		case p.operand && quotedDecimal.Match(arg):
+			arg = arg[1 : len(arg)-1]
 		}
 		var err error
 		// The spaces keep the literal from merging with its neighbors, as in 1-? with a negative argument.
-		if b, err = appendArg(append(append(b, sql[from:at]...), ' '), args[i]); err != nil {
+		if b, err = appendArg(append(append(b, sql[from:p.offset]...), ' '), arg); err != nil {
 			return "", fmt.Errorf("args[%d]: %w", i, err)
 		}
-		b, from = append(b, ' '), at+1
+		b, from = append(b, ' '), p.offset+1
 	}
 	return string(append(b, sql[from:]...)), nil
 }

@@ -67,6 +67,11 @@ func TestValues(t *testing.T) {
 	a.refuses(`add + 0 to column "v"`, stmt("SELECT COALESCE(MAX(c13), MAX(c12)) AS v FROM sample")) // sent as the digits "49"
 	a.expectRow(`{"v":49}`, "SELECT COALESCE(MAX(c13), MAX(c12)) + 0 AS v FROM sample")
 	a.expectRow(`{"id":25}`, "SELECT id FROM sample WHERE c25 = ? LIMIT ?", `"É\\€"`, "1") // compared in the column's collation
+	a.expectRow(`{"v":12345678901234567.79}`, "SELECT 12345678901234567.89 - ? AS v", `"0.10"`)
+	a.expectRow(`{"v":9007199254740993}`, "SELECT ? * 1 AS v", `"9007199254740993"`)
+	a.expectRow(`{"v":"007"}`, "SELECT ? AS v", `"007"`)
+	a.expectRow(`{"n":2}`, "SELECT count(*) AS n FROM sample WHERE id IN (?)", "[1, 2]")
+	a.expectRow(`{"n":0}`, "SELECT count(*) AS n FROM sample WHERE c28 NOT IN (?)", `["a", "b"]`)
 	a.refuses("Error 1366", stmt("UPDATE sample SET c25 = ?", `"😀"`))
 	a.refuses("Error 1264", stmt("UPDATE sample SET c0 = ?", "-1"))
 }
