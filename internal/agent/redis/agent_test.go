@@ -77,6 +77,7 @@ func (l *logBuffer) String() string {
 // fixture is an open agent, with a client that accesses its data directly.
 type fixture struct {
 	*testing.T
+	settings *agent.Settings
 	agent    *agent.Agent
 	db       *database
 	direct   *goredis.Client
@@ -93,7 +94,7 @@ func settingsFor(s *Settings) *agent.Settings {
 func withDSN(dsn string) *Settings { return &Settings{Connection: agent.Connection{DSN: dsn}} }
 
 func tryOpen(t *testing.T, settings *agent.Settings) (*fixture, error) {
-	f := &fixture{T: t, registry: prometheus.NewRegistry(), log: &logBuffer{}}
+	f := &fixture{T: t, settings: settings, registry: prometheus.NewRegistry(), log: &logBuffer{}}
 	var err error
 	if f.agent, err = agent.Open(t.Context(), settings, "http://shop/assent", f.registry, slog.New(slog.NewTextHandler(f.log, nil))); err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -157,6 +158,30 @@ func TestSweepRollsBackOrphans(t *testing.T) {
 	if f.metric("orphans_total", "") != 1 || f.metric("prepared", "") != 2 || f.metric("connections_open", "") != 1 {
 		t.Error("the metrics do not show one orphan of two prepared branches, on one connection")
 	}
+}
+
+// Each instance also sees the branches that the others have prepared.
+func TestInstancesSweepConcurrently(t *testing.T) {
+	t.Parallel()
+	orphan, active, decided := newBranch(commands(addTo("orphan"))), newBranch(commands(addTo("active"))), newBranch(commands(addTo("decided")))
+	first := withCoordinator(t, cluster, map[string]string{orphan.Transaction: "aborted", active.Transaction: "preparing", decided.Transaction: "committing"})
+	instances := []*fixture{first, open(t, first.settings, first.direct), open(t, first.settings, first.direct)}
+	for i, c := range []*participant.Call{orphan, active, decided} {
+		instances[i].vote(c, "yes")
+	}
+	var sweeps sync.WaitGroup
+	for _, f := range instances {
+		sweeps.Go(func() {
+			if err := errors.Join(f.agent.Sweep(t.Context()), f.agent.Sweep(t.Context())); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	sweeps.Wait()
+	first.commit(active)
+	first.commit(decided)
+	first.expect("MGET orphan active decided", "[<nil> 1 1]")
+	first.expectNothingHeld()
 }
 
 func TestRebind(t *testing.T) {
