@@ -214,6 +214,24 @@ func TestStatementTimeout(t *testing.T) {
 	}
 }
 
+// A retry cannot help a result that is too large, even if reading the rest of it times out.
+func TestLargeResultIsNotATimeout(t *testing.T) {
+	a := newFixture(t).open(func(_ *agent.Settings, s *Settings) { s.StatementTimeout = 3 * time.Second })
+	if v := a.refuses("it returns more than", stmt("SELECT REPEAT('a', 300000) AS v, SLEEP(IF(id < 3, 0, 1000)) AS pause FROM account")); v.Retryable {
+		t.Errorf("got %+v", v)
+	}
+}
+
+// A branch without its outcome row could be applied twice.
+func TestAgentTablesAreProtected(t *testing.T) {
+	f := newFixture(t)
+	a := f.open()
+	for _, sql := range []string{"DELETE FROM assent_outcome", "UPDATE `" + f.name + "`.assent_cluster SET cluster = ''", "DELETE FROM assent_watermark"} {
+		a.refuses("holds the agent's records", withdraw(1, 5), stmt(sql))
+	}
+	a.write(withdraw(1, 5), stmt("SELECT count(*) FROM assent_cluster"))
+}
+
 func TestRollbackStopsRunningStatement(t *testing.T) {
 	f := newFixture(t)
 	a := f.open(func(_ *agent.Settings, s *Settings) { s.StatementTimeout = time.Hour })

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +17,9 @@ const (
 	engineCheckTTL    = 5 * time.Second
 	maxCheckedTargets = 4096
 )
+
+// agentTables must not be written by a branch: without its outcome row, a branch could be applied twice.
+var agentTables = []string{"assent_outcome", "assent_watermark", "assent_cluster"}
 
 // engineCheck rejects a write to a table outside InnoDB before it runs, because neither server can undo it. It
 // follows views and triggers as far as the account may read their definitions. It does not follow stored
@@ -73,6 +77,9 @@ func followTarget(ctx context.Context, s *session, t target, path string, seen m
 		return true, nil
 	}
 	seen[t] = true
+	if slices.Contains(agentTables, strings.ToLower(t.table)) {
+		return true, sqlagent.Reject(sqlagent.ClassStatement, "it writes or joins table %q%s, which holds the agent's records", t.table, path)
+	}
 	schema, table := string(appendString(nil, []byte(t.schema))), string(appendString(nil, []byte(t.table)))
 	follow := func(targets []target, through string) error {
 		for _, next := range targets {

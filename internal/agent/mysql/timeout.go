@@ -6,6 +6,8 @@ import (
 	"errors"
 	"log/slog"
 	"time"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
 const (
@@ -49,6 +51,9 @@ func (k *killer) limit(ctx context.Context, s *session, run func(ctx context.Con
 	<-running.Done()
 	s.tainted = true // a delayed KILL must not hit another branch
 	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if sqlagent.VoteFor(err) != nil { // its result was rejected first, which a retry would not change
 		return err
 	}
 	return errStatementTimeout

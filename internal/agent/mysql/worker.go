@@ -169,7 +169,10 @@ func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementR
 		if err != nil {
 			return err
 		}
-		err = st.readRows(rows, r)
+		if err = st.readRows(rows, r); sqlagent.VoteFor(err) != nil {
+			// Close would also skip the remaining rows, but ignores ctx while it does.
+			_ = eachRow(rows, func([]driver.Value) error { return nil })
+		}
 		if closing := rows.Close(); err == nil {
 			err = closing
 		}
