@@ -3,6 +3,7 @@ package declare
 import (
 	"encoding/json"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -138,7 +139,7 @@ func TestEqualValuesShareAKey(t *testing.T) {
 		"string": {
 			{`"Jose"`, `"JOSÉ"`, `"jose\u0301"`, `"jose  "`, `"ｊｏｓｅ"`, `"jo\u00adse"`},
 			{`"straße"`, `"STRASSE"`}, {`"maß"`, `"mas"`}, {`"Øre"`, `"ore"`}, {`"İstanbul"`, `"istanbul"`, `"ıstanbul"`},
-			{`"😀"`, `"🍣"`}, {`"カナ"`, `"かな"`}, {`"٣"`, `"3"`}, {`"北京"`}, {`"上海"`},
+			{`"😀"`, `"🍣"`}, {`"Müller"`, `"myller"`}, {`"שלום"`, `"שלומ"`}, {`"❶"`, `"1"`}, {`"カナ"`, `"かな"`}, {`"٣"`, `"3"`}, {`"北京"`}, {`"上海"`},
 			{`""`, `" "`}, {`"."`}, {`".."`}, {`"a/b"`, `"A/B"`}, {`"/"`}, {`"x\u0000"`, `"x"`},
 			{`"` + strings.Repeat("y", 5000) + `"`, `"` + strings.Repeat("Y", 5000) + ` "`},
 		},
@@ -164,8 +165,8 @@ func TestFoldAgreesWithCollation(t *testing.T) {
 		key := string(c.KeyFromString(&collate.Buffer{}, text))
 		if other, known := first[key]; !known {
 			first[key] = text
-		} else if fold(other, false) != fold(text, false) {
-			t.Errorf("%q (%U) collates as %q, but folds to %q", text, []rune(text), other, fold(text, false))
+		} else if fold(other, uca) != fold(text, uca) {
+			t.Errorf("%q (%U) collates as %q, but folds to %q", text, []rune(text), other, fold(text, uca))
 		}
 	}
 	for a := 'a'; a <= 'z'; a++ {
@@ -282,5 +283,33 @@ func BenchmarkDerive(b *testing.B) {
 		if _, err := r.Derive("", []byte(`{"op":"debit","account":123456,"amount":30}`)); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+// A small request must not derive locks that take far more memory than it has bytes.
+func TestDerivedLocksAreBounded(t *testing.T) {
+	r := &Rules{Current: []*Set{set(t,
+		"tag", "owner string, tags string[] | tag/{owner}-{tags}",
+		"move", "a string, b string, c string, items string[] | {a}/{b}/{c}/{items}",
+	)}}
+	list := `["Maß"` + strings.Repeat(`,"Maß"`, maxKeysOfList-1) + `]`
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	derive(r, "", `{"op":"tag","owner":"`+strings.Repeat("X", 50_000)+`","tags":`+list+`}`)
+	runtime.ReadMemStats(&after)
+	if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 10<<20 {
+		t.Errorf("a payload of 50 kB allocated %d bytes", bytes)
+	}
+	d, err := r.Derive("", []byte(`{"op":"move","a":"Maß","b":"Maß","c":"Maß","items":`+list+`}`))
+	if err != nil || len(d.Locks) != 27 || strings.Count(d.Locks[0].Key, "/") != 2 {
+		t.Errorf("%d locks instead of the 27 spellings of their parent: %v", len(d.Locks), err)
+	}
+}
+
+// Go's decoder reads "Op" as "op", so the service may run the operation although its locks were not derived.
+func TestOpInAnotherCaseLocksTheService(t *testing.T) {
+	r := &Rules{Current: []*Set{set(t, "debit", "account integer | account/{account}")}}
+	if got := derive(r, "", `{"Op":"debit","Account":1}`); got != "/ (undeclared)" {
+		t.Errorf("locks %q", got)
 	}
 }

@@ -1,7 +1,11 @@
 package declare
 
 import (
+	_ "embed"
+	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 
@@ -9,31 +13,54 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// fold returns one text for all strings that a common collation treats as equal. It ignores letter case,
-// accents, width, invisible characters and trailing blanks, as the Unicode Collation Algorithm does at its
-// first level.
-//
-// The general_ci collations of MySQL and MariaDB differ from that in two ways, so they need a second spelling,
-// which general selects: ß equals s rather than ss, and all characters beyond U+FFFF are equal.
-func fold(text string, general bool) string {
+// collation is a family of collations that agree on which strings are equal.
+type collation uint8
+
+const (
+	// uca is the Unicode Collation Algorithm at its first level, as in the default collations of MySQL 8 and
+	// MariaDB 11. It also covers all that only ignore letter case or trailing blanks.
+	uca collation = iota
+	// general is utf8mb4_general_ci: ß equals s rather than ss, and all characters beyond U+FFFF are equal.
+	general
+	// swedish is latin1_swedish_ci, which was the default of MySQL and MariaDB: Ü equals Y, for example.
+	swedish
+)
+
+// peculiar returns the character that stands for r, or -1 for none, where the collation differs from the rest of fold.
+func (c collation) peculiar(r rune) rune {
+	const iotaSubscript, spacingIotaSubscript = 0x345, 0x37A
+	switch {
+	case c == uca && r == spacingIotaSubscript, c == general && r == iotaSubscript:
+		return 'ι'
+	case c == uca && (r >= 0xFC5E && r <= 0xFC63 || r >= 0xFE70 && r <= 0xFE7E && r%2 == 0):
+		return -1 // isolated Arabic vowel signs, whose decomposition has a blank
+	case c == general && r == 'ß':
+		return 's'
+	case c == general && r > 0xFFFF:
+		return utf8.RuneError
+	case c == swedish && r <= unicode.MaxLatin1:
+		if i := slices.Index([]rune("üåäæö"), unicode.ToLower(r)); i >= 0 {
+			return rune(`y[\\]`[i])
+		}
+	}
+	return r
+}
+
+// fold returns one text for all strings that a collation treats as equal. It ignores letter case, accents, width,
+// invisible characters and trailing blanks. Nodes of different releases must derive a common key from one value,
+// which they do because the value is also locked as written.
+func fold(text string, c collation) string {
 	if !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
 		return strings.TrimRight(strings.ToLower(text), " ")
 	}
-	if general {
-		text = strings.Map(func(r rune) rune {
-			switch {
-			case r == 'ß':
-				return 's'
-			case r > 0xFFFF:
-				return utf8.RuneError
-			}
-			return r
-		}, text)
-	}
 	var b strings.Builder
-	text = strings.ReplaceAll(norm.NFKD.String(text), "\u0345", "") // an accent, but case folding makes it the letter iota
+	variants := variants()
+	text = strings.ReplaceAll(norm.NFKD.String(strings.Map(c.peculiar, text)), "\u0345", "") // an accent, but case folding makes it the letter iota
 	for _, r := range norm.NFKD.String(cases.Fold().String(text)) {
-		switch base, has := baseLetters[r]; {
+		if r >= 'ァ' && r <= 'ヶ' {
+			r += 'ぁ' - 'ァ'
+		}
+		switch base, has := variants[r]; {
 		case has:
 			b.WriteString(base)
 		case unicode.IsSpace(r):
@@ -41,20 +68,32 @@ func fold(text string, general bool) string {
 		case unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf, unicode.Cc):
 		case unicode.IsDigit(r):
 			b.WriteByte(digitValue(r))
-		case r >= 'ァ' && r <= 'ヶ':
-			b.WriteRune(largeKana(r - 'ァ' + 'ぁ'))
 		default:
-			b.WriteRune(largeKana(r))
+			b.WriteRune(r)
 		}
 	}
 	return strings.TrimRight(b.String(), " ")
 }
 
-// baseLetters has the letters that collate as other letters, but have no Unicode decomposition into them.
-var baseLetters = map[rune]string{
-	'æ': "ae", 'œ': "oe", 'ø': "o", 'đ': "d", 'ð': "d", 'ł': "l", 'ħ': "h", 'ı': "i", 'ȸ': "db", 'ȹ': "qp", 'ƍ': "zw", 'ƾ': "ts", 'ỻ': "ll", 'ґ': "г",
-	'·': "", 'ـ': "", // the dot of the Catalan ŀ, and the Arabic elongation
-}
+//go:embed variants.txt
+var variantsFile string
+
+// variants has the characters that collate as others, or as nothing, but have no Unicode decomposition into them.
+var variants = sync.OnceValue(func() map[rune]string {
+	all := map[rune]string{}
+	for line := range strings.Lines(variantsFile) {
+		line, _, _ = strings.Cut(line, "#")
+		var characters []rune
+		for field := range strings.FieldsSeq(line) {
+			r, _ := strconv.ParseInt(field, 16, 32) // the tests compare the result with real collations
+			characters = append(characters, rune(r))
+		}
+		if len(characters) > 0 {
+			all[characters[0]] = string(characters[1:])
+		}
+	}
+	return all
+})
 
 // digitValue returns the ASCII form of a decimal digit. Unicode encodes the digits of each script in order, and
 // some scripts next to each other.
@@ -64,17 +103,4 @@ func digitValue(r rune) byte {
 		zero--
 	}
 	return '0' + byte((r-zero)%10)
-}
-
-// largeKana maps a small hiragana to its usual form, which follows it in Unicode.
-func largeKana(r rune) rune {
-	switch {
-	case strings.ContainsRune("ぁぃぅぇぉっゃゅょゎ", r):
-		return r + 1
-	case r == 'ゕ':
-		return 'か'
-	case r == 'ゖ':
-		return 'け'
-	}
-	return r
 }

@@ -47,6 +47,11 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 		name, named = members.Op()
 	}
 	if !named {
+		for member := range members { // order does not matter: any match has the same result
+			if foldName(member) == opField { // the service may still read it as "op"
+				return Derived{Locks: []wire.DeclaredLock{wholeService}}, nil
+			}
+		}
 		return Derived{}, nil
 	}
 	var out Derived
@@ -101,6 +106,11 @@ func (r *Rules) Accepts(s *Set, action string, payload []byte) bool {
 		return err == nil
 	}
 	return action != "" || !slices.ContainsFunc(r.Current, func(o *Set) bool { return o.operations[name] != nil })
+}
+
+// HasLocks reports whether a current version declares locks for the action.
+func (r *Rules) HasLocks(action string) bool {
+	return slices.ContainsFunc(r.Current, func(s *Set) bool { return s.actions[action] != nil && len(s.actions[action].templates) > 0 })
 }
 
 // appendLocks checks a payload's parameters and appends its locks.

@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// maxPlaceholders limits the parameters in one template. Each value has up to three spellings, and every
+	// maxPlaceholders limits the parameters in one template. Each value has up to four spellings, and every
 	// combination is locked.
 	maxPlaceholders = 4
 	// maxKeysOfList is the longest list that gets a key for each element. A longer one locks the keys' parent.
 	maxKeysOfList = 256
+	// maxKeysOfTemplate limits the combinations of spellings in the same way.
+	maxKeysOfTemplate = 4 * maxKeysOfList
 )
 
 // template is a lock key with parameters. It has no segments if it locks the whole service.
@@ -92,7 +94,7 @@ func isForeignPlaceholder(segment string) bool {
 func (t *template) appendLocks(dst []wire.DeclaredLock, values [][]spellings) []wire.DeclaredLock {
 	keys := []string{""}
 	for _, pieces := range t.segments {
-		if slices.ContainsFunc(pieces, func(p piece) bool { return p.param >= 0 && len(values[p.param]) > maxKeysOfList }) {
+		if tooManyKeys(len(keys), pieces, values) {
 			break
 		}
 		segments := []string{""}
@@ -115,6 +117,25 @@ func (t *template) appendLocks(dst []wire.DeclaredLock, values [][]spellings) []
 		dst = append(dst, wire.DeclaredLock{Key: key[1:], Mode: t.mode})
 	}
 	return dst
+}
+
+// tooManyKeys reports whether a segment must be left out, so that its parents are locked instead.
+func tooManyKeys(parents int, pieces []piece, values [][]spellings) bool {
+	keys := parents
+	for _, p := range pieces {
+		if p.param < 0 {
+			continue
+		}
+		if len(values[p.param]) > maxKeysOfList {
+			return true
+		}
+		n := 0
+		for _, element := range values[p.param] {
+			n += len(element)
+		}
+		keys *= n
+	}
+	return keys > maxKeysOfTemplate
 }
 
 // product returns every head joined with every tail. It may modify heads.

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/lock"
 )
 
 // Type is the type of a parameter.
@@ -124,13 +126,18 @@ func (t Type) spell(value []byte, text string) spellings {
 		d, _ := parseDecimal(text)
 		list = spellings{d.String(), d.rounded()}
 	case "string":
-		list = spellings{fold(text, false), fold(text, true)}
+		list = spellings{fold(text, uca), fold(text, general), fold(text, swedish)}
 	case "uuid":
 		list = spellings{canonicalUUID(text)}
 	case "json":
 		list = spellings{foldJSON(value)}
 	}
 	list = append(list, text)
+	for i := range list {
+		if len(list[i]) > lock.MaxKeyBytes { // hashed here, so that a template does not copy it for each of its keys
+			list[i] = asSegment(list[i])
+		}
+	}
 	slices.Sort(list)
 	return slices.Compact(list)
 }
@@ -227,7 +234,7 @@ func foldJSON(value []byte) string {
 func writeFolded(b *strings.Builder, v any) {
 	switch v := v.(type) {
 	case string:
-		b.WriteString(fold(v, false))
+		b.WriteString(fold(v, uca))
 	case json.Number:
 		d, _ := parseDecimal(v.String()) // an exponent that is out of range gives 0, which is a usable key
 		b.WriteString(d.rounded())
