@@ -61,11 +61,17 @@ func (v *Service) sameAddress(o *Service) bool {
 	})
 }
 
+// sameGeneration reports whether two registrations agree on the settings that transaction records depend on.
+func (v *Service) sameGeneration(o *Service) bool {
+	return v.Isolated == o.Isolated && v.Capabilities == o.Capabilities && max(v.Partitions, 1) == max(o.Partitions, 1)
+}
+
 // addInstance completes the new registration v of a service with the instances of the old one, which may be nil.
 // instance is v as it was registered. It replaces the instance of the same name, and any other at its address.
+// If it starts a new generation it replaces all, since the others may lack the capabilities that calls now rely on.
 func (v *Service) addInstance(old, instance *Service) reason.Code {
 	list := []*Service{instance}
-	if old != nil {
+	if old != nil && old.sameGeneration(v) {
 		for _, other := range old.EachInstance() {
 			if other.Instance != instance.Instance && !other.sameAddress(instance) {
 				if other == old { // it was the only instance, and so had no entry of its own
@@ -102,7 +108,9 @@ func (v *Service) setInstances(list []*Service) {
 	v.Actions, v.SinceVersion = slices.Clone(v.Actions), 0
 	for _, instance := range list {
 		for _, a := range instance.Actions {
-			if v.Action(a.Name) == nil && len(v.Actions) < MaxActions {
+			if known := v.Action(a.Name); known != nil {
+				known.Tombstone = known.Tombstone && a.Tombstone // a late do may reach any instance
+			} else if len(v.Actions) < MaxActions {
 				v.Actions = append(v.Actions, a)
 			}
 		}

@@ -58,7 +58,7 @@ func (s *State) applyPutService(v *Service) {
 		}
 	} else {
 		v.RegisteredMs, v.Generation, v.Draining = old.RegisteredMs, old.Generation, old.Draining
-		if old.Isolated != v.Isolated || old.Capabilities != v.Capabilities || max(old.Partitions, 1) != max(v.Partitions, 1) {
+		if !old.sameGeneration(v) {
 			switch {
 			case old.Draining:
 				reject(reason.ServiceDraining)
