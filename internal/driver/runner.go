@@ -296,7 +296,7 @@ func (r *runner) call(c *shard.Call) {
 		r.lost = append(r.lost, done)
 		return
 	}
-	done.Generation = e.service.Generation
+	done.Generation, done.MaxInFlight = e.service.Generation, e.service.MaxInFlight
 	out := &rm.Call{
 		Phase: phases[c.Phase], Cluster: r.n.cluster, Service: c.Service, Identity: e.service.Identity, Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
 		Term: c.Term, Shard: r.idx, Shards: r.n.cfg.Shards, Token: c.Token, Forgotten: r.forgotten(c, e.service.Identity), OnePhase: c.OnePhase,

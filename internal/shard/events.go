@@ -229,6 +229,8 @@ type CallDone struct {
 
 	Generation uint64 // of the registration that was called, which may not be the branch's; 0 if unknown
 	Instance   string // identifies the instance that responded; the shard only passes it on to Call
+
+	MaxInFlight uint32 // the limit of that registration; 0 if unknown
 }
 
 // maxDeadlocks is how many deadlocks a replica remembers.

@@ -23,7 +23,7 @@ import (
 //     that succeeds.
 
 const (
-	// A queue's window of concurrent calls is between minWindow and maxWindow, or 1 while it cannot connect.
+	// A queue's window of concurrent calls is between minWindow and windowLimit, or 1 while it cannot connect.
 	// Up to maxOvertaking overtaking calls are allowed in addition.
 	minWindow     = 8
 	maxWindow     = 64
@@ -263,8 +263,17 @@ func (s *Shard) adapt(q *sendQueue, m *pending, ev *CallDone, succeeded bool) {
 	case ev.Undelivered, ev.TimedOut:
 		q.window, q.unreachable = minWindow, 0
 	default:
-		q.window, q.unreachable = min(max(2*q.window, minWindow), maxWindow), 0
+		q.window, q.unreachable = min(max(2*q.window, minWindow), s.windowLimit(q, ev)), 0
 	}
+}
+
+// windowLimit returns how far a queue's window may grow. First attempts may use this shard's share of half of the
+// service's max_in_flight, which leaves slots for its other queues.
+func (s *Shard) windowLimit(q *sendQueue, ev *CallDone) int {
+	if q.kind != firstAttempts || q.paced {
+		return maxWindow
+	}
+	return max(maxWindow, int(ev.MaxInFlight/2/max(s.cfg.Shards, 1)))
 }
 
 // messageBackoff returns an exponential backoff with jitter. Its limit leaves time for the wait in the

@@ -222,3 +222,16 @@ func TestHangingMessageDoesNotBlockARecovery(t *testing.T) {
 		t.Errorf("%d messages are left", m.sh.State().Mail())
 	}
 }
+
+// A broker that commits in batches needs many calls in flight, and registers a high limit to get them.
+func TestWindowGrowsWithTheRegisteredLimit(t *testing.T) {
+	for limit, want := range map[uint32]int{128: maxWindow, 512: 256} {
+		m := newMailer(t, func(string, int) (CallDone, int64) { return CallDone{Answer: Executed, MaxInFlight: limit}, 50 })
+		for range 400 {
+			m.post("event")
+		}
+		if m.run(60); m.callCount()-minWindow != want {
+			t.Errorf("max_in_flight %d: %d calls are in flight, want %d", limit, m.callCount()-minWindow, want)
+		}
+	}
+}
