@@ -92,9 +92,23 @@ func (n *Node) derive(dst []lock.Need, e *registered, op *wire.Operation, act *t
 	return dst, derived.Declared, nil
 }
 
+// firstKey returns the first key that an operation names or that its declaration derives, or "".
+func (e *registered) firstKey(op *wire.Operation) string {
+	locks := op.Locks
+	if len(locks) == 0 && e.service.Version > 0 && !e.declarations().unreadable {
+		derived, _ := e.declarations().rules.Derive(op.Action, op.Payload) // a rejected request needs no good home
+		locks = derived.Locks
+	}
+	if len(locks) == 0 {
+		return ""
+	}
+	return locks[0].Key
+}
+
 // eligible returns the names of the instances that should get a call, or nil if all may. While instances
-// disagree, work goes only to those that declare it. Of these, it goes to the ones whose declarations the
-// branch's locks were derived from, if any remain.
+// disagree, work goes only to those that declare it. Of these, new work under derived locks goes to the ones whose
+// declarations the locks were derived from, if any remain. Other calls must not wait for those: they may have
+// stopped, and the nameless instance never expires.
 func (e *registered) eligible(c *shard.Call) []string {
 	if e.service.Version == 0 || len(e.service.Instances) < 2 || len(c.Operations) == 0 {
 		return nil
@@ -107,11 +121,13 @@ func (e *registered) eligible(c *shard.Call) []string {
 	for i, set := range d.rules.Current {
 		accepts[i] = !slices.ContainsFunc(c.Operations, func(payload []byte) bool { return !d.rules.Accepts(set, c.Action, payload) })
 	}
+	begins := !c.Opened && c.Executed == 0 && c.Phase != shard.PhaseUndo && !c.AfterCommit
+	restricted := begins && (c.Action == "" || d.rules.HasLocks(c.Action))
 	var covered, newer []string
 	for _, instance := range e.service.Instances {
 		switch name := cmp.Or(instance.Instance, wire.Nameless); {
 		case !accepts[slices.IndexFunc(d.stored, func(stored []byte) bool { return bytes.Equal(stored, instance.Operations) })]:
-		case instance.SinceVersion <= c.Version:
+		case !restricted || instance.SinceVersion <= c.Version:
 			covered = append(covered, name)
 		default:
 			newer = append(newer, name)

@@ -152,11 +152,12 @@ func (n *Node) nearby(id txnid.ID, op *wire.Operation) txnid.ID {
 	if n.cfg.Shards == 1 {
 		return id
 	}
-	segment := ""
-	if len(op.Locks) > 0 {
-		segment, _, _ = strings.Cut(op.Locks[0].Key, "/")
+	reg, segment := n.registry.Load(), ""
+	partitions := reg.partitions(op.Service)
+	if partitions > 1 {
+		segment, _, _ = strings.Cut(reg.byName[op.Service].firstKey(op), "/")
 	}
-	return id.At(txn.LockShard(op.Service, segment, n.registry.Load().partitions(op.Service), n.cfg.Shards), n.cfg.Shards)
+	return id.At(txn.LockShard(op.Service, segment, partitions, n.cfg.Shards), n.cfg.Shards)
 }
 
 // A follower's copy of the registry lags slightly. These constants bound the wait for it to catch up.

@@ -262,8 +262,19 @@ func foldNeeds(needs []lock.Need) ([]lock.Need, *reason.Error) {
 	if len(set) > txn.MaxNeeds {
 		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them", "%d locks, including parent segments; at most %d are allowed", len(set), txn.MaxNeeds)
 	}
+	bytes := 0
+	for i := range set {
+		bytes += len(set[i].Key)
+	}
+	if bytes > maxLockBytes {
+		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them", "the locks have %d bytes, including parent segments; at most %d are allowed", bytes, maxLockBytes)
+	}
 	return set, nil
 }
+
+// maxLockBytes keeps a record well within the log's limit on an entry. The limit on a request does not ensure
+// that, since a small payload can derive many long keys.
+const maxLockBytes = 8 << 20
 
 func unknownError(service string) *reason.Error {
 	return reason.New(reason.UnknownService, "register it with PUT /v1/services/"+service, "service %q is not registered", service)
