@@ -183,6 +183,9 @@ func encode(m *message) (*nats.Msg, error) {
 			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS allows only the characters of an HTTP header's name", h.Name)
 		case strings.Trim(h.Value, " \t") != h.Value:
 			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS would remove the whitespace around its value", h.Name)
+		case strings.Contains(h.Name+" "+h.Value, jetstream.MsgIDHeader):
+			// Older servers stop searching at the first occurrence of the text, wherever it is.
+			return nil, publish.Refuse(publish.InvalidPayload, "header %q contains the text %s, which keeps some servers from detecting duplicates: remove it", h.Name, jetstream.MsgIDHeader)
 		case h.Name == "Status" && len(m.Value) == 0:
 			return nil, publish.Refuse(publish.InvalidPayload, `header "Status" is reserved in an empty message, which consumers would take for a status of the server`)
 		}

@@ -226,6 +226,8 @@ func TestRefusals(t *testing.T) {
 		{to(s.config.Name + "." + strings.Repeat("x", maxSubjectBytes)), "invalid_payload", "at most 2048"},
 		{to("$JS.API.STREAM.INFO." + s.config.Name), "invalid_payload", "reserved"},
 		{s.message(`"value":0,"headers":{"Nats-Rollup":"all"}`), "invalid_payload", "reserved"},
+		{s.message(`"value":0,"headers":{"Forwarded-Nats-Msg-Id":"17"}`), "invalid_payload", "duplicates"},
+		{s.message(`"value":0,"headers":{"Comment":"was Nats-Msg-Id 17"}`), "invalid_payload", "duplicates"},
 		{s.message(`"value":0,"headers":{"a/b":"c"}`), "invalid_payload", "HTTP header"},
 		{s.message(`"value":0,"headers":{"a":"b "}`), "invalid_payload", "whitespace"},
 		{s.message(`"value_base64":"","headers":{"Status":"404"}`), "invalid_payload", "reserved in an empty message"},
