@@ -45,6 +45,8 @@ type testShop struct {
 	load   *ledger.Load // nil between loads
 	failed chan error   // the result of the load
 	faults int
+	// slow throttles the load while a broker restarts, or the backlog would grow with the time that this takes.
+	slow atomic.Bool
 }
 
 type proxiedPart struct {
@@ -135,6 +137,9 @@ func (s *testShop) underLoad(f func()) {
 	operations := load.Operations
 	load.Operations = func(id string) []any {
 		time.Sleep(rand.N(60 * time.Millisecond)) // leaves CPU time for restarts
+		for i := 0; i < 30 && s.slow.Load(); i++ {
+			time.Sleep(100 * time.Millisecond)
+		}
 		return operations(id)
 	}
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -228,6 +233,8 @@ func (s *testShop) inject(p *proxiedPart, f wireFault, at wireStep, after bool, 
 	if f != killAgent && !p.Agents[0].Running() {
 		s.t.Fatalf("%s: the agent exited", s.doing)
 	}
+	s.slow.Store(p.IsBroker())
+	defer s.slow.Store(false)
 	s.ok(p.Start(s.t.Context()))
 	s.ok(s.StartAgent(s.t.Context(), p.Part, p.Agents[0]))
 }
