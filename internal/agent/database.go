@@ -20,6 +20,7 @@ type Kind struct {
 	// ActionsOnly means that the backend has no prepared branches. Its command then lacks the flags that
 	// concern them.
 	ActionsOnly bool
+	MaxInFlight int // replaces the default of --max-in-flight; optional
 }
 
 // Opener holds the settings that are specific to one kind of backend. It must be a pointer to a struct whose

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -39,6 +40,9 @@ func (d Databases) tailor(command *kong.Node) {
 	for _, flag := range command.Flags {
 		if flag.Name == "dsn" && kind.DSNExample != "" {
 			flag.Help = strings.Replace(flag.Help, ".", ", such as "+kind.DSNExample+".", 1)
+		}
+		if flag.Name == "max-in-flight" && kind.MaxInFlight > 0 {
+			flag.Default = strconv.Itoa(kind.MaxInFlight)
 		}
 	}
 }

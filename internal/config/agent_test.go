@@ -43,3 +43,21 @@ func TestAgentFlagsFollowTheKind(t *testing.T) {
 		t.Errorf("the help of --dsn: %s", help["dsn"])
 	}
 }
+
+func TestKindSetsTheDefaultOfMaxInFlight(t *testing.T) {
+	settings := func() agent.Opener { return &stubSettings{} }
+	kinds := Databases{{Name: "store", Settings: settings}, {Name: "queue", Settings: settings, MaxInFlight: 512}}
+	for _, c := range []struct {
+		kind  string
+		flags []string
+		want  int
+	}{{"store", nil, 64}, {"queue", nil, 512}, {"queue", []string{"--max-in-flight=64"}, 64}} {
+		s, err := kinds.Agent(c.kind, append(c.flags, "--service=a", "--dsn=x")...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s.MaxInFlight != c.want {
+			t.Errorf("%s %v: got %d, want %d", c.kind, c.flags, s.MaxInFlight, c.want)
+		}
+	}
+}
