@@ -91,9 +91,23 @@ func (b *broker) Publish(ctx context.Context, op *operation) error {
 		if err != nil {
 			return err
 		}
-		return b.suspects.try(m, func(alone bool) error {
-			return l.submit(ctx, &job{entries: entries, messages: messages, alone: alone})
-		})
+		// The attempt outlives the call, because a message that hangs fails only after its call has timed out.
+		result := make(chan error, 1)
+		go func() {
+			result <- b.suspects.try(m, func(alone bool) error {
+				j := &job{entries: entries, messages: messages, alone: alone}
+				if err := l.enqueue(ctx, j); err != nil {
+					return err
+				}
+				return l.wait(context.WithoutCancel(ctx), j)
+			})
+		}()
+		select {
+		case err := <-result:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -368,4 +369,47 @@ func TestBrokerCrash(t *testing.T) {
 		f.must(f.kafka.Restart())
 	}
 	progress()
+}
+
+// A message that Kafka never acknowledges fails only after its call has timed out. It must still become a
+// suspect, or each of its retries would stall the lane and fail its neighbors. An outage makes no suspects.
+func TestHangingMessageBecomesASuspect(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lostKey  string // requests with a record that has this key get no response
+		suspects int
+	}{"message": {"the last key", 1}, "outage": {"the first key", 0}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t)
+			a, proxy, first := f.openBehind(oldProtocol)
+			// The size limit splits an operation into several produce requests. The marker is in the first.
+			small := f.createTopic("small", 1, map[string]string{"max.message.bytes": "512"})
+			earlier := newCall(newID(time.Now(), 0), message(small, "k"))
+			f.deliverAll(a, earlier)
+			hanging := newCall(newID(time.Now(), 0), slices.Concat(
+				slices.Repeat([]string{message(small, "the first key")}, 7), []string{message(small, "the last key")})...)
+			ctx, timeOut := context.WithCancel(f.ctx())
+			defer timeOut()
+			proxy.Intercept(func(r *kafkatest.Request) {
+				if bytes.Contains(r.Frame, []byte(c.lostKey)) {
+					timeOut()
+					return
+				}
+				r.Forward()
+			})
+			if err := a.do(ctx, hanging); !errors.Is(err, context.Canceled) {
+				t.Fatalf("got %v, want the call to be canceled", err)
+			}
+			neighbor := f.pair(0)
+			f.deliverAll(a, neighbor)
+			if n := a.broker.suspects.known.Len(); n != c.suspects {
+				t.Errorf("got %d suspects, want %d", n, c.suspects)
+			}
+			proxy.Intercept((*kafkatest.Request).Forward)
+			f.deliverAll(a, hanging)
+			f.audit(f.topic, first, neighbor)
+			f.audit(small, earlier, hanging)
+		})
+	}
 }

@@ -34,7 +34,7 @@ type job struct {
 	messages []*kgo.Record // owned by the lane once the job is submitted
 	alone    bool          // the job does not share its Kafka transaction
 
-	canceled <-chan struct{}
+	canceled func() error
 	result   chan error // capacity 1
 }
 
@@ -74,14 +74,27 @@ var errClosed = errors.New("the agent is shutting down")
 
 // submit runs a job. If ctx is done first, the job may still take effect.
 func (l *lane) submit(ctx context.Context, j *job) error {
-	j.canceled, j.result = ctx.Done(), make(chan error, 1)
+	if err := l.enqueue(ctx, j); err != nil {
+		return err
+	}
+	return l.wait(ctx, j)
+}
+
+// enqueue hands a job to the lane, which skips it if ctx is done before its turn.
+func (l *lane) enqueue(ctx context.Context, j *job) error {
+	j.canceled, j.result = ctx.Err, make(chan error, 1)
 	select {
 	case l.jobs <- j:
+		return nil
 	case <-l.stopped:
 		return errClosed
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// wait returns the result of a job that has been enqueued.
+func (l *lane) wait(ctx context.Context, j *job) error {
 	select {
 	case err := <-j.result:
 		return err
@@ -112,6 +125,8 @@ func (l *lane) run(ctx context.Context) {
 		var err error
 		if l.session == nil {
 			err = l.openSession(ctx)
+		} else if !sleep(ctx, time.Until(l.session.settled)) {
+			return
 		}
 		for _, batch := range l.collect(first) {
 			if err != nil {
@@ -156,10 +171,9 @@ func (l *lane) write(ctx context.Context, batch []*job) bool {
 		keys    = make(map[entry]bool)
 	)
 	for _, j := range batch {
-		select {
-		case <-j.canceled:
+		if err := j.canceled(); err != nil {
+			j.result <- err
 			continue
-		default:
 		}
 		own, err := j.entries()
 		if err != nil || len(own) == 0 {
@@ -263,6 +277,9 @@ func (l *lane) openSession(ctx context.Context) (err error) {
 // readThrough applies the committed records of the partition up to the given offset. Its progress survives
 // an error.
 func (l *lane) readThrough(ctx context.Context, end int64) error {
+	if end < 0 { // a broker may acknowledge a resent record without its offset
+		return errors.New("the broker did not report where the marker topic ends")
+	}
 	if end < l.offset { // the log was truncated
 		l.offset = 0
 	}

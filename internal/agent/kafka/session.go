@@ -21,6 +21,14 @@ const (
 	transactionTimeout = 2 * stepTimeout
 )
 
+// Kafka confirms a commit before it has completed it, which takes two more replicated writes and a request. If
+// the next transaction begins before then, the broker delays it by add.partitions.to.txn.retry.backoff.ms. So a
+// lane first waits for settleFactor times as long as the commit took, and more jobs share the transaction.
+const (
+	settleFactor = 3
+	maxSettle    = 20 * time.Millisecond // the default of that backoff
+)
+
 // session is one transactional producer, from its initialization to its first error.
 //
 // The client library can recover from some errors by itself. A session never relies on that, because the
@@ -28,6 +36,8 @@ const (
 type session struct {
 	client *kgo.Client
 	close  func() // may be called repeatedly and concurrently
+
+	settled time.Time // when Kafka has probably completed the last transaction
 
 	initialized atomic.Bool
 	tainted     atomic.Bool
@@ -81,9 +91,9 @@ func errNoTransactionalID(id string) error {
 	return configErrorf("the agent's Kafka user needs the permission Write on the transactional id %q", id)
 }
 
-// commit writes the records in one Kafka transaction. After an error the outcome is unknown, and the session
-// must be closed. If the error came from producing, failed holds the error of each record that was not
-// acknowledged.
+// commit writes the records in one Kafka transaction. The last one is for the marker topic. After an error the
+// outcome is unknown, and the session must be closed. If single records may have caused the error, failed holds
+// the error of each one that was not acknowledged.
 func (s *session) commit(ctx context.Context, records []*kgo.Record) (failed map[*kgo.Record]error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -115,14 +125,19 @@ func (s *session) commit(ctx context.Context, records []*kgo.Record) (failed map
 	pending.Wait()
 	// EndTransaction would commit whichever records have succeeded.
 	if err != nil {
+		if ctx.Err() != nil && failed[records[len(records)-1]] != nil {
+			failed = nil // the marker hangs too, so this is an outage, and no message is to blame
+		}
 		return failed, err
 	}
 	if s.tainted.Load() {
 		return nil, errTainted
 	}
+	start := time.Now()
 	if err := s.client.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		return nil, fmt.Errorf("commit a Kafka transaction: %w", err)
 	}
+	s.settled = time.Now().Add(min(settleFactor*time.Since(start), maxSettle))
 	if s.tainted.Load() {
 		return nil, errTainted
 	}

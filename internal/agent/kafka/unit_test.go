@@ -147,6 +147,12 @@ func TestSessionIsTaintedBySilentRecovery(t *testing.T) {
 	}
 }
 
+// A session that read no markers would publish every repeated call again.
+func TestMarkersAreNotReadUpToAnUnknownOffset(t *testing.T) {
+	l := newLane(&shared{topics: &topics{marker: "markers"}}, 0)
+	wantError(t, l.readThrough(t.Context(), -1), "did not report")
+}
+
 func TestSuspects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSuspects()
