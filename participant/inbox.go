@@ -127,7 +127,7 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 	}
 	err = in.local.transact(ctx, in.local.working, func(tx *sql.Tx) (_ bool, err error) {
 		if ran, err = in.Record(ctx, tx, id); err != nil || !ran {
-			return false, err
+			return err == nil && in.cfg.Dialect.mysql, err // see mysqlInbox
 		}
 		// If the database ends the transaction and the handler ignores the error, the savepoint is gone.
 		if _, err := tx.ExecContext(ctx, `SAVEPOINT `+inboxSavepoint); err != nil {
@@ -145,9 +145,9 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 }
 
 // Record is like Handle, for a transaction that the caller begins and commits, such as one for a batch of
-// messages. It records the id in tx, and reports whether it is new. If not, skip the message. After an
-// error, roll tx back. On SQLite, call Record first, because a transaction that has already read may be
-// unable to write.
+// messages. It records the id in tx, and reports whether it is new. If not, skip the message, and
+// acknowledge it only once tx has committed. After an error, roll tx back. On SQLite, call Record first,
+// because a transaction that has already read may be unable to write.
 func (in *Inbox) Record(ctx context.Context, tx *sql.Tx, id string) (isNew bool, err error) {
 	if id == "" {
 		return false, ErrNoMessageID
@@ -155,9 +155,6 @@ func (in *Inbox) Record(ctx context.Context, tx *sql.Tx, id string) (isNew bool,
 	// The hash has a fixed length, and no collation can make two different ones equal.
 	hash := sha256.Sum256([]byte(id))
 	result, err := tx.ExecContext(ctx, in.queries.insert, in.cfg.Consumer, hex.EncodeToString(hash[:]), time.Now().UnixMilli())
-	if isMySQLError(err, mysqlDuplicateKey) {
-		return false, nil
-	}
 	var inserted int64
 	if err == nil {
 		inserted, err = result.RowsAffected()
@@ -250,6 +247,8 @@ var mysqlInbox = inboxQueries{
 		PRIMARY KEY (consumer, id_hash),
 		KEY by_age (consumer, handled_ms)
 	) ENGINE = InnoDB`},
-	insert: inboxInsert,
+	// A duplicate changes the row, which counts as 2 rows. Its commit then waits until the first delivery's is
+	// durable; see syncRow.
+	insert: inboxInsert + ` ON DUPLICATE KEY UPDATE handled_ms = handled_ms + 1`,
 	expire: `DELETE FROM assent_inbox WHERE consumer = ? AND handled_ms < ? ORDER BY handled_ms, id_hash LIMIT ?`,
 }

@@ -98,7 +98,9 @@ func (p *Participant) isMarked(ctx context.Context, c *Call) (Vote, error) {
 		p.forget.observe(c)
 		yes := false
 		err := p.transact(ctx, p.bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
-			yes, err = p.mark(ctx, tx, c, stateRefused)
+			if yes, err = p.mark(ctx, tx, c, stateRefused); err == nil {
+				err = p.syncRow(ctx, tx, branchKey{transaction: c.Transaction, branch: markBranch})
+			}
 			return err == nil, err
 		})
 		if err == nil && !p.noStandby.Load() {

@@ -95,6 +95,7 @@ func mysqlQueries() queries {
 	q.claim = `SELECT 1 FROM assent_outcome WHERE txn = ? AND branch = ? FOR UPDATE NOWAIT`
 	q.finish = "" // there is no UPDATE … RETURNING
 	q.touch = strings.Replace(q.touch, "SET ", "SET session = @assent_session, ", 1)
+	q.sync = `UPDATE assent_outcome SET session = @assent_session WHERE txn = ? AND branch = ?` // differs in each transaction
 	q.insertForgotten = `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE shard = shard`
 	q.insertCluster = `INSERT INTO assent_cluster (cluster) VALUES (?) ON DUPLICATE KEY UPDATE one = one`
 	// Scopes have 60 bits, which floating-point arithmetic on untyped parameters would round.

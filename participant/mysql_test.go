@@ -66,6 +66,7 @@ func TestMySQL(t *testing.T) {
 		{"XA during a backup", testXADuringBackup},
 		{"XA cut connections", testXACutConnections},
 		{"crash", testMySQLCrash},
+		{"duplicates are durable", testMySQLDuplicatesAreDurable},
 	} {
 		t.Run(tt.name, func(t *testing.T) { tt.run(t, s) })
 	}

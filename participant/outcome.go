@@ -48,13 +48,13 @@ func (r *row) reasonColumn() string {
 
 // queries are a participant's statements, in its database's SQL dialect.
 type queries struct {
-	insert, read, lock, finish, touch, vote, settle, inDoubt, insertCluster, claim,
+	insert, read, lock, finish, touch, sync, vote, settle, inDoubt, insertCluster, claim,
 	readForgotten, readForgottenAction, insertForgotten, raiseForgotten, services, page, find, remove string
 }
 
 func (q *queries) all() []*string {
 	return []*string{
-		&q.insert, &q.read, &q.lock, &q.finish, &q.touch, &q.vote, &q.settle, &q.inDoubt, &q.insertCluster, &q.claim,
+		&q.insert, &q.read, &q.lock, &q.finish, &q.touch, &q.sync, &q.vote, &q.settle, &q.inDoubt, &q.insertCluster, &q.claim,
 		&q.readForgotten, &q.readForgottenAction, &q.insertForgotten, &q.raiseForgotten, &q.services, &q.page, &q.find, &q.remove,
 	}
 }
@@ -225,9 +225,21 @@ func (p *Participant) admit(ctx context.Context, tx *sql.Tx, c *Call, r *row, st
 	}
 	token := max(r.token, c.Token)
 	if state == r.state && c.Term == r.term && token == r.token {
-		return nil
+		return p.syncRow(ctx, tx, keyOf(c))
 	}
 	if _, err := tx.ExecContext(ctx, p.queries.touch, state, int64(c.Term), token, time.Now().UnixMilli(), c.Transaction, c.Branch); err != nil {
+		return fmt.Errorf("update outcome row: %w", err)
+	}
+	return nil
+}
+
+// syncRow makes the commit of tx wait until a row that tx has only read is durable. InnoDB shows a commit to
+// other transactions before it has synced it, and only a transaction that writes waits for the log.
+func (p *Participant) syncRow(ctx context.Context, tx *sql.Tx, key branchKey) error {
+	if p.queries.sync == "" {
+		return nil
+	}
+	if _, err := tx.ExecContext(ctx, p.queries.sync, key.transaction, key.branch); err != nil {
 		return fmt.Errorf("update outcome row: %w", err)
 	}
 	return nil
