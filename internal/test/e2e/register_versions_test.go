@@ -116,8 +116,12 @@ func registerWhileMixed(t *testing.T, r *release) {
 			t.Errorf("%s is not stored after the upgrade: %s", field, stored)
 		}
 	}
-	for _, stored := range register(c.Nodes[0]) {
-		if !strings.Contains(stored, `"in_doubt":"http`) {
+	register(c.Nodes[0])
+	for _, name := range []string{"book", "pg"} {
+		// The service shows the endpoints of the nameless instance from before the upgrade until that is removed.
+		url := c.Nodes[0].URL + "/v1/services/" + name
+		definiteResponse(ctx, t, http.MethodDelete, url+"/instances/-", "")
+		if _, stored := definiteResponse(ctx, t, http.MethodGet, url, ""); !strings.Contains(stored, `"in_doubt":"http`) {
 			t.Errorf("no http.in_doubt is registered after the upgrade: %s", stored)
 		}
 	}
