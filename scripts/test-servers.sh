@@ -24,6 +24,7 @@ run_part() {
 		local -x ASSENT_TEST_MYSQL=$servers/$part
 		run ./internal/test/mysqltest ./internal/agent/mysql
 		run ./participant -run MySQL
+		run ./internal/declare -run WithServer
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	valkey)
@@ -46,7 +47,7 @@ run_part() {
 		run ./internal/agent/mysql -run TestServerCrashAtEveryStep -all-crashes
 		;;
 	brokers)
-		run ./internal/agent/kafka -kafka.rounds 4 -kafka.overflow
+		run ./internal/agent/kafka -kafka.rounds 4 -kafka.overflow -kafka.cluster
 		run ./internal/agent/nats ./internal/agent/rabbitmq -crashes 10
 		;;
 	audits)
