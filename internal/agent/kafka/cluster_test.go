@@ -18,7 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/kafkatest"
 )
 
-var cluster = flag.Bool("kafka.cluster", false, "run TestCluster, which starts three brokers")
+var cluster = flag.Bool("kafka.cluster", false, "make TestBrokerCrash also kill one broker of three")
 
 // startCluster starts three brokers. The first is also the only controller.
 func startCluster(t *testing.T) (nodes []*localserver.Kafka) {
@@ -54,11 +54,8 @@ func startCluster(t *testing.T) (nodes []*localserver.Kafka) {
 	return nodes
 }
 
-// TestCluster kills one of three brokers under load. It leads partitions of both topics and of the transaction log.
-func TestCluster(t *testing.T) {
-	if !*cluster {
-		t.Skip("starts three brokers: pass -kafka.cluster")
-	}
+// testReplicaCrash kills one of three brokers under load. It leads partitions of both topics and of the transaction log.
+func testReplicaCrash(t *testing.T) {
 	nodes := startCluster(t)
 	f := &fixture{T: t, service: "events", topic: "orders", kafka: &kafkatest.Broker{Addr: nodes[0].Address}}
 	client, err := f.kafka.Client()

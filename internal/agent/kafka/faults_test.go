@@ -325,6 +325,9 @@ func TestConsecutiveTransactions(t *testing.T) {
 // TestBrokerCrash kills the broker under load, when each lane is at a different step. It is not parallel,
 // because other tests share the broker.
 func TestBrokerCrash(t *testing.T) {
+	if *cluster {
+		t.Run("cluster", testReplicaCrash)
+	}
 	f := newFixture(t)
 	proxy := f.kafka.Proxy(t)
 	a := f.open(kgo.Dialer(proxy.Dial))
