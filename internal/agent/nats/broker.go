@@ -136,7 +136,7 @@ func (b *broker) store(ctx context.Context, message *message) error {
 		ack, err := s.js.PublishMsg(ctx, m, jetstream.WithRetryAttempts(0))
 		if err == nil && ack.Sequence == 0 {
 			// Older clusters report a duplicate as soon as a copy is proposed, although that copy may still fail.
-			return fmt.Errorf("stream %q has not stored the message yet", ack.Stream)
+			return fmt.Errorf("stream %q has not stored the message yet; a server with version 2.10 may ignore retries until its duplicate window has passed", ack.Stream)
 		}
 		return err
 	})

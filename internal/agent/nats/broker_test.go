@@ -256,6 +256,7 @@ func TestSizeLimitIsExact(t *testing.T) {
 	}
 	must(t, a.Attempt(t.Context(), sized(n)))
 	m := s.messages(t)[0]
+	m.Headers().Set(jetstream.MsgIDHeader, strings.Repeat("x", len(m.Headers().Get(jetstream.MsgIDHeader)))) // not a duplicate
 	_, err := s.js.PublishMsg(t.Context(), &nats.Msg{Subject: m.Subject(), Header: m.Headers(), Data: append(m.Data(), 'x')})
 	if e, ok := errors.AsType[*jetstream.APIError](err); !ok || e.ErrorCode != jetstream.JSErrCodeStreamMessageExceedsMaximum {
 		t.Errorf("one more byte: got %v, want it to be too large", err)
