@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,11 +15,12 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/typed"
 )
 
 const (
-	// maxRenewalInterval is well below the time after which the coordinator removes an instance.
-	maxRenewalInterval = 30 * time.Second
+	// firstRenewalInterval applies until the coordinator has said when to renew.
+	firstRenewalInterval = 30 * time.Second
 	// fullRenewalInterval is how often an instance repeats its whole registration. A renewal shows only that
 	// the name is known, but a restore may have brought back an earlier registration under that name.
 	fullRenewalInterval = 10 * time.Minute
@@ -38,8 +40,8 @@ type RegistrarConfig struct {
 	// Registration returns what to register. Run calls it when it starts, and for each Sync. If its Instance
 	// is empty, the name is derived from its address. The name must not change.
 	Registration func() Registration
-	// Interval is the time between checks of the registration. The default is 30s, which is also the maximum
-	// for a named instance.
+	// Interval is the time between checks of the registration. By default it is what the coordinator asks for,
+	// usually 30s, which is also the maximum for a named instance.
 	Interval time.Duration
 	// OnRegistered, if not nil, is called whenever the instance was missing and has been registered.
 	OnRegistered func()
@@ -56,6 +58,8 @@ type Registrar struct {
 	current  Registration
 	accepted acceptance // of current
 	sentAt   time.Time  // when current was last accepted; zero if the coordinator may have lost it since
+	// renewAfter is the interval that the coordinator last asked for. It follows that unless Interval is shorter.
+	renewAfter time.Duration
 }
 
 // syncRequest asks Run to register again. reply has room for one value.
@@ -71,10 +75,7 @@ type syncReply struct {
 
 // NewRegistrar returns a Registrar, which does nothing until Run is called.
 func NewRegistrar(nodes *discovery.Nodes, service string, cfg RegistrarConfig) *Registrar {
-	if cfg.Interval <= 0 {
-		cfg.Interval = registrationCheckInterval
-	}
-	return &Registrar{nodes: nodes, service: service, cfg: cfg, syncs: make(chan syncRequest)}
+	return &Registrar{nodes: nodes, service: service, cfg: cfg, syncs: make(chan syncRequest), renewAfter: firstRenewalInterval}
 }
 
 // Run registers the instance and renews it. It registers it again if it disappears, as after a restore or by
@@ -91,11 +92,14 @@ func (g *Registrar) Run(ctx context.Context) error {
 	g.current = g.load()
 	err := g.register(ctx)
 	// A new cluster accepts all fields shortly after it starts, so check sooner at first.
-	for soon := time.Second; err == nil; soon = min(2*soon, g.cfg.Interval) {
-		interval := g.cfg.Interval
+	check := cmp.Or(max(g.cfg.Interval, 0), registrationCheckInterval)
+	for soon := time.Second; err == nil; soon = min(2*soon, check) {
+		interval := check
 		switch {
+		case g.accepted.named && g.cfg.Interval <= 0:
+			interval = g.renewAfter
 		case g.accepted.named:
-			interval = min(interval, maxRenewalInterval)
+			interval = min(interval, g.renewAfter)
 		case g.accepted.reduced:
 			interval = min(interval, soon)
 		}
@@ -229,6 +233,15 @@ func (g *Registrar) renew(ctx context.Context) bool {
 		return false
 	case err != nil || response.Status > 299:
 		g.sentAt = time.Time{} // the outage may be a restore
+		g.renewAfter = min(g.renewAfter, firstRenewalInterval)
+	default:
+		var renewal struct {
+			RenewAfter string `json:"renew_after"`
+		}
+		_ = json.Unmarshal(response.Body, &renewal) // without a usable interval, the previous one stays
+		if after, err := typed.Duration(renewal.RenewAfter); err == nil && after > 0 {
+			g.renewAfter = after
+		}
 	}
 	return true
 }

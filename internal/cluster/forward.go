@@ -96,9 +96,7 @@ var (
 		}
 		return list, err
 	})
-	renewInstanceCall = nodeCall("renew-instance", func(n *driver.Node, ctx context.Context, at wire.InstanceRef) (bool, error) {
-		return true, n.RenewInstance(ctx, at)
-	})
+	renewInstanceCall  = nodeCall("renew-instance", (*driver.Node).RenewInstance)
 	removeInstanceCall = nodeCall("remove-instance", (*driver.Node).RemoveInstance).clientWrite()
 	registrationsCall  = nodeCall("registrations", (*driver.Node).Registrations)
 	sweepCall          = nodeCall("sweep", func(n *driver.Node, _ context.Context, service string) (bool, error) {
@@ -297,10 +295,9 @@ func (c *Cluster) DeleteService(ctx context.Context, name string) (wire.Service,
 	return c.Whole(ctx, v, err)
 }
 
-// RenewInstance reports that a named instance of a service is alive.
-func (c *Cluster) RenewInstance(ctx context.Context, at wire.InstanceRef) error {
-	_, err := renewInstanceCall.at(ctx, c, 0, at)
-	return err
+// RenewInstance reports that a named instance of a service is alive, and returns when it should renew next.
+func (c *Cluster) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Duration, error) {
+	return renewInstanceCall.at(ctx, c, 0, at)
 }
 
 // RemoveInstance removes an instance of a service, unless it is the last.

@@ -134,9 +134,10 @@ func TestLeaderBelowLevel9(t *testing.T) {
 		_, put := at.PutService(ctx, wire.ServiceSpec{Name: "mail", Actions: []wire.Action{{Name: "send", DoURL: url, ValidateURL: url, AnyBody: true}}})
 		_, instance := at.PutService(ctx, wire.ServiceSpec{Name: "mail", Instance: "a", Actions: []wire.Action{{Name: "send", DoURL: url}}})
 		ref := wire.InstanceRef{Service: "mail", Instance: "a"}
+		_, renew := at.RenewInstance(ctx, ref)
 		_, remove := at.RemoveInstance(ctx, ref)
 		for name, err := range map[string]error{
-			"submit": submit, "enlist": enlist, "put-service": put, "instance": instance, "renew": at.RenewInstance(ctx, ref), "remove": remove,
+			"submit": submit, "enlist": enlist, "put-service": put, "instance": instance, "renew": renew, "remove": remove,
 		} {
 			if code(err) != reason.UpgradePending || !strings.Contains(err.Error(), "does not support this request") {
 				t.Errorf("%s: %v", name, err)

@@ -97,7 +97,7 @@ type Serve struct {
 	MaxInFlight      int            `group:"services" default:"128" help:"Maximum number of concurrent calls to a service that sets no limit."`
 	PrepareTimeout   time.Duration  `group:"services" default:"3s" help:"Timeout for one prepare attempt, for services that set none."`
 	FinishTimeout    time.Duration  `group:"services" default:"10s" help:"Timeout for one commit or rollback attempt, for services that set none."`
-	InstanceLifetime time.Duration  `group:"services" default:"2m" help:"How long a named instance of a service stays registered without renewing. The SDK and agents renew at least every 30 s."`
+	InstanceLifetime time.Duration  `group:"services" default:"2m" help:"How long a named instance of a service stays registered without renewing. It grows with thousands of instances, which then renew less often."`
 	AllowNetwork     []netip.Prefix `group:"services" placeholder:"CIDR" help:"Networks in which services may be called, such as 10.0.0.0/8; repeatable. Default: all except link-local and multicast."`
 	ParticipantCA    string         `group:"services" name:"participant-ca" placeholder:"FILE" help:"CA that signs the certificates of services with https URLs (PEM), in addition to the system CAs; reloaded when it changes."`
 	ParticipantProxy string         `group:"services" placeholder:"URL|env" help:"HTTP proxy for calls to services, such as http://user:password@proxy:3128; env uses HTTP_PROXY and HTTPS_PROXY. NO_PROXY applies to both forms. Default: no proxy."`

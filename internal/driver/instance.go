@@ -6,6 +6,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/rm/queue"
@@ -14,10 +15,12 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// RenewInstance reports that a named instance is alive. It fails with NOT_FOUND if the instance must register again.
-func (n *Node) RenewInstance(ctx context.Context, at wire.InstanceRef) error {
+// RenewInstance reports that a named instance is alive, and returns when it should renew next. It fails with
+// NOT_FOUND if the instance must register again.
+func (n *Node) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Duration, error) {
 	token := shard.Token(n.tokens.Add(1))
-	return asError(n.runners[0].do(ctx, token, &shard.RenewInstance{Token: token, Service: at.Service, Instance: at.Instance}, &shard.Cancel{Name: at.Service}).Err)
+	rep := n.runners[0].do(ctx, token, &shard.RenewInstance{Token: token, Service: at.Service, Instance: at.Instance}, &shard.Cancel{Name: at.Service})
+	return time.Duration(rep.RenewAfterUs) * time.Microsecond, asError(rep.Err)
 }
 
 // RemoveInstance removes an instance of a service. It fails with LAST_INSTANCE if there is no other.

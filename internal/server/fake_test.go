@@ -186,7 +186,9 @@ func (f *fake) DeleteService(_ context.Context, name string) (wire.Service, erro
 	return fullService(), nil
 }
 
-func (f *fake) RenewInstance(context.Context, wire.InstanceRef) error { return nil }
+func (f *fake) RenewInstance(context.Context, wire.InstanceRef) (time.Duration, error) {
+	return 30 * time.Second, nil
+}
 
 func (f *fake) RemoveInstance(context.Context, wire.InstanceRef) (wire.Service, error) {
 	return fullService(), nil

@@ -312,8 +312,8 @@ func (r *recorder) DeleteService(_ context.Context, name string) (wire.Service, 
 	return fullService(), r.record("DeleteService", name)
 }
 
-func (r *recorder) RenewInstance(_ context.Context, at wire.InstanceRef) error {
-	return r.record("RenewInstance", at)
+func (r *recorder) RenewInstance(_ context.Context, at wire.InstanceRef) (time.Duration, error) {
+	return 30 * time.Second, r.record("RenewInstance", at)
 }
 
 func (r *recorder) RemoveInstance(_ context.Context, at wire.InstanceRef) (wire.Service, error) {

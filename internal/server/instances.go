@@ -3,6 +3,9 @@ package server
 import (
 	"context"
 	"net/http"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/auth/access"
@@ -11,7 +14,7 @@ import (
 )
 
 type instanceCoordinator interface {
-	RenewInstance(ctx context.Context, at wire.InstanceRef) error
+	RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Duration, error)
 	RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error)
 }
 
@@ -34,22 +37,26 @@ func checkInstance(name string) error {
 	return wire.CheckInstanceName(name)
 }
 
-func (s *Server) renewInstance(ctx context.Context, p params, _ none) (none, error) {
-	return none{}, s.coordinator.RenewInstance(ctx, wire.InstanceRef{Service: p.service, Instance: p.instance})
+func (s *Server) renewInstance(ctx context.Context, p params, _ none) (time.Duration, error) {
+	return s.coordinator.RenewInstance(ctx, wire.InstanceRef{Service: p.service, Instance: p.instance})
 }
 
 // RenewInstance is not audited, because every instance calls it continually.
-func (g *guard) RenewInstance(ctx context.Context, at wire.InstanceRef) error {
+func (g *guard) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Duration, error) {
 	c, err := g.allow(ctx, "RenewInstance", at.Service)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	return g.next.RenewInstance(c.own(ctx), at)
 }
 
-func renewalJSON(n *none) *none { return n }
+func renewalJSON(after *time.Duration) *rest.Renewal {
+	return &rest.Renewal{RenewAfter: rest.DurationOf(*after)}
+}
 
-func renewalProto(*none) *assentv1.RenewInstanceResponse { return &assentv1.RenewInstanceResponse{} }
+func renewalProto(after *time.Duration) *assentv1.RenewInstanceResponse {
+	return &assentv1.RenewInstanceResponse{RenewAfter: durationpb.New(*after)}
+}
 
 func (s *Server) removeInstance(ctx context.Context, p params, _ none) (wire.Service, error) {
 	return s.coordinator.RemoveInstance(ctx, wire.InstanceRef{Service: p.service, Instance: p.instance})

@@ -380,6 +380,8 @@ type Reply struct {
 	View    *View
 	Service *ServiceView
 	Woken   *Woken
+
+	RenewAfterUs int64 // for RenewInstance: when the instance should renew next
 }
 
 // View is a transaction as a client sees it.

@@ -8,8 +8,8 @@ import (
 // This file renews and expires the named instances of services, on shard 0. Renewals are volatile, so that
 // they cost no log append. A new leader therefore gives every instance a full lifetime.
 
-// RenewInstance reports that a named instance is alive. The response is empty, or NOT_FOUND if the instance
-// must register again.
+// RenewInstance reports that a named instance is alive. The response has RenewAfterUs, or is NOT_FOUND if the
+// instance must register again.
 type RenewInstance struct {
 	Token             Token
 	Service, Instance string
@@ -24,8 +24,15 @@ type RemoveInstance struct {
 func (*RenewInstance) event()  {}
 func (*RemoveInstance) event() {}
 
-// expiryChecks is how many times per lifetime the leader looks for instances that have expired.
-const expiryChecks = 8
+const (
+	// The leader looks for expired instances expiryChecks times in a lifetime, and an instance is asked to renew
+	// renewalsPerLifetime times.
+	expiryChecks        = 8
+	renewalsPerLifetime = 4
+	// renewalPaceUs is the least average time between renewals of all instances together. With many instances the
+	// lifetime grows accordingly, so that renewals do not keep an idle node busy.
+	renewalPaceUs = 15_000
+)
 
 // leases is the leader's volatile state for named instances.
 type leases struct {
@@ -33,6 +40,13 @@ type leases struct {
 	renewedUs map[string]map[string]int64
 	// sinceUs is when this leadership began, and checkUs is when it next looks for expired instances.
 	sinceUs, checkUs int64
+	// mostInstances is the highest number of instances that a check has counted. It never falls, because
+	// instances may still follow the interval that they were given.
+	mostInstances int64
+}
+
+func (s *Shard) instanceLifetimeUs() int64 {
+	return max(s.cfg.InstanceLifetimeUs, s.leases.mostInstances*renewalPaceUs*renewalsPerLifetime)
 }
 
 // InstanceRenewedMs returns when an instance last registered or renewed with this leader, in Unix ms, or 0.
@@ -56,7 +70,7 @@ func (s *Shard) renewInstance(ev *RenewInstance) {
 		return
 	}
 	s.renew(ev.Service, ev.Instance)
-	s.reply(Reply{Token: ev.Token})
+	s.reply(Reply{Token: ev.Token, RenewAfterUs: s.instanceLifetimeUs() / renewalsPerLifetime})
 }
 
 // renewedByPut responds to a registration that only renews an instance, and reports whether it is one. The
@@ -119,7 +133,12 @@ func describeInstance(name string) string {
 // a service, the one that renewed last stays.
 func (s *Shard) expireInstances() {
 	s.leases.checkUs = s.now.MonoUs + s.cfg.InstanceLifetimeUs/expiryChecks
-	for _, v := range s.st.Services() {
+	services, instances := s.st.Services(), int64(0)
+	for _, v := range services {
+		instances += int64(len(v.Instances))
+	}
+	s.leases.mostInstances = max(s.leases.mostInstances, instances)
+	for _, v := range services {
 		if len(v.Instances) < 2 || len(s.requests.services[v.Name]) > 0 {
 			continue
 		}
@@ -136,7 +155,7 @@ func (s *Shard) expireInstances() {
 			}
 		}
 		for _, instance := range v.Instances {
-			if instance != latest && s.now.MonoUs-renewedUs(instance) >= s.cfg.InstanceLifetimeUs {
+			if instance != latest && s.now.MonoUs-renewedUs(instance) >= s.instanceLifetimeUs() {
 				s.requests.services[v.Name] = append(s.requests.services[v.Name], serviceWaiter{}) // the record has no request
 				s.command(txn.AppendRemoveInstance(s.openEntry(), v.Name, instance.Instance))
 				s.notice(Notice{Kind: NoticeService, Service: v.Name, Text: describeInstance(instance.Instance) + " expired"})

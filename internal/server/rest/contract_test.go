@@ -48,7 +48,7 @@ var bodies = map[string]struct {
 	"Instance":              {Instance{}, nil},
 	"InstanceHealth":        {InstanceHealth{}, nil},
 	"RenewInstanceRequest":  {struct{}{}, []string{"name", "instance"}},
-	"RenewInstanceResponse": {struct{}{}, nil},
+	"RenewInstanceResponse": {Renewal{}, nil},
 	"RemoveInstanceRequest": {struct{}{}, []string{"name", "instance"}},
 
 	"BeginTransactionRequest":     {BeginBody{}, nil},

@@ -113,3 +113,8 @@ type ServiceList struct {
 	Services      []Service `json:"services"`
 	NextPageToken string    `json:"next_page_token,omitzero"` // gRPC only
 }
+
+// Renewal is the response to the renewal of an instance.
+type Renewal struct {
+	RenewAfter Duration `json:"renew_after"`
+}
