@@ -23,7 +23,7 @@ type mysqlServer struct {
 
 	mariaDB      bool
 	version      []int             // major, minor, patch
-	variables    map[string]string // the session's, at startup
+	variables    map[string]string // those that readVariables selects, as they were at startup
 	otherEngines bool              // the database had tables of other engines than InnoDB at startup
 
 	// reserved holds a connection that is not in any transaction, or nil after it broke. Callers that are

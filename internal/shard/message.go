@@ -61,7 +61,7 @@ type Message struct {
 	Whole      bool        `json:"Whole"`      // ask: the transaction is one-shot; see MessageAsk
 	Needs      []lock.Need `json:"Needs"`      // ask: the folded lock set, in key order
 	Token      uint64      `json:"Token"`      // granted: the fencing token; release: the sender's grant counter
-	Service    string      `json:"Service"`    // release, released: only this service's locks; empty means all
+	Service    string      `json:"Service"`    // the service concerned; in release and released, empty means all
 	Waiting    bool        `json:"Waiting"`    // release, released: only the wait; give way: a deadlock victim
 	Key        string      `json:"Key"`        // blocked, give way: the key, including its service
 	Mode       string      `json:"Mode"`       // blocked, give way: a name that lock.ParseMode accepts

@@ -234,7 +234,7 @@ func (s *Shard) markResponsive(service string) {
 	}
 }
 
-// failed records a call that ended without a definite response.
+// failed records a failed probe, or a call that must be retried because it got no usable response.
 func (p *participant) failed(nowUs int64, why string) {
 	if p.failures++; p.failures == 1 {
 		p.failingUs = max(nowUs, 1)

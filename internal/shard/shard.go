@@ -121,8 +121,8 @@ type Shard struct {
 	// now is the time of the latest input. now.MonoUs never decreases.
 	now Time
 
-	// term is the term of the latest Lead event. Entries computed and calls made in any other term are
-	// ignored.
+	// term is the term of the latest Lead event. Proposed entries and calls carry it. The result of a call from
+	// another term is ignored, and so is an entry that is appended in another term than the one it carries.
 	term     uint64
 	thisTerm thisTerm
 

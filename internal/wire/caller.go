@@ -18,7 +18,8 @@ type Caller struct {
 	// Orphans limits a rollback to ids that never began. Any other id is left unchanged and gets
 	// NOT_OWNER. That is all a participant needs to end an orphan.
 	Orphans bool `json:"Orphans,omitzero"`
-	// Reason is the operator's justification, for the audit trail. It does not require authentication.
+	// Reason is the operator's justification, for the audit trail. Unlike the other fields, it is passed
+	// on even if authentication is off.
 	Reason string `json:"Reason,omitzero"`
 }
 

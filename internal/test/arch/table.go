@@ -129,6 +129,8 @@ var Table = map[string]Package{
 	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/brokertest", "participant", "rm/rmtest"}},
 	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
 	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
+	"internal/demo/localserver": {Ring: Edge},
+	"internal/demo/shop":        {Ring: Edge},
 	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
 	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/serveproc"}}, // only for FreeAddress
 	"internal/test/wiretest":    {Ring: Quiet},
