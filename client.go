@@ -260,9 +260,7 @@ func fromRetry(err error) error {
 	if !errors.As(err, &refused) || !refused.answer().Untaken() {
 		return err
 	}
-	switch refused.Reason {
-	case ReasonIDConflict, ReasonAlreadyCommitted, ReasonCommitAsked, discovery.ReasonStepConflict,
-		discovery.ReasonNotInteractive, discovery.ReasonOnePhasePending, discovery.ReasonInvalidID:
+	if refused.answer().Final() {
 		return err
 	}
 	return &retryRejectedError{refused}

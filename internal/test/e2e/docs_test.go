@@ -2,8 +2,6 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -57,7 +55,7 @@ func abridges(short, full any) bool {
 }
 
 // TestManual runs the quickstart and the examples of the API reference and the Go client guide in one
-// shell, changing only the ports. It also compares the README's response with the real one.
+// shell, changing only the ports.
 func TestManual(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -76,11 +74,6 @@ func TestManual(t *testing.T) {
 	if build != "go build -o bin/assent ./cmd/assent\n" { // the symbolic link below replaces this step
 		t.Fatalf("the quickstart begins with %q instead of the build", build)
 	}
-	request := slices.Index(steps, blocks(t, "README.md", "", "curl ")[0])
-	if request < 0 {
-		t.Fatal("the README's request is not a step of the quickstart")
-	}
-	steps[request] = "{\n" + steps[request] + "} | tee response.json"
 	script := strings.Join([]string{
 		"set -euo pipefail",
 		strings.Join(steps, "\n"),
@@ -123,15 +116,6 @@ func TestManual(t *testing.T) {
 	}
 	if strings.Contains(string(out), "google.rpc.ErrorInfo") {
 		t.Error("an example is refused")
-	}
-	response, err := os.ReadFile(filepath.Join(dir, "response.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var shown, got any
-	err = errors.Join(json.Unmarshal([]byte(blocks(t, "README.md", "json", "")[0]), &shown), json.Unmarshal(response, &got))
-	if err != nil || !abridges(shown, got) {
-		t.Errorf("the README's response does not match %s (error: %v)", response, err)
 	}
 	if t.Failed() {
 		t.Logf("%s", out)

@@ -1,0 +1,76 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/serveproc"
+)
+
+// TestPostgreSQLGuide runs the first section of the guide, changing only the ports. The README shows the same
+// declarations and request, and its response is compared with the real one.
+func TestPostgreSQLGuide(t *testing.T) {
+	t.Parallel()
+	const page = "docs/guides/postgresql.md"
+	var script string
+	for _, holds := range []string{"initdb", "cat > pg/bank.yaml", "assent serve --data pg", `"op": "debit"`, "kill $SERVE"} {
+		script += blocks(t, page, "", holds)[0]
+	}
+	request := blocks(t, "README.md", "", "curl ")[0]
+	if !strings.Contains(script, request) || !strings.Contains(script, blocks(t, "README.md", "yaml", "")[0]) {
+		t.Fatal("the README's example is not part of the guide")
+	}
+	api, grpc := must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress)
+	port := func() string { return strings.TrimPrefix(must(t, serveproc.FreeAddress), "127.0.0.1:") }
+	script = strings.Replace(script, request, "{\n"+request+"} >response.json\n", 1)
+	script = "set -euo pipefail\nports=(0 " + port() + " " + port() + ")\n" +
+		"trap 'for n in 1 2; do pg_ctl -D pg/$n -m immediate stop 2>/dev/null || true; done' EXIT\n" +
+		strings.NewReplacer(
+			"go build -o bin/assent ./cmd/assent\n", "", // replaced by a copy
+			"assent serve", "assent serve --http "+api+" --grpc "+grpc,
+			"127.0.0.1:7070", api,
+			"654$n", "${ports[n]}", "6541", "${ports[1]}", "6542", "${ports[2]}",
+		).Replace(script) + "wait"
+
+	// PostgreSQL does not run as root, so the directory and the binary must be usable by another user.
+	dir := must(t, func() (string, error) { return os.MkdirTemp("", "assent-guide-") }) //nolint:usetesting // only its owner can enter t.TempDir
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	if err := errors.Join(os.Chmod(dir, 0o777), os.Mkdir(filepath.Join(dir, "bin"), 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "install", must(t, released), filepath.Join(dir, "bin", "assent")).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	shell := exec.CommandContext(ctx, "bash", "-c", script)
+	shell.Dir, shell.Env = dir, append(os.Environ(), "ASSENT_URL=http://"+api, "HOME="+dir)
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that its children can be stopped with it
+	if os.Geteuid() == 0 {
+		const nobody = 65534
+		shell.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
+	}
+	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGTERM) }
+	shell.WaitDelay = 10 * time.Second
+	out, err := shell.CombinedOutput()
+	if shell.Process != nil {
+		_ = shell.Cancel() // nothing is left unless the script failed
+	}
+	if err != nil || !strings.Contains(string(out), "70\n130\n") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	response := contentOf(t, filepath.Join(dir, "response.json"))
+	var shown, got any
+	err = errors.Join(json.Unmarshal([]byte(blocks(t, "README.md", "json", "")[0]), &shown), json.Unmarshal([]byte(response), &got))
+	if err != nil || !abridges(shown, got) {
+		t.Errorf("the README's response does not match %s (error: %v)", response, err)
+	}
+}
