@@ -4440,9 +4440,11 @@ func (x *RenewInstanceRequest) GetInstance() string {
 	return ""
 }
 
-// The empty response to a renewal.
+// The response to a renewal.
 type RenewInstanceResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When to renew next: a quarter of the instance's lifetime.
+	RenewAfter    *durationpb.Duration `protobuf:"bytes,1,opt,name=renew_after,proto3" json:"renew_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4475,6 +4477,13 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
+	if x != nil {
+		return x.RenewAfter
+	}
+	return nil
 }
 
 // Names the instance to remove.
@@ -6593,8 +6602,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"last_error\"F\n" +
 	"\x14RenewInstanceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\binstance\x18\x02 \x01(\tR\binstance\"\x17\n" +
-	"\x15RenewInstanceResponse\"G\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\"T\n" +
+	"\x15RenewInstanceResponse\x12;\n" +
+	"\vrenew_after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vrenew_after\"G\n" +
 	"\x15RemoveInstanceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\"\xcf\x04\n" +
@@ -7036,92 +7046,93 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	89,  // 79: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
 	52,  // 80: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
 	89,  // 81: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	89,  // 82: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	89,  // 83: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	89,  // 84: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	89,  // 85: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	50,  // 86: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	50,  // 87: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	71,  // 88: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	72,  // 89: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	11,  // 90: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	75,  // 91: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	89,  // 92: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	89,  // 93: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	78,  // 94: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	89,  // 95: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	79,  // 96: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	89,  // 97: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	80,  // 98: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	47,  // 99: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	46,  // 100: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	47,  // 101: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	46,  // 102: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	12,  // 103: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	13,  // 104: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	15,  // 105: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	19,  // 106: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	20,  // 107: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	21,  // 108: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	22,  // 109: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	26,  // 110: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	32,  // 111: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	33,  // 112: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	35,  // 113: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	36,  // 114: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	37,  // 115: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	38,  // 116: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	45,  // 117: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	57,  // 118: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	58,  // 119: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	62,  // 120: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	60,  // 121: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	53,  // 122: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	55,  // 123: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	63,  // 124: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	64,  // 125: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	65,  // 126: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	66,  // 127: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	67,  // 128: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	68,  // 129: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	69,  // 130: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	73,  // 131: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	76,  // 132: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	40,  // 133: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	40,  // 134: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	18,  // 135: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	40,  // 136: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	40,  // 137: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	40,  // 138: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	23,  // 139: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	27,  // 140: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	40,  // 141: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	34,  // 142: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	40,  // 143: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	40,  // 144: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	40,  // 145: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	39,  // 146: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	50,  // 147: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	50,  // 148: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	59,  // 149: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	50,  // 150: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	61,  // 151: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	54,  // 152: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	50,  // 153: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	70,  // 154: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	70,  // 155: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	70,  // 156: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	70,  // 157: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	70,  // 158: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	70,  // 159: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	70,  // 160: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	74,  // 161: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	77,  // 162: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	133, // [133:163] is the sub-list for method output_type
-	103, // [103:133] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	87,  // 82: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	89,  // 83: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	89,  // 84: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	89,  // 85: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	89,  // 86: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	50,  // 87: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	50,  // 88: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	71,  // 89: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	72,  // 90: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	11,  // 91: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	75,  // 92: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	89,  // 93: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	89,  // 94: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	78,  // 95: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	89,  // 96: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	79,  // 97: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	89,  // 98: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	80,  // 99: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	47,  // 100: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	46,  // 101: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	47,  // 102: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	46,  // 103: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	12,  // 104: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	13,  // 105: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	15,  // 106: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	19,  // 107: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	20,  // 108: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	21,  // 109: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	22,  // 110: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	26,  // 111: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	32,  // 112: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	33,  // 113: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	35,  // 114: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	36,  // 115: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	37,  // 116: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	38,  // 117: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	45,  // 118: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	57,  // 119: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	58,  // 120: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	62,  // 121: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	60,  // 122: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	53,  // 123: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	55,  // 124: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	63,  // 125: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	64,  // 126: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	65,  // 127: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	66,  // 128: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	67,  // 129: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	68,  // 130: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	69,  // 131: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	73,  // 132: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	76,  // 133: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	40,  // 134: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	40,  // 135: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	18,  // 136: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	40,  // 137: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	40,  // 138: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	40,  // 139: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	23,  // 140: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	27,  // 141: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	40,  // 142: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	34,  // 143: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	40,  // 144: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	40,  // 145: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	40,  // 146: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	39,  // 147: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	50,  // 148: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	50,  // 149: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	59,  // 150: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	50,  // 151: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	61,  // 152: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	54,  // 153: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	50,  // 154: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	70,  // 155: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	70,  // 156: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	70,  // 157: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	70,  // 158: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	70,  // 159: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	70,  // 160: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	70,  // 161: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	74,  // 162: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	77,  // 163: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	134, // [134:164] is the sub-list for method output_type
+	104, // [104:134] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }

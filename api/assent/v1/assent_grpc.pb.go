@@ -736,8 +736,8 @@ type RegistryServiceClient interface {
 	// Retry a service's pending calls now instead of after their backoff, for example after the
 	// service has been repaired. Returns how it responded.
 	WakeService(ctx context.Context, in *WakeServiceRequest, opts ...grpc.CallOption) (*WakeServiceResponse, error)
-	// Report that a named instance is alive. Call it at least every 30 s: by default, an instance
-	// expires after 120 s. NOT_FOUND means that the instance must register again.
+	// Report that a named instance is alive. Call it within 30 s of registering, and then as each
+	// response says. NOT_FOUND means that the instance must register again.
 	RenewInstance(ctx context.Context, in *RenewInstanceRequest, opts ...grpc.CallOption) (*RenewInstanceResponse, error)
 	// Remove one instance of a service. Fails with LAST_INSTANCE if the service has no other.
 	RemoveInstance(ctx context.Context, in *RemoveInstanceRequest, opts ...grpc.CallOption) (*Service, error)
@@ -841,8 +841,8 @@ type RegistryServiceServer interface {
 	// Retry a service's pending calls now instead of after their backoff, for example after the
 	// service has been repaired. Returns how it responded.
 	WakeService(context.Context, *WakeServiceRequest) (*WakeServiceResponse, error)
-	// Report that a named instance is alive. Call it at least every 30 s: by default, an instance
-	// expires after 120 s. NOT_FOUND means that the instance must register again.
+	// Report that a named instance is alive. Call it within 30 s of registering, and then as each
+	// response says. NOT_FOUND means that the instance must register again.
 	RenewInstance(context.Context, *RenewInstanceRequest) (*RenewInstanceResponse, error)
 	// Remove one instance of a service. Fails with LAST_INSTANCE if the service has no other.
 	RemoveInstance(context.Context, *RemoveInstanceRequest) (*Service, error)

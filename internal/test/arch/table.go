@@ -113,7 +113,7 @@ var Table = map[string]Package{
 
 	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed", "internal/agent/sqlagent"}},
-	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "participant"}},
+	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "participant", "internal/declare", "internal/typed", "internal/wire", "internal/yamlfile"}},
 	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/typed", "participant"}},
 	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/typed", "participant"}},
 	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "participant"}},
@@ -123,16 +123,16 @@ var Table = map[string]Package{
 
 	// Test beds and the demo.
 	"internal/test/brokertest":  {Ring: Edge},
-	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/serveproc"}},
-	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc"}},
-	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
+	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/serveproc", "internal/demo/localserver"}},
+	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/demo/localserver"}},
+	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
 	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/brokertest", "participant", "rm/rmtest"}},
-	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
-	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest"}},
-	"internal/demo/localserver": {Ring: Edge},
-	"internal/demo/shop":        {Ring: Edge},
+	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
+	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
+	"internal/demo/localserver": {Ring: Edge, Imports: []string{"internal/demo/serveproc"}},
+	"internal/demo/shop":        {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/demo/localserver", "internal/demo/serveproc", "internal/server/rest", "participant"}},
 	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
-	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/serveproc"}}, // only for FreeAddress
+	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/demo/localserver"}}, // only for FreeAddress
 	"internal/test/wiretest":    {Ring: Quiet},
 	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
 	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
