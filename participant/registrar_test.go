@@ -24,6 +24,8 @@ import (
 type instanceRegistry struct {
 	mu                 sync.Mutex
 	old, down, pending bool
+	interval           time.Duration // of the registrar; 0 means 1ms
+	renewAfter         string        // what a renewal returns, if anything
 	stored             *participant.Registration
 	requests           map[string]int // by method; PUT counts those that were accepted
 	log                bytes.Buffer   // of the service; read it only after the registrar has stopped
@@ -57,6 +59,8 @@ func (f *instanceRegistry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		reject(http.StatusNotFound, discovery.ReasonNotFound)
 	case r.Method == http.MethodDelete:
 		f.stored = nil
+	case isInstance && f.renewAfter != "":
+		fmt.Fprintf(w, `{"renew_after":%q}`, f.renewAfter)
 	case !isInstance:
 		service := map[string]any{"http": f.stored.HTTP, "actions": f.stored.Actions, "capabilities": []string{"tombstone"}, "operations_pending": f.pending}
 		if f.stored.Instance != "" {
@@ -95,7 +99,7 @@ func (f *instanceRegistry) run(t *testing.T, registration func() participant.Reg
 		t.Fatal(err)
 	}
 	t.Cleanup(nodes.Close)
-	g = participant.NewRegistrar(nodes, "bank", participant.RegistrarConfig{Registration: registration, Interval: time.Millisecond})
+	g = participant.NewRegistrar(nodes, "bank", participant.RegistrarConfig{Registration: registration, Interval: max(f.interval, time.Millisecond)})
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan error, 1)
 	go func() { stopped <- g.Run(ctx) }()
@@ -139,6 +143,13 @@ func TestInstanceIsRenewedAndDeregistered(t *testing.T) {
 			t.Error("it is still registered")
 		}
 	})
+}
+
+// The first renewal comes after Interval, and the later ones as soon as the coordinator asks for them.
+func TestInstanceRenewsWhenAsked(t *testing.T) {
+	f := &instanceRegistry{renewAfter: "1ms", interval: time.Second}
+	f.run(t, func() participant.Registration { return registrationAt("http://10.0.0.1:7201") })
+	f.await(t, "it has renewed more often than Interval allows within the wait", func() bool { return f.requests["POST"] > 100 })
 }
 
 func TestInstanceNamesAreValidAndDistinct(t *testing.T) {
