@@ -315,7 +315,10 @@ func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
 // Aria rejects savepoints. That must be a vote, because each retry would repeat the write.
 func testMySQLAria(t *testing.T, s *mysqltest.Server) {
 	if !s.MariaDB {
-		t.Skip("only MariaDB has Aria")
+		if _, err := s.Open(t, "mysql").ExecContext(t.Context(), "SET default_storage_engine = Aria"); err == nil {
+			t.Error("this server has Aria too, so the test must run on it")
+		}
+		return
 	}
 	eachMySQLDialect(t, func(t *testing.T, xa bool) {
 		db := s.Open(t, s.Database(t, `CREATE TABLE legacy (n INT) ENGINE = Aria`))

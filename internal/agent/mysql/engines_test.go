@@ -77,7 +77,10 @@ func TestNontransactionalWriteIsReported(t *testing.T) {
 func TestAriaIsReported(t *testing.T) {
 	f := newFixture(t)
 	if !f.server.MariaDB {
-		t.Skip("only MariaDB has Aria")
+		if _, err := f.server.Open(t, "mysql").ExecContext(t.Context(), "SET default_storage_engine = Aria"); err == nil {
+			t.Error("this server has Aria too, so the test must run on it")
+		}
+		return
 	}
 	f.exec("CREATE TABLE audit (n int) ENGINE=Aria", "CREATE FUNCTION note() RETURNS int BEGIN INSERT INTO audit VALUES (1); RETURN 1; END")
 	a := f.open()
