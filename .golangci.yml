@@ -197,7 +197,7 @@ linters:
       - std-error-handling
     rules:
       # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|cluster/([^/]+\.go|peer)|console|demo/(bench|ledger|serveproc)|driver|findings/(cache|snapshot)|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed)|participant|discovery|rm|[^/]+\.go)
+      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|cluster/([^/]+\.go|peer)|console|demo/(bench|ledger|localserver|serveproc|shop)|driver|findings/(cache|snapshot)|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed)|participant|discovery|rm|[^/]+\.go)
         linters: [forbidigo]
         text: outside the edges
       - path: _test\.go$
@@ -214,7 +214,7 @@ linters:
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.
-      - path: ^internal/(demo/(bench|ledger|serveproc)|test/[a-z]+test)/
+      - path: ^internal/(demo/(bench|ledger|localserver|serveproc|shop)|test/[a-z]+test)/
         linters: [noctx]
 
 issues:
