@@ -37,7 +37,8 @@ func (queueBackend) Actions() map[string]participant.ActionInfo {
 }
 
 func (queueBackend) Do(context.Context, *participant.Call) (json.RawMessage, error) { return nil, nil }
-func (queueBackend) Undo(context.Context, *participant.Call) error                  { return errors.ErrUnsupported }
+
+func (queueBackend) Undo(context.Context, *participant.Call) error { return errors.ErrUnsupported }
 
 func (queueBackend) Validate(context.Context, *participant.Call) error {
 	return participant.No("no such topic")

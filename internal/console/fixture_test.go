@@ -54,7 +54,7 @@ type world struct {
 	*node.Node // the first node; its methods need no login
 
 	t       *testing.T
-	nodes   []*node.Node    // n1, n2, ...
+	nodes   []*node.Node      // n1, n2, ...
 	config  node.Config       // of the last node
 	console string            // URL at the first node, with a slash at its end
 	tokens  map[string]string // by role, which is also the identity's name

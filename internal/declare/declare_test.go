@@ -138,9 +138,24 @@ func TestEqualValuesShareAKey(t *testing.T) {
 		"json":    {{`{"a":1,"b":[2.0]}`, `{"b":[2],"a":1.0}`}, {`{"a":2}`}},
 		"string": {
 			{`"Jose"`, `"JOSÉ"`, `"jose\u0301"`, `"jose  "`, `"ｊｏｓｅ"`, `"jo\u00adse"`},
-			{`"straße"`, `"STRASSE"`}, {`"maß"`, `"mas"`}, {`"Øre"`, `"ore"`}, {`"İstanbul"`, `"istanbul"`, `"ıstanbul"`},
-			{`"😀"`, `"🍣"`}, {`"Müller"`, `"myller"`}, {`"שלום"`, `"שלומ"`}, {`"❶"`, `"1"`}, {`"カナ"`, `"かな"`}, {`"٣"`, `"3"`}, {`"北京"`}, {`"上海"`},
-			{`""`, `" "`}, {`"."`}, {`".."`}, {`"a/b"`, `"A/B"`}, {`"/"`}, {`"x\u0000"`, `"x"`},
+			{`"straße"`, `"STRASSE"`},
+			{`"maß"`, `"mas"`},
+			{`"Øre"`, `"ore"`},
+			{`"İstanbul"`, `"istanbul"`, `"ıstanbul"`},
+			{`"😀"`, `"🍣"`},
+			{`"Müller"`, `"myller"`},
+			{`"שלום"`, `"שלומ"`},
+			{`"❶"`, `"1"`},
+			{`"カナ"`, `"かな"`},
+			{`"٣"`, `"3"`},
+			{`"北京"`},
+			{`"上海"`},
+			{`""`, `" "`},
+			{`"."`},
+			{`".."`},
+			{`"a/b"`, `"A/B"`},
+			{`"/"`},
+			{`"x\u0000"`, `"x"`},
 			{`"` + strings.Repeat("y", 5000) + `"`, `"` + strings.Repeat("Y", 5000) + ` "`},
 		},
 	} {
@@ -229,8 +244,11 @@ func TestActions(t *testing.T) {
 	}
 	r := &Rules{Current: []*Set{s}}
 	for _, c := range [][3]string{
-		{"book", `{"room":12,"op":"x"}`, "room/12"}, {"book", `12`, "INVALID_PARAMETER"}, {"pay", `{"cents":1}`, ""},
-		{"mail", `{}`, "(undeclared)"}, {"", `{"op":"x"}`, "(undeclared)"},
+		{"book", `{"room":12,"op":"x"}`, "room/12"},
+		{"book", `12`, "INVALID_PARAMETER"},
+		{"pay", `{"cents":1}`, ""},
+		{"mail", `{}`, "(undeclared)"},
+		{"", `{"op":"x"}`, "(undeclared)"},
 	} {
 		if got := derive(r, c[0], c[1]); got != c[2] {
 			t.Errorf("%q: %q", c, got)
@@ -253,9 +271,15 @@ func TestBadDeclarations(t *testing.T) {
 
 func TestCanonical(t *testing.T) {
 	for _, c := range [][3]string{
-		{"integer", `"007"`, `7`}, {"integer[]", `[1e3,"-2.0"]`, `[1000,-2]`}, {"number", `"-.50"`, `-0.5`}, {"number", `12.25e-4`, `0.001225`},
-		{"uuid", `"0199C82CC0007ABC8DEF0123456789AB"`, `"0199c82c-c000-7abc-8def-0123456789ab"`}, {"string", `"É "`, `"É "`}, {"string[]", `[]`, `[]`},
-		{"boolean", `"true"`, ``}, {"json", `null`, ``},
+		{"integer", `"007"`, `7`},
+		{"integer[]", `[1e3,"-2.0"]`, `[1000,-2]`},
+		{"number", `"-.50"`, `-0.5`},
+		{"number", `12.25e-4`, `0.001225`},
+		{"uuid", `"0199C82CC0007ABC8DEF0123456789AB"`, `"0199c82c-c000-7abc-8def-0123456789ab"`},
+		{"string", `"É "`, `"É "`},
+		{"string[]", `[]`, `[]`},
+		{"boolean", `"true"`, ``},
+		{"json", `null`, ``},
 	} {
 		kind, _ := ParseType(c[0])
 		if got, err := kind.Canonical([]byte(c[1])); string(got) != c[2] || (err != nil) != (c[2] == "") {

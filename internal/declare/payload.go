@@ -28,7 +28,7 @@ func Fields(payload []byte) (Payload, error) {
 	d.Reset(bytes.NewBuffer(payload), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	defer d.Reset(&bytes.Buffer{})
 	if token, err := d.ReadToken(); err != nil || token.Kind() != '{' {
-		return nil, nil //nolint:nilerr,nilnil // any other payload has no members
+		return nil, nil //nolint:nilnil // any other payload has no members
 	}
 	members, folded := Payload{}, map[string]bool{}
 	var repeated error

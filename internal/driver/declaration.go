@@ -23,7 +23,7 @@ func encodeDeclarations(d wire.Declarations) []byte {
 	if d.IsZero() {
 		return nil
 	}
-	stored, _ := json.Marshal(d) // strings and numbers always encode
+	stored, _ := json.Marshal(d) //nolint:errchkjson // strings and numbers always encode
 	return stored
 }
 

@@ -22,8 +22,10 @@ const digestInputBytes = 512
 
 func (w digestInput) count(v uint64) digestInput         { return binary.AppendUvarint(w, v) }
 func (w digestInput) millis(d time.Duration) digestInput { return w.count(uint64(d.Milliseconds())) }
-func (w digestInput) text(s string) digestInput          { return append(w.count(uint64(len(s))), s...) }
-func (w digestInput) payload(b []byte) digestInput       { return append(w.count(uint64(len(b))), b...) }
+
+func (w digestInput) text(s string) digestInput { return append(w.count(uint64(len(s))), s...) }
+
+func (w digestInput) payload(b []byte) digestInput { return append(w.count(uint64(len(b))), b...) }
 
 // action appends an operation's action name and when it runs. The attempt limit is omitted, just as
 // shard.Work omits the timeout.

@@ -58,7 +58,7 @@ operations:
 func TestDeclaredStatementsAreChecked(t *testing.T) {
 	f := newFixture(t, "CREATE TABLE audit (n int) ENGINE=MyISAM")
 	for sql, want := range map[string]string{
-		"UPDATE account SET balanse = 1 WHERE id IN (?)":     "Error 1054",
+		"UPDATE account SET no_column = 1 WHERE id IN (?)":   "Error 1054",
 		"SELECT user FROM mysql.user WHERE 1 IN (?)":         "Error 1142",
 		"DELETE FROM audit WHERE n IN (?)":                   `it writes or joins table`,
 		"DELETE FROM account WHERE id = $1":                  "$1 is a PostgreSQL placeholder",

@@ -85,7 +85,7 @@ func declaredStatementsAreChecked(t *testing.T, b *fixture) {
 	s := &Settings{Connection: agent.Connection{DSN: b.database(t)}}
 	s.Operations = filepath.Join(t.TempDir(), "operations.yaml")
 	for sql, want := range map[string]string{
-		"UPDATE account SET balanse = $1":               `ERROR: column "balanse"`,
+		"UPDATE account SET no_column = $1":             `ERROR: column "no_column"`,
 		"UPDATE account SET balance = $1 WHERE id = $2": "it has 2 placeholders and 1 args",
 		"UPDATE account SET balance = ?":                "? is a MySQL placeholder",
 		"COMMIT":                                        "COMMIT is not allowed",

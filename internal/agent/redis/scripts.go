@@ -120,7 +120,7 @@ func (d *database) scriptCall(c *participant.Call) scriptCall {
 // run runs a script that begins with commonLua. The command's error has been passed through explain.
 func (d *database) run(ctx context.Context, script *goredis.Script, call scriptCall, args ...any) *goredis.Cmd {
 	call.Prefix, call.Identity = d.prefix, d.Identity()
-	encoded, _ := json.Marshal(call) // strings and booleans cannot fail
+	encoded, _ := json.Marshal(call) //nolint:errchkjson // strings and booleans cannot fail
 	cmd := script.Run(ctx, d.client, []string{d.metaKey()}, append([]any{encoded}, args...)...)
 	cmd.SetErr(d.explain(cmd.Err()))
 	return cmd

@@ -21,8 +21,9 @@ type noopMachine struct{}
 func (noopMachine) Apply([]replog.Entry) error         { return nil }
 func (noopMachine) Snapshot() (replog.Snapshot, error) { return noopMachine{}, nil }
 func (noopMachine) Restore(r io.Reader) error          { _, err := io.Copy(io.Discard, r); return err }
-func (noopMachine) Persist(w io.Writer) error          { _, err := w.Write([]byte("nothing")); return err }
-func (noopMachine) Release()                           {}
+
+func (noopMachine) Persist(w io.Writer) error { _, err := w.Write([]byte("nothing")); return err }
+func (noopMachine) Release()                  {}
 
 func openFloorLog(dir string) (*floorLog, error) {
 	log, err := replog.Open(replog.Config{Dir: dir, NodeID: "floor", Machines: []replog.Machine{noopMachine{}}})

@@ -58,8 +58,8 @@ func openRedis(ctx context.Context, dsn string, index, clients int) (bank, error
 func (k *redisBank) scan(ctx context.Context, start string) ([]string, error) {
 	found := map[string]bool{} // SCAN may return a key more than once
 	keys := k.client.Scan(ctx, 0, k.prefix+start+"*", redisBatch).Iterator()
-	for keys.Next(ctx) {
-		found[keys.Val()] = true
+	for key := range keys.Vals(ctx) {
+		found[key] = true
 	}
 	return slices.Collect(maps.Keys(found)), keys.Err()
 }

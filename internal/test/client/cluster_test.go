@@ -28,9 +28,9 @@ import (
 // machine is one of a test's cluster, in this process.
 type machine struct {
 	*node.Node // its node; nil: it does not run
-	name, dir    string
-	peer, http   string // addresses, which it keeps
-	tells        string // address that it tells clients, if not its own
+	name, dir  string
+	peer, http string // addresses, which it keeps
+	tells      string // address that it tells clients, if not its own
 }
 
 func freeAddress(t *testing.T) string {

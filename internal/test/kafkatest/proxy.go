@@ -102,11 +102,11 @@ func (p *Proxy) relay(ctx context.Context, client net.Conn, addr string) {
 
 // readFrame returns a request or response with its length prefix, or nil if the connection has failed.
 func readFrame(conn net.Conn) []byte {
-	frame := make([]byte, 4)
-	if _, err := io.ReadFull(conn, frame); err != nil {
+	var length [4]byte
+	if _, err := io.ReadFull(conn, length[:]); err != nil {
 		return nil
 	}
-	frame = append(frame, make([]byte, binary.BigEndian.Uint32(frame))...)
+	frame := append(length[:], make([]byte, binary.BigEndian.Uint32(length[:]))...)
 	if _, err := io.ReadFull(conn, frame[4:]); err != nil {
 		return nil
 	}

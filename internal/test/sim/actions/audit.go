@@ -228,7 +228,7 @@ func (a *auditor) called(n *node, c *shard.Call) {
 	case shard.PhaseRollback:
 		unless(decided == sim.Abort, "before ABORT is in the log")
 		return
-	case shard.PhaseExecute:
+	case shard.PhaseExecute, shard.PhaseValidate:
 		unless(false, "which has nothing to execute")
 	case shard.PhaseDo, shard.PhaseUndo:
 	}

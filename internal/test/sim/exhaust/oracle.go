@@ -156,7 +156,7 @@ func (w *world) called(i int, c *shard.Call) {
 		w.unless(rec.Status.Decided() && f == sim.Abort || rec.Revoked != nil && c.OnePhase, "rollback of t%d is sent, but it is %s", t+1, rec.Status)
 	case shard.PhaseDo, shard.PhaseUndo:
 		w.calledAction(t, c)
-	case shard.PhaseExecute:
+	case shard.PhaseExecute, shard.PhaseValidate:
 		w.fail("%s of t%d, which was submitted as a whole", c.Phase, t+1)
 	}
 	for _, o := range w.calls {

@@ -209,7 +209,7 @@ func (a *auditor) called(c *shard.Call) {
 		if decided != sim.Abort && (r.revokedIndex == 0 || r.revokedIndex > a.h.log.applied) {
 			a.w.Fail("rollback of %s is sent before that decision is durable and applied", short(c.ID))
 		}
-	case shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo:
+	case shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo, shard.PhaseValidate:
 		a.w.Fail("%s of %s, which was submitted as a whole, without actions", c.Phase, short(c.ID))
 	}
 	if c.Forgotten.IsZero() {

@@ -93,7 +93,7 @@ func (p *participant) rubbish(phase shard.Phase) shard.AnswerKind {
 		kinds = []shard.AnswerKind{shard.Indefinite, shard.VoteYes, shard.VoteNo, shard.VoteReadOnly, shard.SaysCommitted}
 	case shard.PhaseRollback:
 		kinds = []shard.AnswerKind{shard.Indefinite, shard.VoteYes, shard.VoteNo, shard.VoteReadOnly, shard.SaysRolledBack}
-	case shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo: // unreachable: the auditor rejects these calls
+	case shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo, shard.PhaseValidate: // unreachable: the auditor rejects these calls
 	}
 	return kinds[p.w.IntN(len(kinds))]
 }

@@ -30,7 +30,7 @@ func (g *group) called(r *replica, call *shard.Call) {
 			w.Fail("%s: prepare of %s before its locks are granted, or its commit asked for", r, call.ID)
 		}
 	case shard.PhaseExecute:
-	case shard.PhaseDo, shard.PhaseUndo:
+	case shard.PhaseDo, shard.PhaseUndo, shard.PhaseValidate:
 		w.Fail("%s: %s of %s, which has no actions", r, call.Phase, call.ID)
 	case shard.PhaseCommit:
 		if !decided || !b.committed || !b.yes[call.Branch] {
