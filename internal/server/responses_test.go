@@ -83,7 +83,7 @@ func TestSlowReaders(t *testing.T) {
 	slow := []net.Conn{stuck(t, url), stuck(t, url)}
 	until(t, "two answers are under way", func() bool { return s.responses.readBytes.Load() > 18*mib })
 
-	code, body := get(t, url+"/v1/transactions", rest.TimeoutHeader, "4s")
+	code, body := get(t, url+"/v1/transactions", rest.TimeoutHeader, "16s")
 	if code != http.StatusTooManyRequests || !strings.Contains(body, "OVERLOADED") || !strings.Contains(body, "page_size") {
 		t.Errorf("a third reader: %d %.300s", code, body)
 	}

@@ -315,7 +315,7 @@ func TestTLS(t *testing.T) {
 	roots := x509.NewCertPool()
 	roots.AddCert(s.Certificate())
 
-	cl := newClient(t, Config{TLS: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}})
+	cl := newClient(t, Config{TLS: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}, DialTimeout: deadline})
 	for i := range 5 {
 		if r := ask(t, cl, call(rm.Prepare), at(s.URL)); r.Kind != rm.Yes {
 			t.Fatalf("call %d: %+v", i, r)
@@ -324,7 +324,7 @@ func TestTLS(t *testing.T) {
 	if n := fresh.Load(); n != 1 {
 		t.Errorf("5 calls took %d connections", n)
 	}
-	strict := newClient(t, Config{}) // does not know the test's authority
+	strict := newClient(t, Config{DialTimeout: deadline}) // does not know the test's authority
 	if r := ask(t, strict, call(rm.Prepare), at(s.URL)); r.Kind != rm.Indefinite || !r.Undelivered || !strings.Contains(r.Reason, "--participant-ca") {
 		t.Errorf("an unknown authority: %+v", r)
 	}
