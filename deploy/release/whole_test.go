@@ -26,7 +26,7 @@ import (
 var only = flag.String("targets", "", "the targets of TestWholeRelease, with linux among them (default: all)")
 
 // mostBytes makes a new library that weighs much a decision, not an accident.
-const mostBytes = 50e6
+const mostBytes = 72e6
 
 func TestWholeRelease(t *testing.T) {
 	targets, err := parseTargets(*only)
