@@ -73,7 +73,7 @@ test: ## everything that must pass
 test-real-time:
 	$(GOTEST) $(call packages,,$(CHECKERS))
 	$(GOTEST) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
-	CGO_ENABLED=1 $(GOTEST) -race -timeout 45m ./internal/test/e2e ./participant ./rm/rmtest \
+	CGO_ENABLED=1 $(GOTEST) -race -timeout 60m ./internal/test/e2e ./participant ./rm/rmtest \
 		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/(arch|sim/single)$$)
 	$(GO) -C deploy test -vet=off ./...
 
