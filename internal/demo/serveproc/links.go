@@ -99,6 +99,10 @@ func (l *Links) as(node string, c net.Conn, side func(net.Conn, *tls.Config) *tl
 	if err != nil {
 		return nil, err
 	}
+	// Nodes without a leader dial each other at every election, and one process makes all those handshakes.
+	// If it falls behind, they all time out. With the race detector, P-256 costs a third of the default.
+	config = config.Clone()
+	config.CurvePreferences = []tls.CurveID{tls.CurveP256}
 	return side(c, config), nil
 }
 
