@@ -23,6 +23,8 @@ var goDiffers = map[string]string{
 	"assentv1.ClusterServiceClient.ListFindings: added":     newRPC,
 	"assentv1.ClusterServiceClient.ReleaseCluster: added":   newRPC,
 	"assentv1.ClusterServiceClient.SetReplicas: added":      newRPC,
+	"assentv1.RegistryServiceClient.RemoveInstance: added":  newRPC,
+	"assentv1.RegistryServiceClient.RenewInstance: added":   newRPC,
 	"assentv1.RegistryServiceClient.WakeService: added":     newRPC,
 	"assentv1.TransactionServiceClient.RetryBranch: added":  newRPC,
 	"assentv1.TransactionServiceClient.SettleBranch: added": newRPC,
