@@ -9,6 +9,11 @@ const (
 	InvalidField         Code = "INVALID_FIELD"          // a field with an invalid value
 	InvalidDuration      Code = "INVALID_DURATION"       // not a duration, or out of range
 	InvalidKey           Code = "INVALID_KEY"            // malformed lock key
+	InvalidLabel         Code = "INVALID_LABEL"          // a malformed label, or too many or too large labels
+	InvalidTime          Code = "INVALID_TIME"           // neither a time nor an age, or an empty range
+	InvalidCursor        Code = "INVALID_CURSOR"         // a history cursor that is malformed, or from another cluster
+	StaleCursor          Code = "STALE_CURSOR"           // a history cursor from before a restore
+	HistoryUnavailable   Code = "HISTORY_UNAVAILABLE"    // history is turned off or has failed at the node that would serve it
 	InvalidURL           Code = "INVALID_URL"            // not http(s), or with userinfo or fragment
 	RequestTooLarge      Code = "REQUEST_TOO_LARGE"      // body over the limit
 	UnsupportedContent   Code = "UNSUPPORTED_MEDIA"      // a body that is not plain JSON
@@ -34,6 +39,8 @@ const (
 	OutcomeUnknown       Code = "OUTCOME_UNKNOWN"        // the request may have taken effect; look up the id
 	NotInteractive       Code = "NOT_INTERACTIVE"        // step or commit of a one-shot transaction
 	CannotExecute        Code = "CANNOT_EXECUTE"         // "when": "now" at a service without an execute endpoint
+	CannotOwn            Code = "CANNOT_OWN"             // "when": "own" at a service without a vote endpoint
+	OwnBranchExists      Code = "OWN_BRANCH_EXISTS"      // an own branch must be its service's only operation in the transaction
 	StepConflict         Code = "STEP_CONFLICT"          // same step, different body
 	StepPending          Code = "STEP_PENDING"           // commit requested while a step is in flight
 	TooManySteps         Code = "TOO_MANY_STEPS"         // the transaction has reached its step limit

@@ -50,6 +50,31 @@ rejections:
       grpc: INVALID_ARGUMENT
       summary: malformed lock key
       doc: Check the [key syntax](api.md#locks).
+    - code: INVALID_LABEL
+      http: 400
+      grpc: INVALID_ARGUMENT
+      summary: a malformed label, or too many or too large labels
+      doc: Check the [rules for labels](api.md#labels).
+    - code: INVALID_TIME
+      http: 400
+      grpc: INVALID_ARGUMENT
+      summary: neither a time nor an age, or an empty range
+      doc: 'Write a time such as `2026-03-01T14:00:00Z` or an age such as `48h`, with `since` before `until`.'
+    - code: INVALID_CURSOR
+      http: 400
+      grpc: INVALID_ARGUMENT
+      summary: a history cursor that is malformed, or from another cluster
+      doc: Pass the cursor unchanged to the cluster that issued it, or start without one.
+    - code: STALE_CURSOR
+      http: 410
+      grpc: FAILED_PRECONDITION
+      summary: a history cursor from before a restore
+      doc: The cluster was restored since it issued the cursor, and its history began anew. Start without a cursor.
+    - code: HISTORY_UNAVAILABLE
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: history is turned off or has failed at the node that would serve it
+      doc: Check `assent history status`, and the node's `--history`.
     - code: INVALID_URL
       http: 400
       grpc: INVALID_ARGUMENT
@@ -196,6 +221,16 @@ rejections:
       grpc: FAILED_PRECONDITION
       summary: '"when": "now" at a service without an execute endpoint'
       doc: 'Omit `"when":"now"`: the service has no `execute` endpoint.'
+    - code: CANNOT_OWN
+      http: 400
+      grpc: FAILED_PRECONDITION
+      summary: '"when": "own" at a service without a vote endpoint'
+      doc: Name a service whose agent registers `http.vote`, or upgrade the agent.
+    - code: OWN_BRANCH_EXISTS
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: an own branch must be its service's only operation in the transaction
+      doc: Do all of the service's work inside the own branch. Another operation could wait for that branch's rows.
     - code: STEP_CONFLICT
       http: 409
       grpc: ALREADY_EXISTS

@@ -16,6 +16,11 @@ const (
 	ReasonInvalidField         Reason = "INVALID_FIELD"          // a field with an invalid value
 	ReasonInvalidDuration      Reason = "INVALID_DURATION"       // not a duration, or out of range
 	ReasonInvalidKey           Reason = "INVALID_KEY"            // malformed lock key
+	ReasonInvalidLabel         Reason = "INVALID_LABEL"          // a malformed label, or too many or too large labels
+	ReasonInvalidTime          Reason = "INVALID_TIME"           // neither a time nor an age, or an empty range
+	ReasonInvalidCursor        Reason = "INVALID_CURSOR"         // a history cursor that is malformed, or from another cluster
+	ReasonStaleCursor          Reason = "STALE_CURSOR"           // a history cursor from before a restore
+	ReasonHistoryUnavailable   Reason = "HISTORY_UNAVAILABLE"    // history is turned off or has failed at the node that would serve it
 	ReasonInvalidURL           Reason = "INVALID_URL"            // not http(s), or with userinfo or fragment
 	ReasonRequestTooLarge      Reason = "REQUEST_TOO_LARGE"      // body over the limit
 	ReasonUnsupportedContent   Reason = "UNSUPPORTED_MEDIA"      // a body that is not plain JSON
@@ -41,6 +46,8 @@ const (
 	ReasonOutcomeUnknown       Reason = "OUTCOME_UNKNOWN"        // the request may have taken effect; look up the id
 	ReasonNotInteractive       Reason = "NOT_INTERACTIVE"        // step or commit of a one-shot transaction
 	ReasonCannotExecute        Reason = "CANNOT_EXECUTE"         // "when": "now" at a service without an execute endpoint
+	ReasonCannotOwn            Reason = "CANNOT_OWN"             // "when": "own" at a service without a vote endpoint
+	ReasonOwnBranchExists      Reason = "OWN_BRANCH_EXISTS"      // an own branch must be its service's only operation in the transaction
 	ReasonStepConflict         Reason = "STEP_CONFLICT"          // same step, different body
 	ReasonStepPending          Reason = "STEP_PENDING"           // commit requested while a step is in flight
 	ReasonTooManySteps         Reason = "TOO_MANY_STEPS"         // the transaction has reached its step limit
