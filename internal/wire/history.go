@@ -1,0 +1,112 @@
+package wire
+
+import "time"
+
+// SearchQuery selects among live and archived transactions. Every filter that is set must match. It is a
+// request of its own rather than part of ListQuery, because an older node would ignore unknown filters.
+type SearchQuery struct {
+	ListQuery
+
+	Labels map[string]string `json:"Labels,omitzero"`
+	// Key is a declared lock key, without its service. If Service is set, the key must be of that service.
+	Key string `json:"Key,omitzero"`
+	// Since (inclusive) and Until (exclusive) are compared with the timestamp in the id.
+	Since time.Time `json:"Since,omitzero"`
+	Until time.Time `json:"Until,omitzero"`
+	// IDSuffix is the end of an id: MinIDSuffix to MaxIDSuffix lower-case hexadecimal digits.
+	IDSuffix string `json:"IDSuffix,omitzero"`
+}
+
+// The bounds on the length of SearchQuery.IDSuffix.
+const (
+	MinIDSuffix = 8
+	MaxIDSuffix = 12
+)
+
+// Searches reports whether the query has a filter that a plain list lacks.
+func (q *SearchQuery) Searches() bool {
+	return len(q.Labels) > 0 || q.Key != "" || !q.Since.IsZero() || !q.Until.IsZero() || q.IDSuffix != ""
+}
+
+// SearchPage is one page of a search, ordered by id. The work for a page is bounded, so a page may be short
+// or empty and still have a NextPageToken.
+type SearchPage struct {
+	TransactionPage
+	History Coverage
+}
+
+// Coverage says which transactions a search can have missed.
+type Coverage struct {
+	// CompleteSince is the time after which every transaction is known, except for those in Gaps. It is
+	// compared with the timestamp in the id. It is zero if nothing has expired since the cluster was created.
+	CompleteSince time.Time `json:"CompleteSince,omitzero"`
+	// Gaps has at most MaxGaps entries for each shard. Gaps that end before the query's Since are left out.
+	Gaps []Gap `json:"Gaps,omitzero"`
+	// Off is true if a node that responded keeps no history.
+	Off bool `json:"Off,omitzero"`
+}
+
+// MaxGaps bounds the gaps that are reported for one shard. Beyond it, the oldest are reported as one.
+const MaxGaps = 16
+
+// Gap is a range of one shard's records that an archive lacks. A shard numbers its records from 1.
+type Gap struct {
+	Shard   uint32 `json:"Shard"`
+	First   uint64 `json:"First"`
+	Last    uint64 `json:"Last"`
+	Records uint64 `json:"Records"` // how many are missing; less than the range if gaps were merged
+	// No missing transaction has an id later than Until. From is only an estimate of the earliest, since a
+	// saga or a hazard is archived long after it began. It is zero if unknown.
+	From  time.Time `json:"From,omitzero"`
+	Until time.Time `json:"Until"`
+	// Refilling is true while the records may still be fetched from another node.
+	Refilling bool `json:"Refilling,omitzero"`
+	// Expired, in an export, is true if the records were deleted for age or space before the cursor reached them.
+	Expired bool `json:"Expired,omitzero"`
+}
+
+// ExportQuery requests the archived records that follow a cursor.
+type ExportQuery struct {
+	Cursor   string // from the previous page; empty starts at the oldest record
+	PageSize int    // 1..1000; 0 means 100
+}
+
+// ExportPage is one page of an export. The records of each shard are in the order of their numbers.
+type ExportPage struct {
+	Records []Transaction
+	Cursor  string // never empty; it stays valid after the last page, for records that are archived later
+	More    bool   // further records can be requested right away
+	Skipped []Gap  // the missing records that Cursor has moved past in this page
+	History Coverage
+}
+
+// NodeHistory describes the archive of one member.
+type NodeHistory struct {
+	Member string // same as Member.ID
+	Name   string
+	// Answered is false if the member is down or too slow.
+	Answered bool
+	// Archive is nil if the member did not respond, or runs a version without history.
+	Archive *Archive
+}
+
+// Archive is the state of a node's archive.
+type Archive struct {
+	Off      bool          `json:"Off,omitzero"` // the node keeps no history, and the other fields are zero
+	MaxAge   time.Duration `json:"MaxAge"`
+	MaxBytes uint64        `json:"MaxBytes"`
+
+	Bytes   uint64    `json:"Bytes"` // on disk
+	Records uint64    `json:"Records"`
+	Oldest  time.Time `json:"Oldest,omitzero"` // when the oldest record was archived; zero if there is none
+	// CompleteSince and Gaps are as in Coverage, for the shards of which the node has a replica.
+	CompleteSince time.Time `json:"CompleteSince,omitzero"`
+	Gaps          []Gap     `json:"Gaps,omitzero"`
+
+	// Trimmed is when records were last deleted before MaxAge, because of MaxBytes or a full disk.
+	Trimmed time.Time `json:"Trimmed,omitzero"`
+	// Failure is why the archive takes no records at present. It is empty if the archive works.
+	Failure string `json:"Failure,omitzero"`
+	// Damaged is the directory to which a damaged archive was moved, for as long as that directory exists.
+	Damaged string `json:"Damaged,omitzero"`
+}
