@@ -1,11 +1,15 @@
 package driver
 
 import (
+	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
@@ -41,7 +45,7 @@ func convert(v *shard.View) wire.Transaction {
 		Began: unixMs(t.BeganMs), Granted: unixMs(t.GrantedMs), Decided: unixMs(t.DecidedMs), Ended: unixMs(t.EndedMs),
 		Timeout: time.Duration(t.TimeoutMs) * time.Millisecond, Branches: make([]wire.Branch, len(t.Branches)),
 		Interactive: t.Interactive, IdleTimeout: time.Duration(t.IdleMs) * time.Millisecond, Age: unixMs(t.AgeMs), StepResults: v.StepResults,
-		Restored: t.Restored,
+		Restored: t.Restored, Labels: labelsOf(t), Keys: keysOf(t), KeysOmitted: t.KeysOmitted,
 	}
 	if t.Abort != nil {
 		out.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: t.Abort.Message, Service: t.Abort.Service, Retry: advisesRetry(t)}
@@ -59,7 +63,7 @@ func convert(v *shard.View) wire.Transaction {
 		out.Branches[i] = wire.Branch{
 			ID: strconv.Itoa(i + 1), Service: b.Service, State: state, Vote: vote, Results: more.Results, Operations: b.Count,
 			Attempts: more.Attempts, LastError: more.LastError, RetryAt: unixMs(more.RetryMs), Resolution: t.Resolution,
-			FailingSince: unixMs(more.FailingMs), Queued: more.Queued,
+			FailingSince: unixMs(more.FailingMs), Queued: more.Queued, Own: b.Own,
 		}
 		switch b.Fate {
 		case txn.FateHazardUnknown:
@@ -78,6 +82,24 @@ func convert(v *shard.View) wire.Transaction {
 		}
 	}
 	return out
+}
+
+// labelsOf returns a transaction's labels, or nil if it has none.
+func labelsOf(t *txn.Txn) wire.Labels {
+	if t.Labels == "" {
+		return nil
+	}
+	return maps.Collect(t.Labels.All())
+}
+
+var lockModes = map[lock.Mode]wire.LockMode{lock.S: wire.Shared, lock.U: wire.Update, lock.X: wire.Exclusive}
+
+func keysOf(t *txn.Txn) (keys []wire.ServiceLock) {
+	for path, mode := range t.Keys.All() {
+		service, key, _ := strings.Cut(path, "/")
+		keys = append(keys, wire.ServiceLock{Service: service, DeclaredLock: wire.DeclaredLock{Key: cmp.Or(key, wire.WholeService), Mode: lockModes[mode]}})
+	}
+	return keys
 }
 
 // branchState returns the name of a branch's state, and its vote if that is known from the leader's
@@ -164,12 +186,14 @@ var capabilities = []struct {
 	bit  txn.Capability
 }{{"one_phase", txn.OnePhase}, {"read_only", txn.ReadOnly}, {"list_in_doubt", txn.ListInDoubt}, {"tombstone", txn.Tombstone}}
 
-// Compile-time check that any registration that passes validation fits into a record.
+// Compile-time check that registrations and labels that pass validation fit into a record.
 const (
 	_ = uint(txn.MaxIdentityBytes - wire.MaxIdentityBytes)
 	_ = uint(txn.MaxShards - wire.MaxLockPartitions)
 	_ = uint(txn.MaxActions - wire.MaxActions)
 	_ = uint(txn.MaxResources - wire.MaxResources)
+	_ = uint(txn.MaxLabels - wire.MaxLabels)
+	_ = uint(txn.MaxLabelBytes - wire.MaxLabelBytes)
 )
 
 // service builds the registration of a spec, with the defaults filled in.
@@ -189,8 +213,8 @@ func (n *Node) service(spec *wire.ServiceSpec) (*txn.Service, error) {
 		PrepareTimeoutMs: uint32(spec.PrepareTimeout.Milliseconds()),
 		FinishTimeoutMs:  uint32(spec.FinishTimeout.Milliseconds()),
 		Actions:          serviceActions(spec.Actions),
-		InDoubtURL:       spec.InDoubtURL,
-		Instance:         spec.Instance, Exclusive: spec.Exclusive, Operations: encodeDeclarations(spec.Declarations()),
+		InDoubtURL:       spec.InDoubtURL, VoteURL: spec.VoteURL, BatchURL: spec.BatchURL,
+		Instance: spec.Instance, Exclusive: spec.Exclusive, Operations: encodeDeclarations(spec.Declarations()),
 	}
 	if spec.Capabilities == nil {
 		v.Capabilities = txn.Tombstone
@@ -231,7 +255,7 @@ func describeService(v *shard.ServiceView) wire.Service {
 			Name: s.Name, PrepareURL: s.PrepareURL, CommitURL: s.CommitURL, RollbackURL: s.RollbackURL, StatusURL: s.StatusURL, ExecuteURL: s.ExecuteURL,
 			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1), MaxInFlight: int(s.MaxInFlight), Identity: s.Identity,
 			PrepareTimeout: time.Duration(s.PrepareTimeoutMs) * time.Millisecond, FinishTimeout: time.Duration(s.FinishTimeoutMs) * time.Millisecond,
-			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL,
+			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL, VoteURL: s.VoteURL, BatchURL: s.BatchURL,
 		},
 		Generation: s.Generation, State: "active", OpenTransactions: v.Open, Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
 	}

@@ -132,6 +132,9 @@ func stepDigest(s *wire.Step, order func([]lockName) []lockName) [32]byte {
 		if op.Now {
 			now = 1
 		}
+		if op.Own {
+			now = 2
+		}
 		var locks []lockName
 		for _, l := range op.Locks {
 			locks = append(locks, lockName{"", l.Key, l.Mode})

@@ -44,7 +44,10 @@ func (n *Node) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, e
 				"retry_of belongs to a different shard than the id, so the id's shard does not know its age")
 		}
 	}
-	c.Digest = beginningDigest(&b)
+	if err := wire.CheckLabels(b.Labels); err != nil {
+		return wire.Transaction{}, err
+	}
+	c.Digest, c.Labels = beginningDigest(&b), txn.LabelsOf(b.Labels)
 	if b.Check != nil {
 		t, refused := n.openChecked(ctx, c, b.Check)
 		return t, asError(refused)
@@ -55,7 +58,7 @@ func (n *Node) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, e
 
 func (n *Node) open(ctx context.Context, c *txn.Open) (wire.Transaction, *reason.Error) {
 	token := shard.Token(n.tokens.Add(1))
-	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf}
+	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf, Labels: c.Labels}
 	rep := n.home(c.ID).do(ctx, token, ev, &shard.Cancel{ID: c.ID})
 	if rep.Err == nil && rep.View != nil && !sameCheck(&rep.View.Txn, c.Check) {
 		rep.Err = reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id", "transaction %s was begun with a different \"check\"", c.ID)
@@ -191,6 +194,9 @@ func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
 	rep := n.home(id).do(ctx, token, ev, &shard.Cancel{ID: id})
 	t, err := n.computed(&rep)
+	if err == nil && rep.View != nil {
+		n.addTickets(reg, rep.View, t.StepResults)
+	}
 	limitData(&t, maxEarlierData)
 	return t, err
 }
@@ -231,6 +237,9 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 		if err != nil {
 			return nil, nil, err
 		}
+		if err := checkOwn(s, v, operationRef{id, s, i}); err != nil {
+			return nil, nil, err
+		}
 		act, err := actionOf(&op.Operation, op.Now, v, operationRef{id, s, i})
 		if err != nil {
 			return nil, nil, err
@@ -248,7 +257,9 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 		}
 		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After})
 		var declared bool
-		if needs, declared, err = n.derive(needs, reg.byName[v.Name], &op.Operation, act, operationRef{id, s, i}); err != nil {
+		if op.Own { // it has no payload to derive locks from
+			c.Branches[at].Own = true
+		} else if needs, declared, err = n.derive(needs, reg.byName[v.Name], &op.Operation, act, operationRef{id, s, i}); err != nil {
 			return nil, nil, err
 		}
 		if len(op.Locks) == 0 && (declared || locked[v.Name]) {

@@ -83,8 +83,8 @@ func (n *Node) endpoint(v *txn.Service) rm.Endpoint {
 		PrepareTimeout: time.Duration(v.PrepareTimeoutMs) * time.Millisecond,
 		FinishTimeout:  time.Duration(v.FinishTimeoutMs) * time.Millisecond,
 		Actions:        actions(v),
-		InDoubtURL:     v.InDoubtURL,
-		Instances:      n.instanceEndpoints(v), Exclusive: v.Exclusive,
+		InDoubtURL:     v.InDoubtURL, VoteURL: v.VoteURL, BatchURL: v.BatchURL,
+		Instances: n.instanceEndpoints(v), Exclusive: v.Exclusive,
 	}
 }
 
@@ -210,7 +210,7 @@ func (reg *registry) is(services, prints []string) bool {
 // not be based on an outdated copy, because clients do not retry it.
 func fromRegistry(code reason.Code) bool {
 	switch code {
-	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.KeysRequired,
+	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.CannotOwn, reason.KeysRequired,
 		reason.UnknownAction, reason.CannotPrepare, reason.InvalidAction, reason.InvalidOrder, reason.UnknownOperation, reason.InvalidParameter:
 		return true
 	}

@@ -25,6 +25,9 @@ func addPayloads(out *wire.Transaction, t *txn.Txn, unfinished bool) {
 	marked := t.Marked()
 	for i := range t.Branches {
 		b, state := &t.Branches[i], out.Branches[i].State
+		if b.Own { // the coordinator never sees its work
+			continue
+		}
 		open := b.Fate == txn.FateOpen || b.Fate == txn.FateFinishing || b.Fate == txn.FatePosted
 		if marked && (b.Settled != nil || b.Hazard()) || state == "stuck" || state == "held" || unfinished && (open || marked && t.Restored) {
 			out.Branches[i].Payloads = slices.Concat(b.ExecuteOps, b.Ops)

@@ -82,7 +82,7 @@ func (n *Node) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 		return wire.Transaction{}, err
 	}
 	token := shard.Token(n.tokens.Add(1))
-	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Wait: wait}, &shard.Cancel{ID: id})
+	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Wait: wait, Labels: txn.LabelsOf(s.Labels)}, &shard.Cancel{ID: id})
 	return n.computed(&rep)
 }
 
@@ -173,6 +173,9 @@ func (n *Node) timeoutMs(s *wire.Submission) uint32 {
 func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin, shard.WaitMode, *reason.Error) {
 	if s.Refusal != nil {
 		return nil, 0, s.Refusal
+	}
+	if err := wire.CheckLabels(s.Labels); err != nil {
+		return nil, 0, asReason(err)
 	}
 	if len(s.Operations) == 0 {
 		return nil, 0, reason.New(reason.EmptyOperations, "specify at least one operation", "the transaction has no operations")

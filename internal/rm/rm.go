@@ -59,7 +59,10 @@ type Call struct {
 	Forgotten txnid.ID
 	// OnePhase, in a prepare, requests an immediate commit, so a yes vote means committed. In a rollback,
 	// it means that a one-phase commit was requested, so the response decides the transaction.
-	OnePhase   bool
+	OnePhase bool
+	// Own, in a prepare, means that the client has prepared the branch or failed to. The call has no operations and
+	// goes to Endpoint.VoteURL.
+	Own        bool
 	Operations [][]byte // prepare and execute: payloads, each compact JSON, in order
 	// Digest covers the operations: d0 = empty, di = SHA-256(d(i-1) || payload). The chain starts with
 	// the operations of earlier Execute calls.
@@ -215,6 +218,8 @@ type Endpoint struct {
 	RollbackURL, StatusURL string // StatusURL may be empty
 	ExecuteURL     string        // empty if the service executes nothing before prepare
 	InDoubtURL     string        // lists the prepared branches; empty if the service is not swept
+	VoteURL        string        // empty if the service has no own branches
+	BatchURL       string        // accepts several calls in one request; may be empty
 	ReadOnly       bool          // may vote read_only
 	OnePhase       bool          // accepts one-phase prepare
 	MaxInFlight    int           // > 0
@@ -251,6 +256,9 @@ type Action struct {
 func (e *Endpoint) URL(c *Call) string {
 	switch c.Phase {
 	case Prepare:
+		if c.Own {
+			return e.VoteURL
+		}
 		return e.PrepareURL
 	case Commit:
 		return e.CommitURL

@@ -18,6 +18,10 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.out.Captures = append(s.out.Captures, Capture{Index: e.Token, State: e.Capture})
 	case txn.EffectVerified:
 		s.notice(Notice{Kind: NoticeVerified, N: int(e.Token)})
+	case txn.EffectForgotten:
+		if e.Token > 0 {
+			s.out.Forgotten = append(s.out.Forgotten, Forgotten{Txn: e.Txn, Number: e.Token, LogMs: s.st.LogMs()})
+		}
 	}
 	if !s.leading {
 		return
@@ -346,6 +350,8 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 		if phase == PhaseUndo {
 			c.Result = rec.Act.Result
 		}
+	case phase == PhasePrepare && rec.Own:
+		c.Own = true
 	case phase == PhasePrepare && t.Interactive:
 		c.Operations, c.Executed, c.Digest = rec.Ops, uint32(len(rec.ExecuteOps)), digest(digest([32]byte{}, 0, rec.ExecuteOps), len(rec.ExecuteOps), rec.Ops)
 		c.Execution = b.execution
@@ -355,7 +361,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 		c.OnePhase = t.OnePhase
 	}
 	if phase == PhasePrepare {
-		b.awaitedPrepare, c.MayWait = b.attempt, !r.holdsPrepared()
+		b.awaitedPrepare, c.MayWait = b.attempt, !r.holdsPrepared() && !r.hasOwnBranch()
 	}
 	s.out.Calls = append(s.out.Calls, c)
 }

@@ -40,7 +40,8 @@ type Submit struct {
 	Locks  []lock.Need // the locks in Begin
 	Wait   WaitMode
 
-	RetryOf txnid.ID // the interactive transaction that this one retries, or zero
+	RetryOf txnid.ID   // the interactive transaction that this one retries, or zero
+	Labels  txn.Labels // recorded only if the transaction is new
 }
 
 // Enlist requests a step of an interactive transaction. The Enlist field is the encoded command; ID, Step
@@ -317,6 +318,10 @@ type Ready struct {
 	// sends Replies.
 	Listed []Listed
 
+	// Forgotten are the transactions to archive, in the order of their numbers, on followers too. Nothing in the
+	// shard depends on what happens to them.
+	Forgotten []Forgotten
+
 	// Captures must be hashed (State.Hash) outside the loop that drives the shard, on followers too, and the
 	// results delivered as Hashed events. Losing one is harmless: that comparison is skipped.
 	Captures []Capture
@@ -326,6 +331,13 @@ type Ready struct {
 
 	// WakeAtUs is the latest time at which the driver must send a Tick, or 0 if no timer is set.
 	WakeAtUs int64
+}
+
+// Forgotten is a transaction that the shard no longer retains.
+type Forgotten struct {
+	Txn    *txn.Txn // immutable
+	Number uint64   // the same on every replica; see txn.State.LastForgotten
+	LogMs  uint64   // log time of the entry that forgot it
 }
 
 // Withdrawal names an action whose calls are no longer wanted.
@@ -346,6 +358,7 @@ type Call struct {
 	Token       string
 	Forgotten   txnid.ID
 	OnePhase    bool     // prepare: also commit; rollback: the prepare was one-phase, so the response decides
+	Own         bool     // prepare only: the client prepares the branch, so the participant only votes
 	Operations  [][]byte // not for commit and rollback
 	Digest      [32]byte // prepare: of the executed operations and Operations; execute: of all through Operations
 	First       uint32   // execute only: how many operations of the branch ran before these
@@ -396,11 +409,22 @@ type View struct {
 	// StepResults has, in the response to a step, one result for each of its operations. The result is nil
 	// for an operation that did not run immediately.
 	StepResults [][]byte
+	// OwnTickets has, in the response to a step, one element for each of its own branches.
+	OwnTickets []OwnTicket
 
 	// In the response to a Settle, Releases lists the keys on this shard that the settlement frees.
 	// ReleasesOf names the service whose keys are freed, on all shards; empty means every service.
 	Releases   []string
 	ReleasesOf string
+}
+
+// OwnTicket is what a client needs to do the work of an own branch.
+type OwnTicket struct {
+	Operation int    // index in the step
+	Branch    uint32 // 0-based
+	Term      uint64
+	Token     string
+	TimeoutMs int64 // what is left of the transaction's timeout; at least 1
 }
 
 // BranchView is the leader's volatile state for a branch, as a client sees it.

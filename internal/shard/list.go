@@ -98,3 +98,8 @@ func (s *Shard) StuckUndos() (n int) {
 	}
 	return n
 }
+
+// FinalView returns the view of a forgotten transaction. It may be called outside the shard's loop.
+func FinalView(t *txn.Txn) *View {
+	return &View{Txn: *t, Branches: make([]BranchView, len(t.Branches))}
+}

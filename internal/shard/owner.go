@@ -81,7 +81,7 @@ func (s *Shard) rejectsCaller(ev *As) *reason.Error {
 		id, open = q.ID, c.Others
 	case *Rollback:
 		if c.Orphans && s.originOf(q.ID).begun {
-			return notOwner(q.ID)
+			return NotOwner(q.ID)
 		}
 		id, open = q.ID, c.Others
 	default: // an operator's request, or one about no transaction: only the role matters
@@ -90,7 +90,7 @@ func (s *Shard) rejectsCaller(ev *As) *reason.Error {
 	switch {
 	case open:
 	case s.originOf(id).excludes(c.Name):
-		return notOwner(id)
+		return NotOwner(id)
 	case s.st.Get(id) == nil:
 		s.unchecked[ev.Token] = c.Name
 	}
@@ -106,10 +106,11 @@ func (s *Shard) checkReplyOwner(r *Reply) {
 	}
 	delete(s.unchecked, r.Token)
 	if r.View != nil && (origin{owner: r.View.Txn.Owner}).excludes(name) && !mutant.On("answer-ignores-owner") {
-		*r = Reply{Token: r.Token, Err: notOwner(r.View.Txn.ID)}
+		*r = Reply{Token: r.Token, Err: NotOwner(r.View.Txn.ID)}
 	}
 }
 
-func notOwner(id txnid.ID) *reason.Error {
+// NotOwner returns the error for a request about a transaction that another identity began.
+func NotOwner(id txnid.ID) *reason.Error {
 	return reason.New(reason.NotOwner, "use the identity that began it; others can only add steps, by step_key", "transaction %s was begun by another identity", id)
 }

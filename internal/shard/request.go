@@ -53,6 +53,8 @@ func rejection(code reason.Code, subject string) *reason.Error {
 		err := reason.New(code, "finish the deployment in progress, and let older transactions end", "%d versions of the operations of service %q apply already", txn.MaxDeclarations, subject)
 		err.RetryAfterMs = 1000
 		return err
+	case reason.OwnBranchExists:
+		return OwnBranchExists(subject)
 	case reason.NotAHazard:
 		return reason.New(code, "list open hazards with GET /v1/transactions?state=hazard", "the transaction has no open hazard")
 	}
@@ -112,6 +114,8 @@ func (s *Shard) submit(ev *Submit) {
 	case err != nil:
 	case s.caller.Name != "" && s.st.Level() < txn.LevelOwners: // the transaction would have no owner
 		err = upgradePending(txn.LevelOwners, s.st.Level())
+	case ev.Labels != "" && s.st.Level() < txn.LevelHistory:
+		err = upgradePending(txn.LevelHistory, s.st.Level())
 	case s.lowSpace:
 		err = reason.New(reason.Overloaded, "free up space on the data directory's disk, or lower --min-free-space; open transactions continue meanwhile", "the disk of shard %d's leader is nearly full", s.cfg.Shard)
 		err.RetryAfterMs = 1000
@@ -139,6 +143,9 @@ func (s *Shard) submit(ev *Submit) {
 	if s.caller.Name != "" {
 		entry = txn.AppendOwned(entry, s.caller.Name)
 	}
+	if ev.Labels != "" {
+		entry = txn.AppendLabeled(entry, ev.Labels)
+	}
 	s.command(append(entry, ev.Begin...))
 }
 
@@ -147,7 +154,7 @@ func (s *Shard) submit(ev *Submit) {
 func (s *Shard) checkRetryOf(id txnid.ID) *reason.Error {
 	switch t := s.st.Get(id); {
 	case !id.IsZero() && s.originOf(id).excludes(s.caller.Name):
-		return notOwner(id).About("retry_of")
+		return NotOwner(id).About("retry_of")
 	case t == nil || t.NeverBegun:
 	case !t.Interactive:
 		return reason.New(reason.NotInteractive, "omit retry_of: it only preserves the age of transactions begun with POST /v1/transactions:begin", "transaction %s, which retry_of names, was submitted as a whole", id)

@@ -53,7 +53,9 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 		return
 	}
 	p := s.awaitResponse(r, i)
-	p.failed(s.now.MonoUs, why)
+	if !s.clientMayBlock(r, i) {
+		p.failed(s.now.MonoUs, why)
+	}
 	pause = max(s.spread(r, i, max(pause, p.pace())), b.notBeforeUs-s.now.MonoUs)
 	if b.doubtUntilUs > s.now.MonoUs { // the last attempt is made when the time is up, if Retry-After allows it
 		pause = min(pause, b.doubtUntilUs-s.now.MonoUs)

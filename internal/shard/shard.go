@@ -318,7 +318,11 @@ func (s *Shard) Advance() {
 	clear(s.out.Messages)
 	clear(s.out.Captures)
 	clear(s.out.Listed)
-	s.out = Ready{Entries: s.out.Entries[:0], Calls: s.out.Calls[:0], Messages: s.out.Messages[:0], Replies: s.out.Replies[:0], Notices: s.out.Notices[:0], Captures: s.out.Captures[:0], Listed: s.out.Listed[:0]}
+	clear(s.out.Forgotten)
+	s.out = Ready{
+		Entries: s.out.Entries[:0], Calls: s.out.Calls[:0], Messages: s.out.Messages[:0], Replies: s.out.Replies[:0], Notices: s.out.Notices[:0],
+		Captures: s.out.Captures[:0], Listed: s.out.Listed[:0], Forgotten: s.out.Forgotten[:0],
+	}
 }
 
 func (s *Shard) setNow(now Time) {

@@ -213,7 +213,7 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 		}
 		v := s.view(t, w.repeated)
 		if !decided {
-			v.StepResults = stepResults(t, r, w.step)
+			v.StepResults, v.OwnTickets = stepResults(t, r, w.step), s.ownTickets(r, w.step)
 		}
 		s.respond(w.token, v)
 		return true

@@ -27,7 +27,8 @@ func WorkOf(branches []txn.BeginBranch) Work {
 	return sha256.Sum256(b)
 }
 
-func workOf(t *txn.Txn) Work {
+// RecordedWork returns the Work of a transaction.
+func RecordedWork(t *txn.Txn) Work {
 	if t.Interactive {
 		return Interactive
 	}
@@ -50,7 +51,7 @@ func appendWork(dst []byte, service string, operations uint32, digest *[32]byte,
 
 // Asks reports whether a transaction matches a request, by either the request's digest or its Work.
 func Asks(t *txn.Txn, digest [32]byte, work Work) bool {
-	if digest == t.Digest || t.NeverBegun || work == workOf(t) {
+	if digest == t.Digest || t.NeverBegun || work == RecordedWork(t) {
 		return true
 	}
 	return mutant.On("ignore-digest")

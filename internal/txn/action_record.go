@@ -159,7 +159,7 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	c := r.enlist(true, intern)
 	for i := range c.Ops {
-		if c.Ops[i].Act, c.Ops[i].After = r.action(i, k == kindEnlistExtended); r.err != nil {
+		if c.Ops[i].Act, c.Ops[i].After = r.action(i, k >= kindEnlistExtended); r.err != nil {
 			return c
 		}
 		for _, j := range c.Ops[i].After {
@@ -169,9 +169,14 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 			}
 		}
 	}
-	if k == kindEnlistExtended {
+	if k >= kindEnlistExtended {
 		for i := range c.Branches {
 			c.Branches[i].Version = r.uint()
+		}
+	}
+	if k == kindEnlistOwn {
+		for i := range c.Branches {
+			c.Branches[i].Own = r.bool()
 		}
 	}
 	return c

@@ -28,7 +28,7 @@ const (
 	EffectRevoked                    // Txn is one-phase: request a rollback; the participant's response decides
 	EffectAcked                      // Txn, Branch
 	EffectEnded                      // Txn
-	EffectForgotten                  // ID
+	EffectForgotten                  // ID, Txn; Token is its number, or 0 below LevelHistory
 	EffectForgetDone                 // a FORGET was applied; Token is the number of records that it processed
 	EffectHazard                     // Txn, Branch: the acknowledged outcome contradicts the decision
 	EffectResolved                   // Txn: an operator resolved its hazard; if there was none, Txn is nil and Reason is set
@@ -202,7 +202,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
-	case kindEnlistActions, kindEnlistExtended:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
 		if c := r.enlistActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
@@ -230,6 +230,10 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		}
 	case kindPutInstance:
 		if v := r.instance(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutURLs:
+		if v := r.urls(r.instance()); r.err == nil {
 			s.applyPutService(v)
 		}
 	case kindRemoveInstance:
@@ -284,6 +288,8 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		}
 	case kindOwned:
 		s.applyOwned(term, r)
+	case kindLabeled:
+		s.applyLabeled(term, r)
 	case kindAudited:
 		s.applyAudited(term, r)
 	case kindAudit:
@@ -378,6 +384,7 @@ func (s *State) applyBegin(c *Begin) {
 	for i := range c.Foreign {
 		t.requestLocks(&c.Foreign[i], s.intern)
 	}
+	s.addKeys(t, c.Locks, c.Foreign)
 	s.began(t)
 	if s.locks.Claim(c.ID, t.AgeMs, c.Locks) {
 		s.locksHeld(t)

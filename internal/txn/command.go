@@ -84,8 +84,11 @@ const (
 	kindRemoveInstance
 	kindFence
 	kindSettleVersion
+	kindLabeled   // level 10
+	kindEnlistOwn // like kindEnlistExtended, with own branches
+	kindPutURLs   // like kindPutInstance, with the vote and batch URLs
 
-	lastKind = kindSettleVersion
+	lastKind = kindPutURLs
 )
 
 // ErrFormat is wrapped by every decoding error. A replica that gets one must halt.
@@ -153,6 +156,7 @@ type Open struct {
 	RetryOf     txnid.ID // an aborted attempt in this shard whose age is inherited; may be zero
 	TraceParent string
 	Check       *CheckBack // called while the client is silent; if nil, silence aborts
+	Labels      Labels     // not encoded by AppendOpen; see AppendLabeled
 }
 
 // Enlist is one step of an interactive transaction: it acquires its locks and then runs its operations. It
@@ -173,6 +177,7 @@ type EnlistBranch struct {
 	Generation uint64
 	Version    uint64 // of the declarations from which the step's locks were derived
 	Isolated   bool
+	Own        bool // the client prepares the branch; its one operation has an empty payload
 }
 
 // EnlistOp is an operation of a step.
@@ -317,6 +322,8 @@ func appendOpen(dst []byte, c *Open) []byte {
 func AppendEnlist(dst []byte, c *Enlist) []byte {
 	k := kindEnlist
 	switch {
+	case slices.ContainsFunc(c.Branches, func(b EnlistBranch) bool { return b.Own }):
+		k = kindEnlistOwn
 	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Act.needsLevelOrder() }),
 		slices.ContainsFunc(c.Branches, func(b EnlistBranch) bool { return b.Version > 0 }):
 		k = kindEnlistExtended
@@ -347,14 +354,19 @@ func AppendEnlist(dst []byte, c *Enlist) []byte {
 	if k != kindEnlist {
 		dst = appendParts(dst, c.Foreign)
 	}
-	if k == kindEnlistActions || k == kindEnlistExtended {
+	if k >= kindEnlistActions {
 		for i := range c.Ops {
 			dst = appendAction(dst, c.Ops[i].Act, c.Ops[i].After)
 		}
 	}
-	if k == kindEnlistExtended {
+	if k >= kindEnlistExtended {
 		for i := range c.Branches {
 			dst = uv(dst, c.Branches[i].Version)
+		}
+	}
+	if k == kindEnlistOwn {
+		for i := range c.Branches {
+			dst = flag(dst, c.Branches[i].Own)
 		}
 	}
 	return dst
@@ -421,6 +433,8 @@ func AppendForget(dst []byte, c Forget) []byte {
 // AppendPutService appends a PUT_SERVICE command. Apply sets Generation, the times and Draining.
 func AppendPutService(dst []byte, v *Service) []byte {
 	switch { // use the oldest kind that can hold v, so that older versions can read it
+	case v.VoteURL != "" || v.BatchURL != "":
+		return appendURLs(appendInstance(append(dst, byte(kindPutURLs)), v), v)
 	case v.needsLevelInstances():
 		return appendInstance(append(dst, byte(kindPutInstance)), v)
 	case v.extended():

@@ -17,6 +17,7 @@ var kindNames = [...]string{
 	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED", kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
 	kindBeginExtended: "BEGIN", kindEnlistExtended: "ENLIST", kindPutInstance: "PUT_SERVICE", kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
 	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
+	kindLabeled: "LABELED", kindEnlistOwn: "ENLIST", kindPutURLs: "PUT_SERVICE",
 }
 
 // Describe returns one line for each command of an entry, such as "COMMIT 0199…".
@@ -36,6 +37,9 @@ func Describe(entry []byte) ([]string, error) {
 			around.By, k = r.owned()
 		} else if k == kindAudited {
 			around, k = r.audited()
+		}
+		if k == kindLabeled {
+			_, k = r.labeled()
 		}
 		subject := r.describe(k) + by(around.By)
 		if r.err != nil {
@@ -123,14 +127,14 @@ func (r *reader) describe(k kind) string {
 	case kindAudit:
 		a := r.audit()
 		return a.Deed.String() + " " + a.Subject + by(a.By)
-	case kindVerify, kindReleaseHold, kindOwned, kindAudited: // the last two are described by the record that they wrap
+	case kindVerify, kindReleaseHold, kindOwned, kindLabeled, kindAudited: // the last three are described by the record that they wrap
 		return ""
 	case kindSettle:
 		c := r.settle()
 		return fmt.Sprintf("%s branch %d %s", c.ID, c.Branch+1, map[bool]string{true: "committed", false: "rolled back"}[c.Committed])
 	case kindBeginActions, kindBeginExtended:
 		return r.beginActions(k, func(s string) string { return s }).ID.String()
-	case kindEnlistActions, kindEnlistExtended:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
 		c := r.enlistActions(k, func(s string) string { return s })
 		return fmt.Sprintf("%s step %d", c.ID, c.Step)
 	case kindOpenChecked:
@@ -145,6 +149,8 @@ func (r *reader) describe(k kind) string {
 		return r.extended().Name
 	case kindPutInstance:
 		return r.instance().Name
+	case kindPutURLs:
+		return r.urls(r.instance()).Name
 	case kindRemoveInstance:
 		return fmt.Sprintf("%s %q", r.string(), r.string())
 	case kindFence, kindSettleVersion:

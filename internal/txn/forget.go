@@ -143,7 +143,10 @@ func (s *State) drop(t *Txn) {
 	delete(s.txns, t.ID)
 	delete(s.withSettledBranch, t.ID)
 	s.owedBytes -= t.owedBytes()
-	s.emit(Effect{Kind: EffectForgotten, ID: t.ID})
+	if s.level >= LevelHistory {
+		s.lastForgotten++
+	}
+	s.emit(Effect{Kind: EffectForgotten, ID: t.ID, Txn: t, Token: s.lastForgotten})
 }
 
 // forgetByLogTime implements FORGET below LevelClocks.

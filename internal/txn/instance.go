@@ -39,7 +39,7 @@ func byInstance(v *Service, name string) int { return strings.Compare(v.Instance
 // nothing.
 func (v *Service) Renews(put *Service) bool {
 	known := v.FindInstance(put.Instance)
-	return put.Instance != "" && known != nil && bytes.Equal(appendInstance(nil, known.asRegistered()), appendInstance(nil, put.asRegistered()))
+	return put.Instance != "" && known != nil && bytes.Equal(AppendPutService(nil, known.asRegistered()), AppendPutService(nil, put.asRegistered()))
 }
 
 // asRegistered returns a copy without the fields that Apply sets.
@@ -101,6 +101,7 @@ func (v *Service) setInstances(list []*Service) {
 	}
 	v.PrepareURL, v.CommitURL, v.RollbackURL, v.StatusURL = primary.PrepareURL, primary.CommitURL, primary.RollbackURL, primary.StatusURL
 	v.ExecuteURL, v.InDoubtURL, v.Operations, v.Actions = primary.ExecuteURL, primary.InDoubtURL, primary.Operations, primary.Actions
+	v.VoteURL, v.BatchURL = primary.VoteURL, primary.BatchURL
 	if v.Instance, v.Instances = "", list; len(list) == 1 && primary.Instance == "" {
 		v.Instances, v.SinceVersion = nil, primary.SinceVersion
 		return

@@ -51,12 +51,19 @@ const (
 	// LevelInstances adds instances of services (instance.go) and declared operations (declaration.go).
 	LevelInstances = LevelOrder
 
-	levelTop = LevelOrder // the highest in this source; a binary may support less, see Level
+	// LevelHistory adds labels and keys to transactions, and numbers the forgotten ones; see history.go.
+	LevelHistory = 10
+	// LevelOwnBranches adds own branches, and the vote and batch URLs of a registration.
+	LevelOwnBranches = LevelHistory
+
+	levelTop = LevelHistory // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.
 func (k kind) needs() uint32 {
 	switch {
+	case k >= kindLabeled:
+		return LevelHistory
 	case k >= kindBeginExtended:
 		return LevelOrder
 	case k >= kindPutExtended:
@@ -107,6 +114,9 @@ func (s *State) applyLevel(level uint32, r *reader) {
 	}
 	if level <= s.level {
 		return
+	}
+	if s.level < LevelHistory && level >= LevelHistory {
+		s.startNumbering()
 	}
 	s.level = level
 	if level >= levelWoundWait {

@@ -12,7 +12,7 @@ func AppendOwned(dst []byte, owner string) []byte { return str(append(dst, byte(
 
 // owned reads an OWNED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) owned() (owner string, within kind) {
-	return r.name(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindOpen, kindOpenChecked)
+	return r.name(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindOpen, kindOpenChecked, kindLabeled)
 }
 
 func (r *reader) name() string { return string(r.take(r.count(MaxNameBytes, "bytes of a name"))) }
@@ -29,11 +29,22 @@ func (r *reader) within(allowed ...kind) kind {
 
 func (s *State) applyOwned(term uint64, r *reader) {
 	owner, k := r.owned()
+	if t := s.applyWrapped(k, term, r); t != nil {
+		t.Owner = owner
+	}
+}
+
+// applyWrapped applies a wrapped BEGIN or OPEN. It returns the new transaction, or nil if the record was a
+// duplicate or was rejected.
+func (s *State) applyWrapped(k kind, term uint64, r *reader) *Txn {
 	first := len(*s.effects)
-	s.applyOne(k, term, r)
+	if r.err == nil && s.known(k, r) {
+		s.applyOne(k, term, r)
+	}
 	for _, e := range (*s.effects)[first:] {
-		if e.Kind == EffectBegan { // a duplicate does not change the owner
-			e.Txn.Owner = owner
+		if e.Kind == EffectBegan {
+			return e.Txn
 		}
 	}
+	return nil
 }

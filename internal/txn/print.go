@@ -101,6 +101,9 @@ func printTxn(b *strings.Builder, t *Txn) {
 		if n := len(br.ExecuteOps); n > 0 {
 			fmt.Fprintf(b, " now=%d", n)
 		}
+		if br.Own {
+			b.WriteString(" own")
+		}
 		if br.Contacted {
 			b.WriteString(" contacted")
 		}

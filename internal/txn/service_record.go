@@ -131,3 +131,29 @@ func (r *reader) serviceState() *Service {
 	}
 	return v
 }
+
+// appendURLs appends the URLs that need LevelOwnBranches.
+func appendURLs(dst []byte, v *Service) []byte { return str(str(dst, v.VoteURL), v.BatchURL) }
+
+func (r *reader) urls(v *Service) *Service {
+	v.VoteURL, v.BatchURL = r.string(), r.string()
+	return v
+}
+
+// appendServiceURLs appends those URLs for a service and each of its instances. In a snapshot, they follow what
+// AppendServiceState wrote.
+func appendServiceURLs(dst []byte, v *Service) []byte {
+	dst = appendURLs(dst, v)
+	for _, instance := range v.Instances {
+		dst = appendURLs(dst, instance)
+	}
+	return dst
+}
+
+func (r *reader) serviceWithURLs() *Service {
+	v := r.urls(r.serviceState())
+	for _, instance := range v.Instances {
+		r.urls(instance)
+	}
+	return v
+}

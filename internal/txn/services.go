@@ -24,7 +24,7 @@ func CommandServices(command []byte) []string {
 				names = append(names, c.Branches[i].Service)
 			}
 		}
-	case kindEnlistActions, kindEnlistExtended:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
 		c := r.enlistActions(k, same)
 		for i := range c.Ops {
 			if a := c.Ops[i].Act; a == nil || a.Kind == Undoable {
@@ -78,7 +78,7 @@ func eachAction(command []byte, f func(service string, a *Action, payload []byte
 				f(b.Service, b.Act, b.Ops[0])
 			}
 		}
-	case kindEnlistActions, kindEnlistExtended:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
 		c := r.enlistActions(k, same)
 		for i := range c.Ops {
 			if op := &c.Ops[i]; op.Act != nil {

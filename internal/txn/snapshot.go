@@ -22,6 +22,7 @@ import (
 //	 9  owners and the audit trail
 //	10  everything in LevelDoubt
 //	11  order queues, validation, instances and declared operations
+//	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -37,11 +38,14 @@ const (
 	snapshotVersion9  = 9
 	snapshotVersion10 = 10
 	snapshotVersion11 = 11
+	snapshotVersion12 = 12
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelHistory:
+		return snapshotVersion12
 	case level >= LevelOrder:
 		return snapshotVersion11
 	case level >= LevelDoubt:
@@ -149,6 +153,8 @@ func (s *State) appendHead(dst []byte) []byte {
 	dst = uv(dst, uint64(len(services)))
 	for _, v := range services {
 		switch {
+		case s.level >= LevelOwnBranches:
+			dst = appendServiceURLs(AppendServiceState(dst, v), v)
 		case s.level >= LevelOrder:
 			dst = AppendServiceState(dst, v)
 		case s.level >= LevelDoubt:
@@ -194,6 +200,9 @@ func (s *State) appendHead(dst []byte) []byte {
 	}
 	if s.level >= LevelOrder {
 		dst = s.appendQueues(dst)
+	}
+	if s.level >= LevelHistory {
+		dst = uv(uv(dst, s.lastForgotten), s.numberedFromMs)
 	}
 	return s.locks.AppendSnapshot(s.appendClaims(dst))
 }
@@ -254,6 +263,9 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 		if level >= LevelInstances {
 			dst = uv(dst, b.Version)
 		}
+		if level >= LevelOwnBranches {
+			dst = flag(dst, b.Own)
+		}
 	}
 	if level >= LevelActions {
 		dst = uv(uv(flag(dst, t.Voted), t.beganAheadMs), t.decidedAheadMs)
@@ -266,6 +278,9 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 	}
 	if level >= LevelOrder {
 		dst = uv(flag(dst, t.Validated), t.Ticket)
+	}
+	if level >= LevelHistory {
+		dst = flag(str(str(dst, string(t.Labels)), string(t.Keys)), t.KeysOmitted)
 	}
 	dst = flag(dst, t.Interactive)
 	if t.Interactive {
@@ -377,6 +392,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		if version >= snapshotVersion11 {
 			b.Version = r.uint()
 		}
+		if version >= snapshotVersion12 {
+			b.Own = r.bool()
+		}
 		if r.err != nil {
 			return t
 		}
@@ -392,6 +410,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 	}
 	if version >= snapshotVersion11 {
 		t.Validated, t.Ticket = r.bool(), r.uint()
+	}
+	if version >= snapshotVersion12 {
+		t.Labels, t.Keys, t.KeysOmitted = r.labels(), r.keys(), r.bool()
 	}
 	t.AgeMs = t.BeganMs
 	if version > snapshotVersion1 {
@@ -512,6 +533,9 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 	if version >= snapshotVersion11 {
 		s.restoreQueues(r)
 	}
+	if version >= snapshotVersion12 {
+		s.lastForgotten, s.numberedFromMs = r.uint(), r.uint()
+	}
 	if version > snapshotVersion2 {
 		s.restoreClaims(r)
 	}
@@ -574,8 +598,10 @@ func (r *reader) registration(version byte) func() *Service {
 		return r.acting
 	case snapshotVersion10:
 		return r.extended
+	case snapshotVersion11:
+		return r.serviceState
 	}
-	return r.serviceState
+	return r.serviceWithURLs
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

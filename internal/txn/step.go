@@ -102,6 +102,7 @@ func (s *State) applyEnlist(c *Enlist) {
 	}
 	t.Steps = append(t.Steps, step)
 	t.StepPending = true
+	s.addKeys(t, c.Locks, c.Foreign)
 	s.emit(Effect{Kind: EffectStepTaken, ID: t.ID, Txn: t, Step: c.Step})
 	for i := range c.Foreign {
 		t.requestLocks(&c.Foreign[i], s.intern)
@@ -164,8 +165,12 @@ func (s *State) stepRejection(t *Txn, c *Enlist) (why reason.Code, name string) 
 		if why := s.admitsVersion(b.Service, b.Generation, b.Version); why != "" {
 			return why, b.Service
 		}
-		if at := t.branchAt(b.Service); at >= 0 && t.Branches[at].Generation != b.Generation {
+		switch at := t.branchAt(b.Service); {
+		case at < 0:
+		case t.Branches[at].Generation != b.Generation:
 			return reason.UnknownService, b.Service // the service was re-registered in the meantime
+		case (b.Own || t.Branches[at].Own) && c.prepares(uint32(i)): // two local transactions cannot share a branch
+			return reason.OwnBranchExists, b.Service
 		}
 	}
 	return "", ""
@@ -222,7 +227,7 @@ func (s *State) enlistBranch(t *Txn, c *EnlistBranch) uint32 {
 	if i := t.branchAt(c.Service); i >= 0 {
 		return uint32(i)
 	}
-	return s.addBranch(t, c, Branch{})
+	return s.addBranch(t, c, Branch{Own: c.Own})
 }
 
 // enlistAction adds a branch for an action. Each action has its own.
@@ -243,7 +248,7 @@ func (s *State) stepGranted(t *Txn) {
 	t.Token, t.GrantedMs, t.StepPending = s.nextToken(), s.since(t.BeganMs), false
 	t.dropNeeds()
 	for i := range t.Branches {
-		if b := &t.Branches[i]; len(b.ExecuteOps) > 0 {
+		if b := &t.Branches[i]; len(b.ExecuteOps) > 0 || b.Own && !mutant.On("own-branch-not-contacted") {
 			b.Contacted = true
 		}
 	}

@@ -114,6 +114,10 @@ type Branch struct {
 	// Contacted is true once an interactive transaction may have executed operations at this branch. An abort
 	// must then reach the participant, even if no prepare was sent.
 	Contacted bool
+	// Own is true if the client does the branch's work in a local transaction and prepares it. The participant
+	// only reports whether that has happened, and finishes the branch. Ops has one empty payload, and the branch
+	// is Contacted from the moment at which its step holds its locks.
+	Own bool
 	// Settled records how an operator ended the branch. It is nil if no operator did.
 	Settled *Settlement
 
@@ -154,6 +158,11 @@ type Txn struct {
 	ID txnid.ID
 	// Owner is the identity that began the transaction, or empty if there was none. It never changes.
 	Owner string
+	// Labels are those of the request that began the transaction.
+	Labels Labels
+	// Keys are the first keys that the transaction has requested, and KeysOmitted is true if more did not fit.
+	Keys        Keys
+	KeysOmitted bool
 	// Digest is the digest of the client's request. It distinguishes a retry from other work under the same id.
 	Digest [32]byte
 	// NeverBegun is true if an ABORT was applied for an id without a record. A later BEGIN finds this record
@@ -254,6 +263,8 @@ type Service struct {
 	StatusURL        string
 	ExecuteURL       string // empty if operations run only with the prepare
 	InDoubtURL       string // lists its prepared branches; empty if it is not swept
+	VoteURL          string // reports whether an own branch is prepared; empty if it has none
+	BatchURL         string // accepts several calls in one request; may be empty
 	Partitions       uint32 // number of shards that share its keys; 0 means 1
 	Identity         string // identifies the data behind the service; empty if unknown
 	Resources        []string
@@ -378,6 +389,10 @@ type State struct {
 	// expired.
 	watermark    uint64
 	expiredAbove []span
+
+	// lastForgotten is the number of the latest forgotten transaction, and numberedFromMs is the timestamp of
+	// the ids from which none was forgotten without a number. Both are 0 below LevelHistory; see history.go.
+	lastForgotten, numberedFromMs uint64
 
 	// services is the registry, and lastGeneration is the highest generation that it has assigned. Only shard 0
 	// has them.

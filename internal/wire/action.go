@@ -62,7 +62,7 @@ func (s *Settlement) OfAction() bool { return s.Outcome == "done" || s.Outcome =
 
 // Prepares reports whether the service accepts operations other than actions.
 func (s *ServiceSpec) Prepares() bool {
-	return len(s.Actions) == 0 || s.PrepareURL+s.CommitURL+s.RollbackURL+s.StatusURL+s.ExecuteURL+s.InDoubtURL != ""
+	return len(s.Actions) == 0 || s.PrepareURL+s.CommitURL+s.RollbackURL+s.StatusURL+s.ExecuteURL+s.InDoubtURL+s.VoteURL != ""
 }
 
 // Extended reports whether the registration has a field that versions below log level 8 would drop.

@@ -49,6 +49,8 @@ func (s *ServiceSpec) Check() error {
 		{"http.status", s.StatusURL, true},
 		{"http.execute", s.ExecuteURL, true},
 		{"http.in_doubt", s.InDoubtURL, true},
+		{"http.vote", s.VoteURL, true},
+		{"http.batch", s.BatchURL, true},
 	} {
 		if u.url == "" && (u.optional || !s.Prepares()) {
 			continue

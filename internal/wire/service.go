@@ -26,11 +26,16 @@ type ServiceSpec struct {
 	Actions []Action `json:"Actions,omitempty"` // sorted by name
 
 	InDoubtURL string `json:"InDoubtURL,omitzero"` // optional; lists its prepared branches for the sweep
+	VoteURL    string `json:"VoteURL,omitzero"`    // optional; reports whether an own branch is prepared
+	BatchURL   string `json:"BatchURL,omitzero"`   // optional; accepts several calls in one request
 
 	Instance   string                 `json:"Instance,omitzero"`    // the instance that registers; empty for the nameless one
 	Exclusive  bool                   `json:"Exclusive,omitzero"`   // calls go to one instance at a time
 	Operations map[string]Declaration `json:"Operations,omitempty"` // by the "op" of the payload
 }
+
+// NeedsLevel10 reports whether the registration has a field that versions below log level 10 would drop.
+func (s *ServiceSpec) NeedsLevel10() bool { return s.VoteURL != "" || s.BatchURL != "" }
 
 // Service is a registered service.
 type Service struct {

@@ -39,6 +39,7 @@ type Submission struct {
 	Timeout     time.Duration `json:"Timeout"` // bounds phase 1; 0 means the default
 	Wait        WaitMode      `json:"Wait"`
 	TraceParent string        `json:"TraceParent"` // W3C trace context for participants, in the format of trace.Of; may be empty
+	Labels      Labels        `json:"Labels,omitempty"`
 
 	// Refusal is the error to return if the submission is new, because it exceeds a limit of the
 	// receiving server. It is nil otherwise. A retry of a known submission still gets its result.
@@ -53,6 +54,7 @@ type Beginning struct {
 	RetryOf     string        `json:"RetryOf"`     // optional: the aborted transaction that this one retries and whose age it inherits
 	TraceParent string        `json:"TraceParent"`
 	Check       *Check        `json:"Check,omitzero"` // if nil, a silent client aborts the transaction
+	Labels      Labels        `json:"Labels,omitempty"`
 }
 
 // Step adds work to an interactive transaction. Its locks are acquired before its operations run.
@@ -71,6 +73,14 @@ type Step struct {
 type StepOperation struct {
 	Operation
 	Now bool `json:"Now"` // execute immediately and return the result, rather than with prepare
+	// Own is true if the client prepares the branch itself. The operation then has only a service and locks, and
+	// its result is a ticket.
+	Own bool `json:"Own,omitzero"`
+}
+
+// HasOwn reports whether the step has an own branch, which versions below log level 10 would mistake for an operation.
+func (s *Step) HasOwn() bool {
+	return slices.ContainsFunc(s.Operations, func(op StepOperation) bool { return op.Own })
 }
 
 // Transaction is the known state of a transaction.
@@ -96,6 +106,13 @@ type Transaction struct {
 	// Owner is the identity that began the transaction. It is empty if the transaction was begun without
 	// authentication, or never began.
 	Owner string `json:"Owner,omitzero"`
+
+	Labels Labels `json:"Labels,omitempty"`
+	// Keys are the first keys that the transaction has locked or waits for. KeysOmitted is true if it has more.
+	Keys        []ServiceLock `json:"Keys,omitempty"`
+	KeysOmitted bool          `json:"KeysOmitted,omitzero"`
+	// Archived is true if the transaction was read from the history, which has no payloads or results.
+	Archived bool `json:"Archived,omitzero"`
 
 	// Restored is true if it was undecided, with an undoable action, in the backup that the cluster
 	// was restored from. It is then a hazard however it ends, even if no branch is.
@@ -139,6 +156,8 @@ type Branch struct {
 	LastError  string   `json:"LastError"`  // from the last indefinite response; may be empty
 	Hazard     string   `json:"Hazard"`     // what the participant reported instead: unknown, committed, rolled_back; or empty
 	Resolution string   `json:"Resolution"` // the operator's note on a resolved hazard
+
+	Own bool `json:"Own,omitzero"` // the client prepares the branch itself
 
 	RetryAt    time.Time   `json:"RetryAt"`    // time of the next attempt; zero if not in backoff
 	Settlement *Settlement `json:"Settlement"` // how an operator ended the branch, or nil

@@ -25,7 +25,7 @@ var dottedQuad = regexp.MustCompile(`^\d+(\.\d+){3}$`)
 // RepairURLs percent-encodes the spaces in the query of each URL. net/http does that for the path
 // only, and a raw space makes the request line invalid. Call it after Check.
 func (s *ServiceSpec) RepairURLs() {
-	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL, &s.InDoubtURL}
+	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL, &s.InDoubtURL, &s.VoteURL, &s.BatchURL}
 	for i := range s.Actions {
 		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL, &s.Actions[i].ValidateURL)
 	}

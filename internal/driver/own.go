@@ -1,0 +1,59 @@
+package driver
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// checkOwn rejects an operation of a step if it is an own branch that the service or the step does not allow. The
+// shard checks it against the transaction's earlier steps.
+func checkOwn(s *wire.Step, v *txn.Service, at operationRef) *reason.Error {
+	op := &s.Operations[at.index]
+	prepares := func(other wire.StepOperation) bool { return other.Service == op.Service && other.Action == "" }
+	switch {
+	case !op.Own:
+		return nil
+	case op.Now || op.Acts() || len(op.Payload) > 0:
+		return reason.New(reason.InvalidField, `give it only "service" and "locks"`, "%s is an own branch, whose work the client does itself", at).About(at.String())
+	case v.VoteURL == "":
+		return reason.New(reason.CannotOwn, "run a current `assent agent postgres` on the application's database, and name that service",
+			"service %q has no URL http.vote, so it cannot finish own branches", v.Name).About(at.String() + ".when")
+	case slices.ContainsFunc(s.Operations[:at.index], prepares), slices.ContainsFunc(s.Operations[at.index+1:], prepares):
+		return shard.OwnBranchExists(v.Name)
+	}
+	return nil
+}
+
+// ticket is the result of an own branch's step. Except for the timeout, it has the members of a call to the
+// participant, so that the client's database can make the same checks.
+type ticket struct {
+	Transaction string `json:"transaction"`
+	Cluster     string `json:"cluster"`
+	Branch      uint32 `json:"branch"`
+	Service     string `json:"service"`
+	Identity    string `json:"identity,omitzero"`
+	Term        uint64 `json:"term"`
+	Token       string `json:"token"`
+	Shard       uint32 `json:"shard"`
+	Shards      uint32 `json:"shards"`
+	TimeoutMs   int64  `json:"timeout_ms"`
+}
+
+// addTickets stores the tickets of a step's own branches in its results.
+func (n *Node) addTickets(reg *registry, v *shard.View, results [][]byte) {
+	for _, own := range v.OwnTickets {
+		t := ticket{
+			Transaction: v.Txn.ID.String(), Cluster: n.cluster, Branch: own.Branch + 1, Service: v.Txn.Branches[own.Branch].Service,
+			Term: own.Term, Token: own.Token, Shard: v.Txn.ID.Shard(n.cfg.Shards), Shards: n.cfg.Shards, TimeoutMs: own.TimeoutMs,
+		}
+		if e := reg.byName[t.Service]; e != nil {
+			t.Identity = e.service.Identity
+		}
+		results[own.Operation], _ = json.Marshal(t) //nolint:errchkjson // strings and numbers always encode
+	}
+}
