@@ -37,6 +37,7 @@ func (p *Port) dialMember(ctx context.Context, h hello) (net.Conn, error) {
 	c, err := p.dialFirst(ctx, addresses, h)
 	if err == nil {
 		last.at = c.address
+		c.watched.Store(h.Kind != kindRaft) // Raft closes its connections in normal operation
 	}
 	last.err = err
 	p.mu.Lock()

@@ -13,6 +13,7 @@
 //	call.go         requests and responses over gRPC
 //	dial.go         dialing a member that may be at any of several addresses
 //	keepalive.go    detecting members whose connections are open but unresponsive
+//	watch.go        detecting members whose process has died
 //	tls.go          TLS, and nodes that do not use it yet
 //	certificate.go  warnings about certificates
 package peer
@@ -90,9 +91,10 @@ type Port struct {
 	mu       sync.Mutex
 	shards   map[uint32]*queue
 	clients  map[string]*grpc.ClientConn
-	conns    map[*conn]struct{}   // both accepted and dialed
-	warnedAt map[string]time.Time // when each certificate warning was last logged
-	dialled  map[string]dialled   // by member
+	conns    map[*conn]struct{}    // both accepted and dialed
+	warnedAt map[string]time.Time  // when each certificate warning was last logged
+	dialled  map[string]dialled    // by member
+	watchers []func(member string) // see OnDisconnect
 	closed   bool
 
 	ctx  context.Context //nolint:containedctx // canceled by Close to stop work in flight
@@ -397,6 +399,7 @@ type conn struct {
 	cluster  string       // accepted connections only: the cluster that the peer stated
 	address  string       // dialed connections only: the address dialed
 	calls    bool         // dialed connections only: whether it carries calls
+	watched  atomic.Bool  // a hangup is still to be reported; see OnDisconnect
 	lastRead atomic.Int64 // when data last arrived, as a duration since Port.begun
 	limit    atomic.Int64 // the read deadline, as a duration since Port.begun
 }
@@ -412,6 +415,13 @@ func (c *conn) Read(b []byte) (int, error) {
 	if n > 0 {
 		c.lastRead.Store(int64(time.Since(c.port.begun)))
 	}
+	c.noteHangup(err)
+	return n, err
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.noteHangup(err)
 	return n, err
 }
 
