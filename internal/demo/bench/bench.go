@@ -24,6 +24,7 @@ import (
 	"strconv"
 	"time"
 
+	assent "github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
@@ -37,6 +38,7 @@ type Config struct {
 	Shards      int    // shards of the started coordinator; 0 means 1
 	Concurrency int    // clients, each with one request in flight
 	Branches    int    // participants in a transaction, one operation each
+	Spread      int    // if not 0, Go clients pick each transaction's participants at random from this many services
 	Actions     bool   // run sagas: each operation is an action with a compensation
 	Keys        int    // locks per operation; 0 locks the whole service
 	Payload     int    // bytes of each operation's payload
@@ -97,6 +99,7 @@ type Report struct {
 	P50ToFloor float64 `json:"p50_to_floor"`
 
 	CoordinatorCPU  float64 `json:"coordinator_cpu_us_per_txn"`
+	BusiestCPU      float64 `json:"busiest_node_cpu_us_per_txn"` // limits throughput if each node has its own machine
 	ParticipantsCPU float64 `json:"participants_cpu_us_per_txn"`
 	ClientCPU       float64 `json:"client_cpu_us_per_txn"`
 	CoordinatorRSS  float64 `json:"coordinator_rss_mib"`
@@ -165,6 +168,12 @@ func withWorkload(ctx context.Context, cfg Config, work workload, measure func(*
 	}()
 	if err := b.background(ctx); err != nil {
 		return err
+	}
+	if cfg.Spread > 0 {
+		if b.client, err = assent.New(assent.Config{Endpoints: b.coord.urls}); err != nil {
+			return err
+		}
+		defer b.client.Close()
 	}
 	return measure(b)
 }
@@ -315,6 +324,7 @@ func (b *run) report(rounds []round, used resourceUsage, total int) *Report {
 	}
 	per := used.perTxn(total)
 	r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU, r.CoordinatorRSS = per.coordinatorUs, per.participantsUs, per.clientUs, per.rssMiB
+	r.BusiestCPU = slices.Max(used.nodeUs) / float64(total)
 	r.AppendsPerTxn, r.BytesPerTxn, r.FsyncsPerTxn = per.appends, per.bytes, per.fsyncs
 	r.CommandsPerAppend = per.commands / max(per.appends, 1e-9)
 	return r

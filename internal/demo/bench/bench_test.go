@@ -122,13 +122,13 @@ func TestMetric(t *testing.T) {
 // a transaction is sent to the leader of its home.
 func TestScalingTables(t *testing.T) {
 	tables, runs := scalingRuns()
-	if len(tables) != 8 {
+	if len(tables) != 9 {
 		t.Errorf("%d tables: %q", len(tables), tables)
 	}
 	for table, list := range runs {
 		for _, r := range list {
 			var c Config
-			if r.set(&c); c.Nodes != 1 && c.Nodes != 3 || c.Shards+c.Services+c.Open == 0 {
+			if r.set(&c); c.Nodes == 0 || c.Shards+c.Services+c.Open == 0 {
 				t.Errorf("%s, %s: %+v", table, r.name, c)
 			}
 		}
@@ -149,8 +149,8 @@ func TestScalingTables(t *testing.T) {
 		t.Errorf("%v is sent to %s, not to %s", id, c.at(id), want)
 	}
 	var out strings.Builder
-	s := Scaling{Rows: []*ScalingRow{{tables[0], &Report{Shards: 1, CoordinatorCPU: 100}}, {tables[0], &Report{Shards: 4, CoordinatorCPU: 250}}}}
-	if s.Print(&out); strings.Count(out.String(), tables[0]) != 1 || !strings.Contains(out.String(), "2.50") {
+	s := Scaling{Rows: []*ScalingRow{{tables[0], &Report{Shards: 1, CoordinatorCPU: 100, BusiestCPU: 80}}, {tables[0], &Report{Shards: 4, CoordinatorCPU: 250, BusiestCPU: 60}}}}
+	if s.Print(&out); strings.Count(out.String(), tables[0]) != 1 || !strings.Contains(out.String(), "2.50") || !strings.Contains(out.String(), "0.75") {
 		t.Errorf("printed:\n%s", out.String())
 	}
 }
@@ -171,5 +171,16 @@ func TestContentionPrints(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in\n%s", want, out.String())
 		}
+	}
+}
+
+// The busiest node is the one with the largest total, which need not be the busiest in every round.
+func TestBusiestNode(t *testing.T) {
+	at := func(nodeUs ...float64) resourceUsage { return resourceUsage{nodeUs: nodeUs} }
+	var used resourceUsage
+	used.add(at(1500, 300).minus(at(1000, 100)))
+	used.add(at(1700, 1100).minus(at(1600, 400)))
+	if got := (&run{}).report(nil, used, 10).BusiestCPU; got != 90 {
+		t.Errorf("the busiest node used %v us per transaction, want 90", got)
 	}
 }

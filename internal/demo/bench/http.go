@@ -33,7 +33,7 @@ func (w *httpWorkload) start(ctx context.Context, b *run) (err error) {
 	if w.cfg.Actions {
 		register = b.registerAction
 	}
-	for i := range w.cfg.Branches { // each branch has its own service
+	for i := range max(w.cfg.Branches, w.cfg.Spread) { // each branch has its own service
 		if err := register(ctx, service(i), w.parts.url+w.path+"?"+service(i), 1024); err != nil {
 			return err
 		}

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	assent "github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
@@ -28,7 +29,8 @@ type run struct {
 	work  workload
 	wait  string // "wait" field of submissions; empty means the coordinator's default
 
-	unresponsive *participants // participants for the background load; nil if there is none
+	client       *assent.Client // nil unless Config.Spread is set
+	unresponsive *participants  // participants for the background load; nil if there is none
 }
 
 // client is one of the concurrent submitters.
@@ -317,6 +319,9 @@ func (b *run) transactions(ctx context.Context, duration time.Duration) (sample,
 	if err := b.findLeaders(ctx); err != nil {
 		return sample{}, err
 	}
+	if b.client != nil {
+		return b.inParallel(ctx, duration, func(c *client) error { return b.transfer(ctx, c) })
+	}
 	return b.inParallel(ctx, duration, func(c *client) error {
 		id := newID()
 		status, answer, err := b.submit(ctx, c, id, b.submission(id))
@@ -325,4 +330,16 @@ func (b *run) transactions(ctx context.Context, duration time.Duration) (sample,
 		}
 		return err
 	})
+}
+
+// transfer submits a transaction through the Go client, which chooses its home shard. It has one operation, with
+// a key of its own, at each of Config.Branches random services.
+func (b *run) transfer(ctx context.Context, c *client) error {
+	payload, locks := strings.Repeat("x", b.cfg.Payload), []assent.Lock{{Key: "k/" + c.next()}}
+	operations := make([]assent.Operation, b.cfg.Branches)
+	for i, s := range mathrand.Perm(b.cfg.Spread)[:len(operations)] {
+		operations[i] = assent.Operation{Service: service(s), Payload: payload, Locks: locks}
+	}
+	_, err := b.client.Submit(ctx, assent.Submission{Operations: operations})
+	return err
 }

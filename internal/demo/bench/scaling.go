@@ -25,6 +25,10 @@ type ScalingRow struct {
 const (
 	fewClients  = 4
 	manyClients = 64
+
+	// The load of the scale-out table: transfers between random pairs of services.
+	scaleOutClients  = 512
+	scaleOutServices = 32
 )
 
 func scalingRuns() (tables []string, runs map[string][]suiteRun) {
@@ -34,6 +38,11 @@ func scalingRuns() (tables []string, runs map[string][]suiteRun) {
 			tables = append(tables, table)
 		}
 		runs[table] = append(runs[table], suiteRun{name, set})
+	}
+	for _, size := range []struct{ nodes, shards int }{{3, 1}, {3, 3}, {6, 6}} {
+		add(fmt.Sprintf("scale-out: %d Go clients, %d participants", scaleOutClients, scaleOutServices), fmt.Sprintf("%d nodes, %d shards", size.nodes, size.shards), func(c *Config) {
+			c.Nodes, c.Shards, c.Concurrency, c.Spread = size.nodes, size.shards, scaleOutClients, scaleOutServices
+		})
 	}
 	for _, nodes := range []int{1, 3} {
 		for _, clients := range []int{fewClients, manyClients} {
@@ -86,18 +95,19 @@ func RunScaling(ctx context.Context, binary, dir, only string, progress io.Write
 	return s, nil
 }
 
-// Print writes the tables in human-readable form. The last column is relative to the table's first row.
+// Print writes the tables in human-readable form. The columns marked x are relative to the table's first row.
 func (s *Scaling) Print(w io.Writer) {
 	table, first := "", (*Report)(nil)
 	for _, row := range s.Rows {
 		r := row.Report
 		if row.Table != table {
 			table, first = row.Table, r
-			fmt.Fprintf(w, "\n%s\n%8s %9s %8s %9s %9s %9s %9s %9s %9s %9s %7s\n", table,
-				"shards", "services", "open", "txn/s", "p50 ms", "p99 ms", "CPU us", "appends", "commands", "fsyncs", "CPU x")
+			fmt.Fprintf(w, "\n%s\n%5s %6s %8s %7s %7s %8s %8s %7s %8s %8s %7s %6s %10s %9s\n", table,
+				"nodes", "shards", "services", "open", "txn/s", "p50 ms", "p99 ms", "CPU us", "appends", "commands", "fsyncs", "CPU x", "busiest us", "busiest x")
 		}
-		fmt.Fprintf(w, "%8d %9d %8d %9.0f %9.2f %9.2f %9.0f %9.2f %9.1f %9.2f %7.2f\n", r.Shards, r.Services, r.Open,
-			r.TxnPerSecond, r.P50, r.P99, r.CoordinatorCPU, r.AppendsPerTxn, r.CommandsPerAppend, r.FsyncsPerTxn, r.CoordinatorCPU/first.CoordinatorCPU)
+		fmt.Fprintf(w, "%5d %6d %8d %7d %7.0f %8.2f %8.2f %7.0f %8.2f %8.1f %7.2f %6.2f %10.0f %9.2f\n", r.Nodes, r.Shards, r.Services, r.Open,
+			r.TxnPerSecond, r.P50, r.P99, r.CoordinatorCPU, r.AppendsPerTxn, r.CommandsPerAppend, r.FsyncsPerTxn, r.CoordinatorCPU/first.CoordinatorCPU,
+			r.BusiestCPU, r.BusiestCPU/first.BusiestCPU)
 	}
-	fmt.Fprintln(w, "\nCPU: per transaction, across all nodes; x: relative to the first row. appends, fsyncs: per transaction, across all nodes; commands: per append.")
+	fmt.Fprintln(w, "\nCPU: per transaction, across all nodes; busiest: at the node that used the most; x: relative to the first row.\nappends, fsyncs: per transaction, across all nodes; commands: per append.")
 }

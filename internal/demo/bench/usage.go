@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -13,19 +14,30 @@ import (
 // resourceUsage is the cumulative resource usage at one moment, or the difference between two moments.
 type resourceUsage struct {
 	coordinatorUs, participantsUs, clientUs float64
-	rssMiB                                  float64 // the peak so far, never a difference
+	nodeUs                                  []float64 // each node's part of coordinatorUs; perTxn omits it
+	rssMiB                                  float64   // the peak so far, never a difference
 	appends, commands, bytes, fsyncs        float64
 }
 
 func (u resourceUsage) minus(o resourceUsage) resourceUsage {
+	nodeUs := slices.Clone(u.nodeUs)
+	for i, us := range o.nodeUs {
+		nodeUs[i] -= us
+	}
 	return resourceUsage{
-		coordinatorUs: u.coordinatorUs - o.coordinatorUs, participantsUs: u.participantsUs - o.participantsUs, clientUs: u.clientUs - o.clientUs,
+		nodeUs: nodeUs, coordinatorUs: u.coordinatorUs - o.coordinatorUs, participantsUs: u.participantsUs - o.participantsUs, clientUs: u.clientUs - o.clientUs,
 		rssMiB: u.rssMiB, appends: u.appends - o.appends, commands: u.commands - o.commands, bytes: u.bytes - o.bytes, fsyncs: u.fsyncs - o.fsyncs,
 	}
 }
 
 func (u *resourceUsage) add(o resourceUsage) {
 	u.coordinatorUs += o.coordinatorUs
+	for i, us := range o.nodeUs {
+		if i == len(u.nodeUs) {
+			u.nodeUs = append(u.nodeUs, 0)
+		}
+		u.nodeUs[i] += us
+	}
 	u.participantsUs += o.participantsUs
 	u.clientUs += o.clientUs
 	u.appends += o.appends
@@ -63,6 +75,7 @@ func (b *run) usage(ctx context.Context) (resourceUsage, error) {
 			}
 		}
 		u.add(of)
+		u.nodeUs = append(u.nodeUs, of.coordinatorUs)
 	}
 	var err error
 	if u.participantsUs, err = b.work.cpuUs(); err != nil {
