@@ -52,6 +52,7 @@ ignore-digest                |$sim
 leading-before-lead-applied  |$sim
 leading-before-lead-applied  |$cluster
 active-abort-contacts-nobody |$sessions
+own-branch-not-contacted     |$sessions
 lock-compat-s-x              |$sim
 lock-compat-s-x              |$sessions
 lock-compat-is-u             |internal/lock|^TestModes$|-rapid.nofailfile

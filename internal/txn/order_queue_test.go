@@ -51,7 +51,7 @@ func TestLevel9InSnapshots(t *testing.T) {
 		}
 		withEntry(t, s, c)
 	}
-	for k := kindBeginExtended; k <= lastKind; k++ {
+	for k := kindBeginExtended; k < kindLabeled; k++ {
 		if !seen[k] {
 			t.Errorf("no record of kind %d", k)
 		}

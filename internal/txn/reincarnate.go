@@ -70,6 +70,9 @@ func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewrit
 		s.nowMs = max(s.nowMs, s.watermark+WatermarkLagMs)
 		s.join()
 	}
+	if s.level >= LevelHistory { // backups do not include the archive
+		s.startNumbering()
+	}
 	if len(s.members) > 0 || len(s.placement) > 0 {
 		s.members, s.placement = map[string]*Member{}, map[uint32][]string{}
 		s.membersChangedAt = s.applied

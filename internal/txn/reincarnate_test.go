@@ -73,7 +73,7 @@ func TestReincarnate(t *testing.T) {
 	if e := r.trail[last]; e.Audit != (Audit{Deed: DeedRestore, Detail: "incarnation 5", By: "ops", Reason: "fire"}) || e.AtMs != expire {
 		t.Errorf("the trail ends with %+v", e)
 	}
-	r.trail, r.restarting = r.trail[:last], false
+	r.trail, r.restarting, r.numberedFromMs = r.trail[:last], false, s.numberedFromMs
 	r.incarnation, r.watermark, r.nowMs, r.lastGeneration, r.members, r.placement, r.membersChangedAt = s.incarnation, s.watermark, s.nowMs, s.lastGeneration, s.members, s.placement, s.membersChangedAt
 	if string(snapshotOf(r)) != string(before) {
 		t.Error("something else was changed")

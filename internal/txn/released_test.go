@@ -5,6 +5,8 @@ import (
 	"os"
 	"slices"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/lock"
 )
 
 // level7State has every record of actions and owners, and a saga whose last action starts earlier at
@@ -28,6 +30,27 @@ func TestLevel7IsAppliedAsReleased(t *testing.T) {
 		t.Errorf("the same records make another state:\n%s", s)
 	}
 	if s, err = Restore(0, 1, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
+		t.Errorf("it is not read whole: %v", err)
+	}
+}
+
+// level9State has every record of order queues and instances, and transactions whose keys later levels record.
+func level9State(t testing.TB) *State {
+	locked := &Begin{ID: testID(7).At(0, 2), TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey)}, Locks: lock.Fold([]lock.Need{{Key: "bus/a", Mode: lock.X}})}
+	instance := &Service{Name: "bus", Instance: "one", Actions: []ServiceAction{{Name: "publish", DoURL: "http://one/do"}}}
+	return withEntry(t, New(0, 2), append(level9OfEach(), AppendBegin(nil, locked), AppendPutService(nil, instance))...)
+}
+
+// The file was written by commit 02e09d7.
+func TestLevel9IsAppliedAsReleased(t *testing.T) {
+	released, err := os.ReadFile("testdata/golden/snapshot-v11.bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s := level9State(t); !bytes.Equal(snapshotOf(s), released) {
+		t.Errorf("the same records make another state:\n%s", s)
+	}
+	if s, err := Restore(0, 2, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
 		t.Errorf("it is not read whole: %v", err)
 	}
 }

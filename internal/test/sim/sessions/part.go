@@ -230,6 +230,11 @@ func (p *part) run(c *shard.Call, b *branch, op []byte) []byte {
 }
 
 func (p *part) prepare(c *shard.Call, d *shard.CallDone) {
+	if c.Own { // the client has not prepared it, and now never will
+		p.w.Hit(OwnMissing)
+		d.Answer, d.Reason, p.rows[c.ID] = shard.VoteNo, "not prepared", sim.Refused
+		return
+	}
 	b := p.open[c.ID]
 	if b == nil {
 		b = &branch{}

@@ -30,6 +30,7 @@ type user struct {
 	where   []int // index of each operation's service
 	now     []bool
 	scope   []scope // what each operation locks
+	own     int     // the first own operations are done in an own branch, if the transaction is interactive
 	step    int
 	results [][]byte
 	tries   int
@@ -119,6 +120,9 @@ func (u *user) begin(again []check.Mop) {
 		u.where = append(u.where, serviceOf(m.Key))
 		u.now = append(u.now, !m.Append || w.IntN(2) == 0)
 	}
+	if u.own = 0; u.id[15]%4 == 1 {
+		u.own = leadingOwn(u.where)
+	}
 	// An operation that is deferred to prepare runs after all others. Do not defer one if a later
 	// operation uses the same key and would miss its effect.
 	for i := range u.mops {
@@ -185,6 +189,14 @@ func (u *user) acquire(i, first int) (granted func()) {
 }
 
 func (u *user) service(i int) string { return u.w.parts[u.where[i]].name }
+
+// labels returns labels for some transactions, so that snapshots and state hashes cover them.
+func (u *user) labels() txn.Labels {
+	if u.id[15]%3 != 0 {
+		return ""
+	}
+	return txn.LabelsOf(map[string]string{"process": strconv.Itoa(u.process)})
+}
 
 // again retries a request, or gives up with an unknown outcome after maxTries.
 func (u *user) again(ask func()) {
@@ -262,7 +274,7 @@ func (u *user) submit() {
 		b.Locks, b.Foreign = u.w.split(u.id, needs, by)
 		begin := txn.AppendBegin(nil, b)
 		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event {
-			return &shard.Submit{Token: t, ID: u.id, Digest: b.Digest, Begin: begin, Locks: b.Locks, Wait: shard.WaitCompleted}
+			return &shard.Submit{Token: t, ID: u.id, Digest: b.Digest, Begin: begin, Locks: b.Locks, Wait: shard.WaitCompleted, Labels: u.labels()}
 		}, func(r *shard.Reply) {
 			switch {
 			case r != nil && u.mistimed(r.Err):
@@ -301,7 +313,7 @@ func (u *user) open() {
 	var ask func()
 	ask = func() {
 		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event {
-			return &shard.Submit{Token: t, ID: u.id, Digest: [32]byte{2}, Begin: open, Wait: shard.WaitNone}
+			return &shard.Submit{Token: t, ID: u.id, Digest: [32]byte{2}, Begin: open, Wait: shard.WaitNone, Labels: u.labels()}
 		}, func(r *shard.Reply) {
 			switch {
 			case r != nil && u.mistimed(r.Err):
@@ -330,6 +342,11 @@ func (u *user) take() {
 		return
 	}
 	first := u.step
+	if first < u.own {
+		u.step = u.own
+		u.enlist(0, u.own, false, u.doOwnWork)
+		return
+	}
 	n := 1 + w.IntN(min(3, len(u.mops)-first))
 	u.step += n
 	if w.registrar != nil && w.IntN(2) == 0 { // acquire the locks first, in a separate step
@@ -376,6 +393,9 @@ func (u *user) enlist(first, n int, locksOnly bool, granted func(*shard.View)) {
 		c.Ops = append(c.Ops, txn.EnlistOp{Branch: at[name], Now: u.now[i], Payload: u.payload(i)})
 		needs = append(needs, lock.Need{Key: u.key(i), Mode: u.modes[i]})
 		told = append(told, u.acquire(i, first))
+	}
+	if first < u.own {
+		c.Branches[0].Own, c.Ops = true, []txn.EnlistOp{{}}
 	}
 	if locksOnly {
 		c.Step += locksFirst

@@ -1,0 +1,55 @@
+package sessions
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/check"
+	"github.com/assent-tx/assent/internal/test/sim"
+)
+
+// leadingOwn returns how many operations at the start of a transaction can form an own branch: all of those at
+// the first service, or none if it is used again later.
+func leadingOwn(where []int) int {
+	n := 1
+	for n < len(where) && where[n] == where[0] {
+		n++
+	}
+	if slices.Contains(where[n:], where[0]) {
+		return 0
+	}
+	return n
+}
+
+// doOwnWork runs the operations of an own branch directly in the service's database, and prepares them. The
+// coordinator is not told, and may have aborted the transaction by then.
+func (u *user) doOwnWork(v *shard.View) {
+	w, p := u.w, u.w.parts[u.where[0]]
+	if len(v.OwnTickets) != 1 {
+		w.Fail("the own step of %s has the tickets %v", u.id, v.OwnTickets)
+	}
+	w.At(w.UpTo(20_000), func() {
+		switch {
+		case p.rows[u.id] != sim.Nothing:
+			w.Hit(OwnLate)
+			u.rollback()
+			return
+		case w.Chance(w.opt.NoPct): // the work fails, and the client ignores the error
+			u.take()
+			return
+		}
+		b := &branch{}
+		for i := range u.own {
+			u.results[i] = p.run(&shard.Call{ID: u.id, Token: v.OwnTickets[0].Token}, b, u.payload(i))
+		}
+		for _, i := range b.items {
+			p.items[i.key] = append(p.items[i.key], item{i.value, u.id, true})
+		}
+		p.rows[u.id] = sim.Voted(shard.VoteYes, false)
+		if w.Hit(OwnPrepared); w.Chance(w.opt.SilentPct) {
+			u.end(check.Unknown)
+			return
+		}
+		u.take()
+	})
+}
