@@ -205,6 +205,7 @@ type restoreCmd struct {
 	Data        string `placeholder:"DIR" help:"New data directory; must be empty or not exist."`
 	Node        string `placeholder:"NAME" help:"Name of the restored cluster's first node; a name from the lost cluster may be reused."`
 	Incarnation uint32 `placeholder:"N" help:"Incarnation of the restored cluster (default: the backup's plus one). Use a higher one if this backup has been restored before."`
+	Shards      uint32 `placeholder:"N" help:"Number of shards of the restored cluster (default: the backup's). Another number needs a backup without unfinished work; with --check, verifies that."`
 	Output      string `short:"o" default:"text" enum:"text,json" env:"ASSENT_OUTPUT" help:"Output format: text or json."`
 }
 
@@ -221,6 +222,9 @@ lost node, use assent cluster remove and --join. No node of the old cluster may 
 With --hold you can inspect the cluster, register services and drop messages before it acts.
 Transactions that were undecided in the backup and have an undoable action become hazards,
 however they end: see assent txn resolve --help.
+
+--shards changes the number of shards. Stop the clients, wait until no transaction is open and no
+message is undelivered, resolve all hazards, and then take the backup.
 
 The restored cluster has no record of what happened after the backup. Transactions that ended
 since then are unknown to it, and their IDs are rejected as expired rather than run again. Restore
@@ -240,6 +244,9 @@ func (c *restoreCmd) Run(std *streams) error {
 	if !c.Check && (c.Data == "" || c.Node == "") {
 		return &exitError{exitUsage, errors.New("specify --data and --node, or --check")}
 	}
+	if c.Shards > txn.MaxShards {
+		return &exitError{exitUsage, fmt.Errorf("--shards %d: use 1 to %d", c.Shards, txn.MaxShards)}
+	}
 	f, err := os.Open(c.From)
 	if err != nil {
 		return err
@@ -247,6 +254,11 @@ func (c *restoreCmd) Run(std *streams) error {
 	defer func() { _ = f.Close() }() // opened read-only
 	// Verify the whole file first, so that nothing is created from a truncated or corrupt backup.
 	head, shards, err := readBackup(f)
+	if err != nil {
+		return fmt.Errorf("%s: %w", c.From, err)
+	}
+	count := cmp.Or(c.Shards, head.Shards)
+	next, err := snapshotsOf(f, count)
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
@@ -260,14 +272,10 @@ func (c *restoreCmd) Run(std *streams) error {
 	if incarnation <= head.Incarnation || incarnation > maxIncarnation {
 		return &exitError{exitUsage, fmt.Errorf("incarnation %d: use %d to %d", incarnation, head.Incarnation+1, maxIncarnation)}
 	}
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	r, err := backup.NewReader(bufio.NewReaderSize(f, 1<<20))
-	if err != nil {
-		return fmt.Errorf("%s: %w", c.From, err)
-	}
 	change := txn.Reincarnation{Incarnation: uint32(incarnation), ExpireMs: uint64(time.Now().UnixMilli()), By: localUser(), Reason: string(c.Reason), Hold: c.Hold}
+	if count != head.Shards {
+		change.OldShards = head.Shards
+	}
 	for i := range shards {
 		change.Reservations = append(change.Reservations, shards[i].reservations...)
 	}
@@ -275,13 +283,13 @@ func (c *restoreCmd) Run(std *streams) error {
 		return err
 	}
 	id, err := replog.Restore(c.Data, c.Node, replog.Restoration{
-		Cluster: head.Cluster, Incarnation: incarnation, Shards: head.Shards, Term: (incarnation - 1) * termsPerIncarnation,
+		Cluster: head.Cluster, Incarnation: incarnation, Shards: count, Term: (incarnation - 1) * termsPerIncarnation,
 		Snapshot: func(shard uint32) (uint64, []byte, error) {
-			part, err := r.Next()
+			part, err := next()
 			if err != nil {
 				return 0, nil, fmt.Errorf("%s: %w", c.From, err)
 			}
-			data, applied, err := txn.Reincarnate(shard, head.Shards, part, change)
+			data, applied, err := txn.Reincarnate(shard, count, part, change)
 			if err != nil {
 				return 0, nil, fmt.Errorf("%s: shard %d: %w", c.From, shard, err)
 			}
@@ -295,6 +303,65 @@ func (c *restoreCmd) Run(std *streams) error {
 	return c.show(std.out, head, id, shards)
 }
 
+// snapshotsOf reads a verified backup from its start. The function that it returns yields the snapshots of a
+// cluster with the given number of shards, in order.
+func snapshotsOf(f io.ReadSeeker, shards uint32) (next func() ([]byte, error), err error) {
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+	r, err := backup.NewReader(bufio.NewReaderSize(f, 1<<20))
+	if err != nil {
+		return nil, err
+	}
+	old := make([]*txn.State, r.Header().Shards)
+	if len(old) == int(shards) {
+		return r.Next, nil
+	}
+	for i := range r.Header().Shards {
+		part, err := r.Next()
+		if err != nil {
+			return nil, err
+		}
+		if old[i], err = txn.Restore(i, r.Header().Shards, part); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", i, err)
+		}
+	}
+	snapshots, err := txn.Reshard(old, shards)
+	if unfinished := new(txn.UnfinishedError); errors.As(err, &unfinished) {
+		return nil, fmt.Errorf("cannot change the number of shards from %d to %d: %w\n%s", len(old), shards, err, finishAdvice(unfinished.Unfinished))
+	} else if err != nil {
+		return nil, err
+	}
+	for i, snapshot := range snapshots {
+		if int64(len(snapshot)) > backup.MaxPartBytes {
+			return nil, fmt.Errorf("the state of new shard %d would be larger than %d bytes: use more shards", i, int64(backup.MaxPartBytes))
+		}
+	}
+	return func() (snapshot []byte, _ error) {
+		snapshot, snapshots = snapshots[0], snapshots[1:]
+		return snapshot, nil
+	}, nil
+}
+
+// finishAdvice explains how to get a backup without the given unfinished work.
+func finishAdvice(u txn.Unfinished) string {
+	steps := []string{"stop the clients"}
+	if u.Open > 0 {
+		steps = append(steps, "wait until assent txn list shows nothing for --state active, preparing and in_doubt")
+	}
+	if u.Outbox > 0 {
+		steps = append(steps, "wait for the messages of assent txn list --state outbox, or drop them with assent txn settle")
+	}
+	if u.Hazards > 0 {
+		steps = append(steps, "resolve the transactions of assent txn list --state hazard with assent txn resolve")
+	}
+	if u.Claims+u.Queued > 0 {
+		steps = append(steps, "give the shards a few seconds to release the locks and queues of ended transactions")
+	}
+	steps = append(steps, "take a new backup")
+	return "In the running cluster:\n  - " + strings.Join(steps, "\n  - ") + "\nIf the cluster is lost, first restore it without --shards."
+}
+
 func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity, shards []shardBackup) error {
 	doubt, restored := 0, 0
 	for i := range shards {
@@ -304,7 +371,7 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 	if c.Output == "json" {
 		line, err := rest.Encode(map[string]any{
 			"cluster": id.Cluster, "incarnation": id.Incarnation, "member": id.Member, "data": c.Data, "taken_at": head.TakenAt, "in_doubt": doubt,
-			"restored": restored, "held": c.Hold,
+			"restored": restored, "held": c.Hold, "shards": id.Shards,
 		})
 		if err != nil {
 			return err
@@ -320,6 +387,9 @@ Make sure that no node of the old cluster is running, then start this one:
 
   assent serve --data %s --node %s
 `, id.Cluster, id.Incarnation, id.Member, c.Data, head.TakenAt.Format(time.RFC3339), doubt, restored, shellWord(c.Data), c.Node)
+	if id.Shards != head.Shards {
+		fmt.Fprintf(&text, "\nThe number of shards has changed from %d to %d. Update or remove the setting shards on every node.\n", head.Shards, id.Shards)
+	}
 	if c.Hold {
 		text.WriteString(`
 The cluster is on hold: it calls no service, and begins and decides no transaction. Review the services

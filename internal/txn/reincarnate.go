@@ -23,6 +23,8 @@ type Reincarnation struct {
 	Hold bool
 	// Reservations are the results of State.ForeignReservations for all shards of the backup.
 	Reservations []Reservation
+	// OldShards, for the audit trail, is the backup's number of shards if Reshard has changed it, and otherwise 0.
+	OldShards uint32
 }
 
 // lostGenerations exceeds the number of services that can be registered while a backup is taken. The shards
@@ -61,7 +63,11 @@ func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewrit
 		s.lastGeneration += lostGenerations
 	}
 	if shard == 0 && s.level >= LevelOwners {
-		s.addToTrail(Audit{Deed: DeedRestore, Detail: fmt.Sprintf("incarnation %d", c.Incarnation), By: c.By, Reason: c.Reason}, c.ExpireMs)
+		detail := fmt.Sprintf("incarnation %d", c.Incarnation)
+		if c.OldShards > 0 {
+			detail += fmt.Sprintf(", shards from %d to %d", c.OldShards, shards)
+		}
+		s.addToTrail(Audit{Deed: DeedRestore, Detail: detail, By: c.By, Reason: c.Reason}, c.ExpireMs)
 	}
 	s.watermark = max(s.watermark, c.ExpireMs)
 	if s.level >= LevelClocks {
