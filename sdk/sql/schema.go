@@ -1,0 +1,10 @@
+// Package sdksql holds the rules of a participant as SQL functions, on which own branches and the SDKs for
+// other languages are built. README.md is the reference of the functions.
+package sdksql
+
+import _ "embed" // for go:embed
+
+// PostgreSQL is one statement that creates the schema assent_v1, unless it exists.
+//
+//go:embed postgres.sql
+var PostgreSQL string
