@@ -1,0 +1,280 @@
+package batch
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/url"
+	"path"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+)
+
+// Server serves batches. It turns each line back into the request of a single call, and runs them concurrently.
+type Server struct {
+	Handler http.Handler           // receives the requests
+	Serves  func(path string) bool // reports whether a line may address the URL path
+	Logger  *slog.Logger           // for panics
+}
+
+// Serve responds to the batch r, whose body has been read and authenticated. It returns when all of its calls have.
+// The contexts of their requests derive from ctx, which should end with that of r.
+func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Request, body []byte) {
+	if bytes.Count(bytes.TrimSuffix(body, []byte("\n")), []byte("\n")) >= MaxCalls {
+		http.Error(w, fmt.Sprintf("a batch has at most %d lines", MaxCalls), http.StatusRequestEntityTooLarge)
+		return
+	}
+	requests, err := newRequests(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	out := &stream{ready: make(chan struct{}, 1)}
+	seen := make(map[int]struct{})
+	for line := range bytes.Lines(body) {
+		if len(bytes.TrimSpace(line)) == 0 {
+			continue
+		}
+		c, err := parseCall(line)
+		if _, repeated := seen[c.ID]; repeated && c.ID != 0 { // the response with this id belongs to the first line
+			c.ID, err = 0, fmt.Errorf("id %d is used twice", c.ID)
+		}
+		seen[c.ID] = struct{}{}
+		var u *url.URL
+		if err == nil {
+			u, err = requests.check(&c, s.Serves)
+		}
+		out.expect()
+		if err != nil {
+			out.add(appendRejection(nil, c.ID, err.Error()))
+			continue
+		}
+		go s.run(ctx, requests, u, &c, out)
+	}
+	startStream(w)
+	out.copyTo(w)
+}
+
+// run serves one call, and adds its response to out.
+func (s *Server) run(ctx context.Context, requests *requests, u *url.URL, c *Call, out *stream) {
+	if c.Timeout > 0 { // stands in for the disconnect with which the coordinator abandons a single call
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.Timeout)
+		defer cancel()
+	}
+	w := recorders.Get().(*recorder)
+	returned := false
+	defer func() {
+		if cause := recover(); cause != nil && cause != http.ErrAbortHandler { //nolint:errorlint // net/http compares it this way too
+			s.Logger.Error("a call in a batch panicked", "path", u.Path, "panic", cause, "stack", string(debug.Stack()))
+		}
+		if !returned { // whatever it wrote may be incomplete
+			out.add(appendResponse(nil, c.ID, http.StatusInternalServerError, nil, []byte(`{"error":"the handler panicked"}`)))
+			return
+		}
+		w.WriteHeader(http.StatusOK)
+		w.line = appendResponse(w.line[:0], c.ID, w.status, w.header, w.body)
+		out.add(w.line)
+		w.free()
+	}()
+	s.Handler.ServeHTTP(w, requests.build(ctx, u, c))
+	returned = true
+}
+
+// Forward passes the batch r to the Handler once more, as Serve would pass one of its calls, and returns the status
+// of the response. A probe uses it to find out whether calls can get through.
+func (s *Server) Forward(ctx context.Context, r *http.Request) int {
+	requests, err := newRequests(r)
+	if err != nil {
+		return http.StatusBadRequest
+	}
+	c := &Call{Body: []byte(Probe)}
+	for name := range r.Header { // in any order: they end up in a map
+		c.Names, c.Values = append(c.Names, name), append(c.Values, r.Header.Get(name))
+	}
+	w := recorders.Get().(*recorder)
+	defer w.free()
+	s.Handler.ServeHTTP(w, requests.build(ctx, requests.batch, c))
+	w.WriteHeader(http.StatusOK)
+	return w.status
+}
+
+// IsProbe reports whether the body of a batch is a probe.
+func IsProbe(body []byte) bool { return string(body) == Probe }
+
+// ServeProbe responds to a probe. It returns an error, and writes nothing, if w cannot stream.
+func ServeProbe(w http.ResponseWriter, r *http.Request) error {
+	startStream(w)
+	control := http.NewResponseController(w)
+	if err := control.Flush(); errors.Is(err, http.ErrNotSupported) {
+		return errors.New("responses cannot be streamed: a middleware's ResponseWriter has neither Flush nor Unwrap")
+	}
+	_, _ = io.WriteString(w, Ready) // a caller that disconnected will probe again
+	_ = control.Flush()
+	select {
+	case <-r.Context().Done():
+	case <-time.After(ProbeHold):
+	}
+	return nil
+}
+
+func startStream(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", ContentType)
+	w.Header().Set("X-Accel-Buffering", "no") // for nginx
+}
+
+// requests builds the requests for the calls of one batch.
+type requests struct {
+	shared http.Request        // what they have in common
+	batch  *url.URL            // as the caller sent it, before any middleware changed it
+	urls   map[string]*url.URL // by Call.Path; only check uses it
+}
+
+var jsonType = []string{"application/json"}
+
+func newRequests(r *http.Request) (*requests, error) {
+	batch, err := url.ParseRequestURI(r.RequestURI)
+	if err != nil {
+		return nil, fmt.Errorf("the URL of the batch: %w", err)
+	}
+	header := make(http.Header, len(r.Header))
+	for name, values := range r.Header { // in any order: the result is a map
+		if !CallHeader(name) && name != "Content-Length" {
+			header[name] = slices.Clip(values) // the calls share the slice, and may append to it
+		}
+	}
+	header["Content-Type"] = jsonType
+	return &requests{batch: batch, urls: make(map[string]*url.URL), shared: http.Request{
+		Method: http.MethodPost, Proto: r.Proto, ProtoMajor: r.ProtoMajor, ProtoMinor: r.ProtoMinor,
+		Header: header, Host: r.Host, RemoteAddr: r.RemoteAddr, TLS: r.TLS,
+	}}, nil
+}
+
+// check validates a call as an HTTP server would, and returns its URL, which must not be modified.
+func (b *requests) check(c *Call, serves func(string) bool) (*url.URL, error) {
+	for _, texts := range [...][]string{c.Names, c.Values} {
+		if slices.ContainsFunc(texts, func(text string) bool { return strings.ContainsFunc(text, unicode.IsControl) }) {
+			return nil, errors.New("headers: a name or value has a control character")
+		}
+	}
+	if u := b.urls[c.Path]; u != nil {
+		return u, nil
+	}
+	directory, _ := path.Split(b.batch.EscapedPath())
+	u, err := url.ParseRequestURI(directory + c.Path)
+	if err != nil || path.Clean(u.Path) != u.Path || !serves(u.Path) {
+		return nil, fmt.Errorf("path: %.128q is not served in a batch", c.Path)
+	}
+	b.urls[c.Path] = u
+	return u, nil
+}
+
+// build returns the request that the call would have been on its own.
+func (b *requests) build(ctx context.Context, u *url.URL, c *Call) *http.Request {
+	r := b.shared.WithContext(ctx)
+	own := *u
+	r.URL, r.RequestURI = &own, u.RequestURI()
+	r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(c.Body)), int64(len(c.Body))
+	r.Header = make(http.Header, len(b.shared.Header)+len(c.Names))
+	maps.Copy(r.Header, b.shared.Header)
+	for i, name := range c.Names {
+		if name = http.CanonicalHeaderKey(name); CallHeader(name) {
+			r.Header[name] = c.Values[i : i+1 : i+1]
+		}
+	}
+	return r
+}
+
+// recorder is the http.ResponseWriter of one call.
+type recorder struct {
+	status int // 0 until it is written
+	header http.Header
+	body   []byte // at most maxResponseBytes
+	line   []byte // for encoding the response
+}
+
+var recorders = sync.Pool{New: func() any { return &recorder{header: http.Header{}} }}
+
+func (w *recorder) Header() http.Header { return w.header }
+
+func (w *recorder) WriteHeader(status int) {
+	if w.status == 0 && status >= http.StatusOK {
+		w.status = status
+	}
+}
+
+func (w *recorder) Write(p []byte) (int, error) {
+	w.WriteHeader(http.StatusOK)
+	w.body = append(w.body, p[:min(len(p), maxResponseBytes-len(w.body))]...)
+	return len(p), nil
+}
+
+// Flush implements http.Flusher, on which some middleware relies. A response is sent only when it is complete.
+func (w *recorder) Flush() { w.WriteHeader(http.StatusOK) }
+
+func (w *recorder) free() {
+	if cap(w.body) <= MaxCallLineBytes {
+		clear(w.header)
+		w.status, w.body = 0, w.body[:0]
+		recorders.Put(w)
+	}
+}
+
+// stream collects the response lines of a batch. Lines that are ready at the same moment share a write.
+type stream struct {
+	ready chan struct{} // capacity 1: signaled after lines has grown
+
+	mu      sync.Mutex
+	lines   []byte // not written yet
+	missing int    // lines that are expected and have not been added
+}
+
+func (s *stream) expect() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.missing++
+}
+
+func (s *stream) add(line []byte) {
+	s.mu.Lock()
+	s.lines = append(s.lines, line...)
+	s.missing--
+	s.mu.Unlock()
+	select {
+	case s.ready <- struct{}{}:
+	default:
+	}
+}
+
+// copyTo writes the lines as they are added, until none is missing.
+func (s *stream) copyTo(w http.ResponseWriter) {
+	control := http.NewResponseController(w)
+	var lines []byte
+	for {
+		s.mu.Lock()
+		lines, s.lines = s.lines, lines[:0]
+		complete := s.missing == 0
+		s.mu.Unlock()
+		if len(lines) > 0 {
+			_, _ = w.Write(lines) // a caller that disconnected will retry
+			if !complete {        // otherwise the server's own flush also ends the response
+				_ = control.Flush()
+			}
+		}
+		if complete {
+			return
+		}
+		<-s.ready
+		runtime.Gosched() // lets the calls that are runnable finish first
+	}
+}
