@@ -91,13 +91,21 @@ func newPool(cfg Config) *pool {
 	}
 }
 
+// attempt controls the deadline of a request. It is a queue.Attempt, or a batch of them. Take is called before each
+// write of the request.
+type attempt interface {
+	Deadline() time.Time
+	Take(queue.Deadliner) error
+	Leave()
+}
+
 // roundTrip sends req, whose body is in memory, and returns once the response header has arrived. If
 // the participant closes an idle connection just as the request is written, the request is resent once
 // on a new connection; the participant contract allows duplicate calls. Nothing else is resent, so that
 // a call that crashes a participant is not repeated over every idle connection in turn.
 //
 // Reads and writes fail after the attempt's deadline. ctx cancels only the dial.
-func (p *pool) roundTrip(ctx context.Context, try *queue.Attempt, req *outgoing) (*response, error) {
+func (p *pool) roundTrip(ctx context.Context, try attempt, req *outgoing) (*response, error) {
 	var broken *brokenBeforeResponseError // the error of the first send
 	if c := p.take(req.url); c != nil {
 		a, err := p.exchange(c, req, try)
@@ -132,7 +140,7 @@ func (e *brokenBeforeResponseError) Error() string { return e.err.Error() }
 func (e *brokenBeforeResponseError) Unwrap() error { return e.err }
 
 // exchange sends req over c. The attempt controls c's deadline until try.Leave is called.
-func (p *pool) exchange(c *conn, req *outgoing, try *queue.Attempt) (*response, error) {
+func (p *pool) exchange(c *conn, req *outgoing, try attempt) (*response, error) {
 	fail := func(err error) (*response, error) {
 		try.Leave()
 		p.drop(c)

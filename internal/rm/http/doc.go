@@ -7,6 +7,7 @@
 //
 //   - transport.go: a call, from its URL to its result
 //   - request.go, encode.go, write.go: a request's header, body and wire format
+//   - batcher.go, batch.go, batch_response.go: when calls share a request, that request, and its response
 //   - response.go: reading a response from the wire
 //   - sign.go: request signatures, and responses that reject them
 //   - credential.go, credential_file.go: the credentials of actions

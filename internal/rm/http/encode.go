@@ -57,6 +57,9 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 			dst = append(dst, `,"opened":true`...)
 		}
 	}
+	if c.Phase == rm.Prepare && c.Own {
+		return append(dst, `,"own":true}`...)
+	}
 	if c.Phase.Works() {
 		dst = append(dst, `,"operations":[`...)
 		for i, payload := range c.Operations {

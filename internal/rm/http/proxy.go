@@ -146,7 +146,7 @@ func proxyHint(status int) string {
 // fromProxy reports whether a forwarding proxy, rather than the service, evidently produced an
 // error response. Such a status is never a refusal or a success, whatever the action lists.
 func fromProxy(resp *response, body []byte) bool {
-	if resp.conn.forwarder == nil || resp.status < 400 {
+	if resp.conn == nil || resp.conn.forwarder == nil || resp.status < 400 {
 		return false
 	}
 	server := strings.ToLower(resp.header.Get("Server"))

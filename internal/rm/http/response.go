@@ -21,7 +21,7 @@ type response struct {
 	last        bool        // the connection cannot be reused
 	again       bool        // the request was already sent once, over a connection that broke
 
-	conn *conn
+	conn *conn // nil for a line of a batch
 	pool *pool
 }
 

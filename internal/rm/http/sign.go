@@ -4,10 +4,12 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/batch"
 	"github.com/assent-tx/assent/internal/rm"
 )
 
@@ -25,6 +27,18 @@ func (t *Transport) sign(r *outgoing, c *rm.Call) bool {
 	}
 	signature.Sign(r, t.serviceKeys.Of(t.signingKeys(), c.Service), about, time.Now(), r.body)
 	return true
+}
+
+// newBatchRequest returns the signed request for a batch or a probe.
+func (t *Transport) newBatchRequest(service string, u *url.URL, body []byte) outgoing {
+	r := outgoing{
+		url: u, body: body,
+		names: []string{"Content-Type", "User-Agent", "Accept-Encoding"}, values: []string{batch.ContentType, userAgent, "identity"},
+	}
+	if t.signingKeys != nil {
+		signature.Sign(&r, t.serviceKeys.Of(t.signingKeys(), service), signature.Subject{Key: batch.SignedAs}, time.Now(), body)
+	}
+	return r
 }
 
 // deniesCaller reports whether a response rejects the coordinator's authentication rather than the call

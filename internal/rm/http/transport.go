@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
@@ -15,6 +16,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
@@ -46,6 +48,8 @@ type Config struct {
 	Credentials map[string]Credential // by the name that actions refer to
 
 	SigningKeys func() []signature.ClusterKey // called for each request; if nil, calls are not signed
+
+	Logger *slog.Logger // for problems with batches; nil disables logging
 }
 
 func (c Config) withDefaults() Config {
@@ -60,6 +64,9 @@ func (c Config) withDefaults() Config {
 	if c.IdleConnTimeout <= 0 {
 		c.IdleConnTimeout = time.Minute
 	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
 	return c
 }
 
@@ -73,8 +80,12 @@ type Transport struct {
 	signingKeys func() []signature.ClusterKey
 	serviceKeys signature.Derived
 
-	mu   sync.RWMutex
-	urls map[string]*url.URL // parsed once; at most maxParsedURLs
+	stats struct{ batches, calls, failures atomic.Uint64 } // see BatchStats
+
+	mu         sync.RWMutex
+	urls       map[string]*url.URL     // parsed once; at most maxParsedURLs
+	batchers   map[batcherKey]*batcher // likewise
+	background sync.WaitGroup          // batches and probes; grows only under mu, before ctx ends
 }
 
 const maxParsedURLs = 4096
@@ -84,13 +95,30 @@ var _ queue.Transport = (*Transport)(nil)
 // New returns a Transport. Close it to end its connections.
 func New(cfg Config) *Transport {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Transport{pool: newPool(cfg.withDefaults()), ctx: ctx, cancel: cancel, credentials: cfg.Credentials, signingKeys: cfg.SigningKeys, urls: make(map[string]*url.URL)}
+	return &Transport{
+		pool: newPool(cfg.withDefaults()), ctx: ctx, cancel: cancel, credentials: cfg.Credentials, signingKeys: cfg.SigningKeys,
+		urls: make(map[string]*url.URL), batchers: make(map[batcherKey]*batcher),
+	}
 }
 
 // Close implements queue.Transport.
 func (t *Transport) Close() {
+	t.mu.Lock()
 	t.cancel()
+	t.mu.Unlock()
 	t.pool.close()
+	t.background.Wait()
+}
+
+// start runs f on a goroutine that Close waits for. After Close it returns false instead.
+func (t *Transport) start(f func()) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if t.ctx.Err() != nil {
+		return false
+	}
+	t.background.Go(f)
+	return true
 }
 
 // responseBuffers pools the buffers for response bodies. Decoding copies whatever it keeps.
@@ -133,7 +161,13 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 			responseBuffers.Put(buf)
 		}
 	}()
-	resp, cut, err := t.roundTrip(a, req, buf)
+	var resp *response
+	var cut error
+	if path, ok := batchPath(c, e, target, req); ok {
+		resp, cut, err = t.batcherFor(c.Service, e.BatchURL).roundTrip(a, path, req, buf)
+	} else {
+		resp, cut, err = t.roundTrip(a, req, buf)
+	}
 	switch {
 	case err != nil && deniesCertificate(err):
 		r = rm.Denied("see --participant-cert: " + err.Error())
@@ -189,6 +223,9 @@ func (t *Transport) timedOut(err error, a *queue.Attempt) bool {
 
 // missingURL explains why a call has no URL.
 func missingURL(c *rm.Call, e *rm.Endpoint) string {
+	if c.Phase == rm.Prepare && c.Own {
+		return "the service has no vote URL"
+	}
 	if !c.Phase.Acts() {
 		return "the service has no " + c.Phase.String() + " URL"
 	}
