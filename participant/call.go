@@ -53,6 +53,9 @@ type Call struct {
 	// MayWait, in a prepare, says that no other branch of the transaction is prepared. Waiting for other
 	// transactions then cannot be part of a deadlock across databases.
 	MayWait bool
+	// Own, in a prepare, says that the application has prepared the branch itself. There are no operations, and
+	// the call goes to the resource's method Vote.
+	Own bool
 
 	// Action is the name of the action to do, undo or validate, whose payload is Operations[0]. It is
 	// empty for a branch that is prepared.
@@ -137,7 +140,7 @@ type InDoubt struct {
 // response: the coordinator cannot conclude from it whether anything changed.
 //
 // A Resource that also has the method Execute(ctx, *Call) (Execution, error) receives calls of
-// PhaseExecute.
+// PhaseExecute. One with the method Vote(ctx, *Call) (Vote, error) receives the prepares that have Own set.
 type Resource interface {
 	// Prepare executes the branch and votes. The vote must be durable when Prepare returns.
 	Prepare(ctx context.Context, c *Call) (Vote, error)
@@ -196,6 +199,7 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 		Digest   string `json:"digest"`
 		OnePhase bool   `json:"one_phase"`
 		MayWait  bool   `json:"may_wait"`
+		Own      bool   `json:"own"`
 
 		First     *int   `json:"first"`
 		Executed  int    `json:"executed"`
@@ -218,6 +222,12 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 	}
 	switch c.Phase {
 	case PhasePrepare:
+		if c.Own = w.Own; c.Own {
+			if len(w.Operations) > 0 || w.Executed != 0 || w.OnePhase {
+				return nil, errors.New("own: such a prepare has no operations, and is never one_phase")
+			}
+			return c, nil
+		}
 		c.Executed, c.MayWait = w.Executed, w.MayWait
 	case PhaseExecute:
 		if w.First == nil {

@@ -60,9 +60,12 @@ func (l Limits) withDefaults() Limits {
 }
 
 // NewHandler serves a Resource over HTTP as the given service. It handles POST to paths that end in
-// /prepare, /commit, /rollback, /status or /execute, and GET /in-doubt. For a resource with actions
+// /prepare, /commit, /rollback, /status, /execute, /vote or /batch, and GET /in-doubt. For a resource with actions
 // (see ActionsOf) it also handles POST to /actions/NAME/do, /undo and /validate. It can be mounted under
 // any path. A nil logger means slog.Default().
+//
+// Each call in a batch is passed to the handler of the http.Server as a request of its own, so that routes
+// and middleware apply to it as to a single call.
 //
 // Calls to a Participant are authenticated according to its Config, and calls to any other Resource
 // according to the zero Trust. If the key file cannot be read, the handler rejects all calls.
@@ -104,6 +107,7 @@ func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *authe
 		executes: make(chan struct{}, l.MaxInFlight),
 		prepares: make(chan struct{}, l.MaxInFlight),
 		others:   make(chan struct{}, l.MaxInFlight),
+		batches:  make(chan struct{}, max(l.MaxInFlight, minBatchReads)),
 	}
 }
 
@@ -115,11 +119,17 @@ type binding struct {
 	log                        *slog.Logger
 	auth                       *authenticator
 	executes, prepares, others chan struct{}
+	batches                    chan struct{} // held while a batch is read; its calls take their own slots
 }
 
 // executing is a Resource that executes before prepare.
 type executing interface {
 	Execute(ctx context.Context, c *Call) (Execution, error)
+}
+
+// voting is a Resource that votes on branches which applications have prepared themselves.
+type voting interface {
+	Vote(ctx context.Context, c *Call) (Vote, error)
 }
 
 func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -130,11 +140,19 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	method, slots := http.MethodPost, h.others
 	isAction := false
 	switch route {
+	case "batch":
+		h.serveBatch(w, r)
+		return
 	case "prepare":
 		slots = h.prepares
 	case "execute":
 		slots = h.executes
 	case "commit", "rollback", "status":
+	case "vote": // the branch is prepared already, so it must not queue up with new work
+		if _, can := h.resource.(voting); !can {
+			fail(w, http.StatusNotFound, "this service has no own branches")
+			return
+		}
 	case "in-doubt":
 		method = http.MethodGet
 	case string(PhaseDo), string(PhaseUndo), string(PhaseValidate):
@@ -150,12 +168,10 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	default:
 		// No outcome in the body: this 404 says nothing about any branch.
-		fail(w, http.StatusNotFound, "no such path: want prepare, commit, rollback, status, execute, in-doubt or actions/NAME/do")
+		fail(w, http.StatusNotFound, "no such path: want prepare, commit, rollback, status, execute, batch, in-doubt or actions/NAME/do")
 		return
 	}
-	if r.Method != method {
-		w.Header().Set("Allow", method)
-		fail(w, http.StatusMethodNotAllowed, "method "+r.Method+" is not allowed here")
+	if !checkMethod(w, r, method) {
 		return
 	}
 	select {
@@ -177,22 +193,36 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.serveAction(ctx, w, r, Phase(route))
 		return
 	}
-	if c := h.readCall(w, r, Phase(route)); c != nil {
+	if c := h.readCall(w, r, route); c != nil {
 		h.call(ctx, w, c)
 	}
 }
 
-// readBody returns the request body. On failure it writes the error response and returns nil.
+// checkMethod reports whether r has the given method. If not, it writes the error response.
+func checkMethod(w http.ResponseWriter, r *http.Request, method string) bool {
+	if r.Method != method {
+		w.Header().Set("Allow", method)
+		fail(w, http.StatusMethodNotAllowed, "method "+r.Method+" is not allowed here")
+	}
+	return r.Method == method
+}
+
+// readBody returns the body of a call. On failure it writes the error response and returns nil.
 func (h *binding) readBody(w http.ResponseWriter, r *http.Request) []byte {
-	if t, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || t != "application/json" {
-		fail(w, http.StatusUnsupportedMediaType, "Content-Type is not application/json")
+	return h.readBodyAs(w, r, "application/json", h.limits.MaxBodyBytes)
+}
+
+// readBodyAs is readBody for any media type and limit.
+func (h *binding) readBodyAs(w http.ResponseWriter, r *http.Request, mediaType string, maxBytes int64) []byte {
+	if t, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || t != mediaType {
+		fail(w, http.StatusUnsupportedMediaType, "Content-Type is not "+mediaType)
 		return nil
 	}
 	if h.auth.keys != nil { // the call holds a slot before it is authenticated, and must not keep it indefinitely
 		control := http.NewResponseController(w)
 		_ = control.SetReadDeadline(time.Now().Add(h.limits.CallTimeout)) // if unsupported, the server's timeouts apply
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, h.limits.MaxBodyBytes))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
 	if err != nil {
 		var tooLarge *http.MaxBytesError
 		if errors.As(err, &tooLarge) {
@@ -206,7 +236,11 @@ func (h *binding) readBody(w http.ResponseWriter, r *http.Request) []byte {
 }
 
 // readCall authenticates and parses a call. On failure it writes the error response and returns nil.
-func (h *binding) readCall(w http.ResponseWriter, r *http.Request, phase Phase) *Call {
+func (h *binding) readCall(w http.ResponseWriter, r *http.Request, route string) *Call {
+	phase, own := Phase(route), route == "vote"
+	if own {
+		phase = PhasePrepare
+	}
 	body := h.readBody(w, r)
 	if body == nil || !h.auth.checkSignature(w, r, body, phase == PhasePrepare || phase == PhaseExecute) {
 		return nil
@@ -217,6 +251,8 @@ func (h *binding) readCall(w http.ResponseWriter, r *http.Request, phase Phase) 
 		fail(w, http.StatusBadRequest, err.Error())
 	case c.Phase != phase:
 		fail(w, http.StatusBadRequest, fmt.Sprintf("phase: %q, but this is the path of %s", clip(string(c.Phase), 32), phase))
+	case c.Own != own:
+		fail(w, http.StatusBadRequest, fmt.Sprintf("own: %t, but this is the path of %s", c.Own, route))
 	case c.Service != h.service:
 		fail(w, http.StatusMisdirectedRequest, fmt.Sprintf("service: %q, but this is %q", clip(c.Service, 128), h.service))
 	case h.auth.checkSubject(w, r, c.subject()):
@@ -232,7 +268,11 @@ type outcomeBody struct {
 func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 	switch c.Phase {
 	case PhasePrepare:
-		v, err := h.resource.Prepare(ctx, c)
+		prepare := h.resource.Prepare
+		if r, can := h.resource.(voting); can && c.Own {
+			prepare = r.Vote
+		}
+		v, err := prepare(ctx, c)
 		if err != nil {
 			h.writeError(w, string(c.Phase), c, err)
 			return

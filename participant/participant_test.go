@@ -550,7 +550,7 @@ func TestRegister(t *testing.T) {
 	}
 	const want = `{"http":{"prepare":"http://10.0.0.1:80/assent/prepare","commit":"http://10.0.0.1:80/assent/commit",` +
 		`"rollback":"http://10.0.0.1:80/assent/rollback","status":"http://10.0.0.1:80/assent/status",` +
-		`"in_doubt":"http://10.0.0.1:80/assent/in-doubt"},` +
+		`"in_doubt":"http://10.0.0.1:80/assent/in-doubt","batch":"http://10.0.0.1:80/assent/batch"},` +
 		`"capabilities":["one_phase","read_only","list_in_doubt","tombstone"],"limits":{"max_in_flight":64},"identity":"`
 	if len(bodies) != 4 || string(bodies[3]) != want+p.Identity()+`"}` {
 		t.Errorf("%d tries, last %s", len(bodies), bodies[len(bodies)-1])

@@ -75,6 +75,12 @@ type Endpoints struct {
 	// InDoubt lists the prepared branches for the coordinator's sweep. If it is empty, the service is
 	// not swept. It is omitted from the registration while the coordinator is too old to support it.
 	InDoubt string `json:"in_doubt,omitempty"`
+	// Vote votes on the branches that applications prepare themselves. If it is empty, there can be none.
+	// It is omitted from the registration while the coordinator is too old to support it.
+	Vote string `json:"vote,omitempty"`
+	// Batch receives several calls in one request. If it is empty, each call is a request of its own. It is
+	// omitted while the coordinator is too old to support it, and if Commit is not in the same directory.
+	Batch string `json:"batch,omitempty"`
 }
 
 // ActionEndpoints are the URLs of an action, and the rules for interpreting its responses.
@@ -143,12 +149,15 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 	if _, only := resource.(actionsOnly); !only {
 		r.HTTP = Endpoints{
 			Prepare: base + "/prepare", Commit: base + "/commit",
-			Rollback: base + "/rollback", Status: base + "/status", InDoubt: base + "/in-doubt",
+			Rollback: base + "/rollback", Status: base + "/status", InDoubt: base + "/in-doubt", Batch: base + "/batch",
 		}
 		r.Capabilities = []string{"one_phase", "read_only", "list_in_doubt", "tombstone"}
 	}
 	if _, ok := resource.(executing); ok {
 		r.HTTP.Execute = base + "/execute"
+	}
+	if _, ok := resource.(voting); ok {
+		r.HTTP.Vote = base + "/vote"
 	}
 	if bound, ok := resource.(interface {
 		Cluster(ctx context.Context) (string, error)
@@ -172,10 +181,17 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 	return r
 }
 
+// withoutLevel10 returns a copy without the fields that a cluster below log level 10 rejects.
+func (r *Registration) withoutLevel10() Registration {
+	older := *r
+	older.HTTP.Vote, older.HTTP.Batch = "", ""
+	return older
+}
+
 // withoutLevel9 returns a copy without the fields that a cluster below log level 9 rejects, and describes
 // what the service loses by that. It is safe to omit them all.
 func (r *Registration) withoutLevel9() (reduced Registration, losses []string) {
-	reduced = *r
+	reduced = r.withoutLevel10()
 	reduced.Instance, reduced.Exclusive, reduced.Operations, reduced.Actions = "", false, nil, maps.Clone(r.Actions)
 	validates, declares := false, len(r.Operations) > 0
 	for name, a := range r.Actions { // in any order: the result is a map
@@ -222,8 +238,8 @@ func (p *Participant) Register(ctx context.Context, coordinatorURL, baseURL stri
 // register. If nothing is listening at the endpoints yet, the removal might never finish, so Register
 // returns without waiting, and the service is not registered after the removal.
 //
-// A coordinator that is too old for instances, declared operations or validation gets the registration
-// without them, and a warning is logged. KeepRegistered adds them once the cluster is upgraded. Register
+// A coordinator that is too old for instances, declared operations, validation or batches gets the registration
+// without them, and what that costs is logged. KeepRegistered adds them once the cluster is upgraded. Register
 // does not renew a named instance, which therefore expires unless it is the only one.
 //
 // The error wraps ErrIdentity if the name is registered with another identity, and ErrCluster if the
@@ -278,6 +294,7 @@ func served(ctx context.Context, endpoint string) bool {
 type acceptance struct {
 	named   bool // the coordinator lists it as a named instance
 	reduced bool // it lacks the fields of withoutLevel9
+	older   bool // it lacks the fields of withoutLevel10
 	pending bool // its declared operations do not apply to every transaction yet
 }
 
@@ -317,6 +334,17 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 	if !tooNew() {
 		return accepted, err
 	}
+	older := r.withoutLevel10()
+	lacks := older.HTTP != r.HTTP
+	if lacks {
+		accepted, err = older.registerOnce(ctx, nodes, service)
+	}
+	if r.HTTP.Vote != "" && !now.registered && (err == nil || tooNew()) {
+		nodes.Logger().InfoContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered without own branches", "service", service)
+	}
+	if accepted.older = lacks; !tooNew() {
+		return accepted, err
+	}
 	reduced, losses := r.withoutLevel9()
 	if len(losses) > 0 && (!now.registered || !now.identified || now.unswept) {
 		_, err = reduced.registerOnce(ctx, nodes, service)
@@ -332,7 +360,7 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 	if err == nil && len(losses) > 0 && !now.registered {
 		nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
 	}
-	return acceptance{reduced: len(losses) > 0}, err
+	return acceptance{reduced: len(losses) > 0, older: lacks}, err
 }
 
 // IsRegistered returns false if the coordinator does not know the service, or has it with other
@@ -403,7 +431,9 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	if unswept {
 		now.HTTP.InDoubt = r.HTTP.InDoubt
 	}
-	prepares := now.HTTP == r.HTTP && (r.HTTP == (Endpoints{}) || slices.Equal(now.Capabilities, want))
+	// A coordinator that is too old for these two has the registration without them.
+	now.HTTP.Vote, now.HTTP.Batch = cmp.Or(now.HTTP.Vote, r.HTTP.Vote), cmp.Or(now.HTTP.Batch, r.HTTP.Batch)
+	prepares := now.HTTP == r.HTTP && (r.HTTP.Commit == "" || slices.Equal(now.Capabilities, want))
 	acts := maps.EqualFunc(now.Actions, r.Actions, func(a, b ActionEndpoints) bool {
 		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone && (a.Validate == "" || a.Validate == b.Validate)
 	})
@@ -430,7 +460,11 @@ func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes,
 			return acceptance{}, err
 		}
 	}
-	body, err := json.Marshal(r)
+	sent := *r
+	if directory := r.HTTP.Batch[:strings.LastIndexByte(r.HTTP.Batch, '/')+1]; !strings.HasPrefix(r.address(), directory) {
+		sent.HTTP.Batch = "" // the program has replaced the URLs that it knows, and this one may not even be valid
+	}
+	body, err := json.Marshal(&sent)
 	if err != nil {
 		return acceptance{}, &rejectedError{text: err.Error()}
 	}

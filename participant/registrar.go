@@ -100,7 +100,8 @@ func (g *Registrar) Run(ctx context.Context) error {
 			interval = g.renewAfter
 		case g.accepted.named:
 			interval = min(interval, g.renewAfter)
-		case g.accepted.reduced:
+		}
+		if g.accepted.reduced || g.accepted.older {
 			interval = min(interval, soon)
 		}
 		select {
@@ -210,13 +211,18 @@ func (g *Registrar) maintain(ctx context.Context) error {
 		// The coordinator was too old for a field, and may have been upgraded.
 		resend = !now.draining && (g.accepted.reduced || !now.identified || now.unswept)
 	}
+	var accepted acceptance
+	var err error
 	switch {
 	case !now.registered:
 		return g.register(ctx)
-	case !resend:
+	case resend:
+		accepted, err = g.current.registerCompatible(ctx, g.nodes, g.service, now)
+	case g.accepted.older && !now.draining: // everything else is in place
+		accepted, err = g.current.registerOnce(ctx, g.nodes, g.service)
+	default:
 		return nil
 	}
-	accepted, err := g.current.registerCompatible(ctx, g.nodes, g.service, now)
 	if err == nil {
 		g.accepted, g.sentAt = accepted, time.Now()
 	} else if g.giveUp(ctx, &g.current)(err) {

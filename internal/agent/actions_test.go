@@ -63,7 +63,7 @@ func TestAgentWithOnlyActions(t *testing.T) {
 
 	r := a.registration()
 	action := r.Actions["publish"]
-	if r.HTTP != (participant.Endpoints{}) || action.Timeout != "7s" || r.Limits.PrepareTimeout != "" {
+	if r.HTTP != (participant.Endpoints{Batch: a.URL + "/assent/batch"}) || action.Timeout != "7s" || r.Limits.PrepareTimeout != "" {
 		t.Errorf("registration: %+v", r)
 	}
 	for url, want := range map[string]int{action.Do: http.StatusOK, action.Validate: http.StatusUnprocessableEntity} {

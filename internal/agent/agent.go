@@ -106,6 +106,10 @@ func (a *Agent) registration() participant.Registration {
 	r := a.backend.Registration(a.baseURL)
 	r.Instance, r.RequireKeys = a.settings.Instance, a.settings.RequireKeys
 	r.Limits = a.settings.limits()
+	r.HTTP.Batch = a.baseURL + "/batch" // also for a backend that has only actions
+	if a.settings.NoBatch {
+		r.HTTP.Batch = ""
+	}
 	for name, action := range r.Actions { // in any order: the result is a map
 		if action.Timeout == "" {
 			action.Timeout = a.settings.ActionTimeout.String()

@@ -33,6 +33,7 @@ type Settings struct {
 	Instance       string        `group:"registration" placeholder:"NAME" help:"Name of this instance, among the agents that serve the same service (default: the host and port at which it is reached)."`
 	RequireKeys    bool          `group:"registration" only:"branches" help:"Reject operations that declare no lock key."`
 	MaxInFlight    int           `group:"registration" default:"64" help:"Maximum number of concurrent calls from the coordinator."`
+	NoBatch        bool          `group:"registration" help:"Receive each call in a request of its own, instead of several in one."`
 	PrepareTimeout time.Duration `group:"registration" only:"branches" default:"3s" help:"Timeout for one prepare attempt."`
 	FinishTimeout  time.Duration `group:"registration" only:"branches" default:"0" help:"Timeout for one commit or rollback attempt (default: the coordinator's --finish-timeout)."`
 	ActionTimeout  time.Duration `group:"registration" only:"actions" default:"10s" help:"Timeout for one attempt of an action."`

@@ -55,10 +55,24 @@ func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm
 	return indefinite("the call has an unknown phase")
 }
 
+// voting is implemented by resources that vote on branches which applications have prepared themselves.
+type voting interface {
+	Vote(ctx context.Context, c *participant.Call) (participant.Vote, error)
+}
+
 func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool) rm.Result {
 	call := translateWork(c, participant.PhasePrepare)
 	call.OnePhase, call.Executed, call.MayWait = c.OnePhase, int(c.Executed), c.MayWait
-	v, err := p.resource.Prepare(ctx, call)
+	prepare := p.resource.Prepare
+	if c.Own {
+		r, ok := p.resource.(voting)
+		if !ok {
+			return indefinite("this service has no own branches")
+		}
+		call, prepare = translate(c, participant.PhasePrepare), r.Vote
+		call.Own = true
+	}
+	v, err := prepare(ctx, call)
 	if err != nil {
 		return p.failed(call, err)
 	}

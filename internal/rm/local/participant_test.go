@@ -119,6 +119,25 @@ func TestExecute(t *testing.T) {
 	}
 }
 
+type voter struct{ fake }
+
+func (f *voter) Vote(_ context.Context, c *participant.Call) (participant.Vote, error) {
+	f.got = c
+	return participant.Vote{Vote: "yes"}, nil
+}
+
+func TestOwnBranchIsVotedOn(t *testing.T) {
+	c := &rm.Call{Phase: rm.Prepare, Service: "bank", Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2, Own: true}
+	f := &voter{}
+	if r := New("bank", f, nil).call(t.Context(), c, false); r.Kind != rm.Yes || !f.got.Own || f.got.Digest != "" {
+		t.Errorf("%+v; the resource saw %+v", r, f.got)
+	}
+	plain := &fake{vote: participant.Vote{Vote: "yes"}}
+	if r := New("bank", plain, nil).call(t.Context(), c, false); r.Kind != rm.Indefinite || plain.got != nil {
+		t.Errorf("without a method Vote: %+v; the resource saw %+v", r, plain.got)
+	}
+}
+
 // TestErrors: what the database said of a failure is not told to clients.
 func TestErrors(t *testing.T) {
 	for _, c := range []struct {

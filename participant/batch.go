@@ -1,0 +1,114 @@
+package participant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path"
+
+	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/batch"
+)
+
+// A program may mount the binding on chosen paths, and wrap it in middleware that authorizes, traces or counts
+// each call. A batch must not bypass any of that. Each of its calls therefore enters at the top, through the
+// handler of the http.Server, as the request that it would have been on its own:
+//
+//	POST …/batch ──► server's handler ──► binding ──► for each line: server's handler ──► binding
+//
+// Where that cannot be done faithfully, the binding rejects the coordinator's probe, and receives single calls.
+
+// minBatchReads is the least number of batches whose bodies may be read at once.
+const minBatchReads = 64
+
+// forwardedKey marks the context of a probe that the binding has passed to the server's handler.
+type forwardedKey struct{}
+
+// serveBatch handles a request to …/batch.
+func (h *binding) serveBatch(w http.ResponseWriter, r *http.Request) {
+	if r.Context().Value(forwardedKey{}) != nil {
+		w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	body := h.readBatch(w, r)
+	if body == nil {
+		return
+	}
+	handler, err := serverHandler(r)
+	if err != nil {
+		fail(w, http.StatusNotImplemented, err.Error())
+		return
+	}
+	// The values in r's context belong to the batch. Routers keep their state there, and would resume it.
+	ctx, cancel := context.WithCancel(serverContext{r.Context()})
+	defer cancel()
+	server := batch.Server{Handler: handler, Serves: servedInBatch, Logger: h.log}
+	if !batch.IsProbe(body) {
+		server.Serve(ctx, w, r, body)
+		return
+	}
+	if status := server.Forward(context.WithValue(ctx, forwardedKey{}, true), r); status != http.StatusNoContent {
+		fail(w, http.StatusNotImplemented, fmt.Sprintf("the server's middleware responds to a call from a batch with status %d", status))
+	} else if err := batch.ServeProbe(w, r); err != nil {
+		fail(w, http.StatusNotImplemented, err.Error())
+	}
+}
+
+// readBatch returns the authenticated body of a batch. On failure it writes the error response and returns nil.
+func (h *binding) readBatch(w http.ResponseWriter, r *http.Request) []byte {
+	if !checkMethod(w, r, http.MethodPost) {
+		return nil
+	}
+	select {
+	case h.batches <- struct{}{}:
+		defer func() { <-h.batches }()
+	default:
+		h.writeError(w, "batch", nil, fmt.Errorf("%w: %d batches are being read", ErrOverloaded, cap(h.batches)))
+		return nil
+	}
+	body := h.readBodyAs(w, r, batch.ContentType, batch.MaxBytes)
+	// Whether the signature is recent enough depends on the call, and is checked for each.
+	if body == nil || !h.auth.checkSignature(w, r, body, false) || !h.auth.checkSubject(w, r, signature.Subject{Key: batch.SignedAs}) {
+		return nil
+	}
+	return body
+}
+
+// serverHandler returns the handler to which r's server passes its requests.
+func serverHandler(r *http.Request) (http.Handler, error) {
+	server, _ := r.Context().Value(http.ServerContextKey).(*http.Server)
+	switch {
+	case server == nil:
+		return nil, errors.New("batches are served only by an http.Server")
+	case server.BaseContext != nil || server.ConnContext != nil:
+		return nil, errors.New("the calls of a batch would lack the values of the server's BaseContext or ConnContext")
+	case server.Handler == nil:
+		return http.DefaultServeMux, nil
+	}
+	return server.Handler, nil
+}
+
+// serverContext ends with a request's context, but has only the values that the http.Server put there.
+type serverContext struct {
+	context.Context //nolint:containedctx // it is a context
+}
+
+// Value implements context.Context.
+func (c serverContext) Value(key any) any {
+	if key == http.ServerContextKey || key == http.LocalAddrContextKey {
+		return c.Context.Value(key)
+	}
+	return nil
+}
+
+// servedInBatch reports whether a URL path is that of a call. A batch must not be a way to the server's other routes.
+func servedInBatch(urlPath string) bool {
+	switch path.Base(urlPath) {
+	case "prepare", "vote", "commit", "rollback", "status", "execute":
+		return true
+	case string(PhaseDo), string(PhaseUndo), string(PhaseValidate):
+		return path.Base(path.Dir(path.Dir(urlPath))) == "actions"
+	}
+	return false
+}
