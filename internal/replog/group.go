@@ -29,6 +29,9 @@ type group struct {
 	transferMu       sync.Mutex           // held during a leadership transfer
 	transferFailedAt map[string]time.Time // when a transfer to each voter last failed; guarded by transferMu
 
+	pledgeMu sync.Mutex
+	pledge   pledge // the latest; guarded by pledgeMu
+
 	// mu guards admission.
 	mu          sync.Mutex
 	hasCapacity *sync.Cond

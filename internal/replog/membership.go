@@ -17,14 +17,7 @@ const electionSlack = time.Nanosecond
 
 // campaignIfAlone starts an election immediately if this node is the only voter, since no other node could lead.
 func (g *group) campaignIfAlone() {
-	members := g.Members()
-	voters := 0
-	for _, m := range members {
-		if m.Voter {
-			voters++
-		}
-	}
-	if voters == 1 && g.isVoter(members) {
+	if voters := g.voters(); len(voters) == 1 && voters[0] == g.log.id.member() {
 		g.campaignNow()
 	}
 }
@@ -38,15 +31,6 @@ func (g *group) campaignNow() {
 	if err := g.raft.ReloadConfig(rc); err != nil {
 		g.log.cfg.Logger.Error("failed to start an election", "shard", g.shard, "error", err)
 	}
-}
-
-func (g *group) isVoter(members []Replica) bool {
-	for _, m := range members {
-		if m.Member == g.log.id.member() {
-			return m.Voter
-		}
-	}
-	return false
 }
 
 // Leader implements Group.

@@ -1,0 +1,187 @@
+package replog
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file holds the rules for replacing a dead leader before the election timeout; see "Fast failover" in
+// DESIGN.md. The caller detects the death and carries the messages:
+//
+//	candidate: Candidacies -> each other voter: Consider -> candidate: Campaign
+//
+// These rules decide only when an election starts. The election itself is Raft's, so a mistake here can cost
+// an unnecessary election, but not an entry.
+
+// Candidacy is a voter's request to start an election in one shard.
+type Candidacy struct {
+	Shard     uint32 `json:"shard"`
+	Term      uint64 `json:"term"` // the candidate's current term; the election is for the next one
+	LastTerm  uint64 `json:"last_term"`
+	LastIndex uint64 `json:"last_index"`
+}
+
+// Verdict is a voter's response to a Candidacy. An unknown value counts as Abstain.
+type Verdict string
+
+// The verdicts.
+const (
+	// Abstain means that the voter cannot confirm the leader's death, or has no say in the shard.
+	Abstain Verdict = "abstain"
+	// Support means that the voter confirms the death, and will not start an early election in that term.
+	Support Verdict = "support"
+	// Object means that the voter is the better candidate, or knows of another leader or election.
+	Object Verdict = "object"
+)
+
+// pledge names the member that this node expects to start the election that follows term. It may be this
+// node. Pledges keep two voters from starting the same election and splitting the vote.
+type pledge struct {
+	term      uint64
+	candidate string
+}
+
+// Orphaned reports whether this node votes in a shard that member led, or may have led, and that has no
+// other leader yet.
+func (l *Log) Orphaned(member string) bool {
+	return slices.ContainsFunc(l.groups, func(g *group) bool { return g.orphanedBy(member) })
+}
+
+// Candidacies returns the shards in which this node could succeed the member dead. The caller must have
+// confirmed that member's death.
+func (l *Log) Candidacies(dead string) []Candidacy {
+	var list []Candidacy
+	for _, g := range l.groups {
+		g.pledgeMu.Lock()
+		if own, ok := g.position(); ok && g.mayCampaign(dead, own.Term) {
+			list = append(list, own)
+		}
+		g.pledgeMu.Unlock()
+	}
+	return list
+}
+
+// Consider returns this node's verdict on another member's candidacy. The caller must have confirmed the
+// death of the member dead independently of the candidate.
+func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
+	if c.Shard >= l.Shards() {
+		return Abstain
+	}
+	g := l.groups[c.Shard]
+	g.pledgeMu.Lock()
+	defer g.pledgeMu.Unlock()
+	voters := g.voters()
+	own, ok := g.position()
+	if !ok || !g.canVote(voters) || !slices.Contains(voters, candidate) {
+		return Abstain
+	}
+	if leader := g.Leader(); leader != "" && leader != dead || max(own.Term, g.pledge.term) > c.Term {
+		return Object
+	}
+	self := l.id.member()
+	switch g.pledge {
+	case pledge{c.Term, self}:
+		return Object
+	case pledge{c.Term, candidate}: // even if more entries have arrived since: this node can no longer campaign
+		return Support
+	}
+	ahead := cmp.Or(cmp.Compare(c.LastTerm, own.LastTerm), cmp.Compare(c.LastIndex, own.LastIndex))
+	if ahead < 0 {
+		return Object
+	}
+	if ahead == 0 {
+		order := successionOrder(voters, dead, c.Shard, len(l.groups[0].Members()))
+		// A node in an older term cannot campaign, because the candidate would object.
+		precedes := own.Term == c.Term && slices.Index(order, self) < slices.Index(order, candidate)
+		if precedes || g.raft.State() != raft.Follower {
+			return Object
+		}
+	}
+	g.pledge = pledge{c.Term, candidate}
+	return Support
+}
+
+// Campaign starts an election if no voter objects to the candidacy and a quorum, counting this node, supports
+// it. verdicts holds the responses by member. Campaign reports whether it started the election.
+func (l *Log) Campaign(ctx context.Context, dead string, c Candidacy, verdicts map[string]Verdict) bool {
+	g := l.groups[c.Shard]
+	voters, supporters := g.voters(), 1
+	for _, m := range voters {
+		switch verdicts[m] {
+		case Object:
+			return false
+		case Support:
+			supporters++
+		case Abstain:
+		}
+	}
+	g.pledgeMu.Lock()
+	ok := supporters > len(voters)/2 && g.mayCampaign(dead, c.Term)
+	if ok {
+		g.pledge = pledge{c.Term, l.id.member()}
+	}
+	g.pledgeMu.Unlock()
+	if !ok {
+		return false
+	}
+	// TimeoutNow skips the pre-vote, and makes the voters disregard the leader that they still remember.
+	select {
+	case g.transport.rpcs <- localRPC(&raft.TimeoutNowRequest{RPCHeader: g.transport.header()}):
+		return true
+	case <-ctx.Done():
+	case <-l.closing:
+	}
+	return false
+}
+
+// Voters returns the member ids of a shard's voters, as known to this node.
+func (l *Log) Voters(shard uint32) []string { return l.groups[shard].voters() }
+
+func (g *group) voters() []string {
+	var voters []string
+	for _, m := range g.Members() {
+		if m.Voter {
+			voters = append(voters, m.Member)
+		}
+	}
+	return voters
+}
+
+func (g *group) canVote(voters []string) bool {
+	return slices.Contains(voters, g.log.id.member()) && g.transport.participating.Load() && g.log.failure() == nil
+}
+
+// orphanedBy is Log.Orphaned for one shard. A voter forgets its leader when it sees a higher term, even if
+// that election fails.
+func (g *group) orphanedBy(member string) bool {
+	leader, voters := g.Leader(), g.voters()
+	return (leader == member || leader == "" && slices.Contains(voters, member)) && g.canVote(voters)
+}
+
+// mayCampaign reports whether this node may start the election that follows term. The library does not
+// restart an election that is in progress, so only a follower may. The caller must hold pledgeMu.
+func (g *group) mayCampaign(dead string, term uint64) bool {
+	return g.pledge.term < term && g.orphanedBy(dead) && g.raft.State() == raft.Follower && g.raft.CurrentTerm() == term
+}
+
+// position returns this node's term and the end of its log. ok is false if the log is empty or unreadable.
+func (g *group) position() (_ Candidacy, ok bool) {
+	var last raft.Log
+	err := g.store.read(g.raft.LastIndex(), &last)
+	return Candidacy{Shard: g.shard, Term: g.raft.CurrentTerm(), LastTerm: last.Term, LastIndex: last.Index}, err == nil
+}
+
+// successionOrder returns the order in which equally up-to-date voters succeed the member dead. It rotates from
+// shard to shard, so that the shards go to different nodes, whether the dead one led consecutive shards or
+// one in every nodes.
+func successionOrder(voters []string, dead string, shard uint32, nodes int) []string {
+	order := slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(m string) bool { return m == dead })
+	if len(order) == 0 || nodes == 0 {
+		return order
+	}
+	first := (int(shard)/nodes + int(shard)%nodes) % len(order)
+	return slices.Concat(order[first:], order[:first])
+}

@@ -1,0 +1,66 @@
+package replog
+
+import "github.com/hashicorp/raft"
+
+// heartbeatTransport responds to heartbeats on behalf of the Raft library, and then passes them to the
+// library's main goroutine like any other message.
+//
+// The library would process a heartbeat on the connection's goroutine, so that a follower with a slow disk
+// still responds. But it changes the term and the state there, without synchronizing with the main goroutine.
+// A node that has just won term T could then append entries under the term of its successor, or an old term
+// could overwrite a newer one.
+//
+// The early response is safe because a heartbeat acknowledges no entry, and no read depends on it. It only
+// keeps the leader from stepping down.
+type heartbeatTransport struct {
+	*transport
+	store   *store
+	pending chan raft.RPC // holds one heartbeat while the main goroutine is busy
+}
+
+func (g *group) newHeartbeatTransport() *heartbeatTransport {
+	t := &heartbeatTransport{transport: g.transport, store: g.store, pending: make(chan raft.RPC, 1)}
+	t.wg.Go(t.deliverPending)
+	return t
+}
+
+// SetHeartbeatHandler implements raft.Transport. It ignores the library's handler.
+func (t *heartbeatTransport) SetHeartbeatHandler(func(raft.RPC)) {
+	t.transport.SetHeartbeatHandler(t.handleHeartbeat)
+}
+
+// handleHeartbeat never blocks.
+func (t *heartbeatTransport) handleHeartbeat(rpc raft.RPC) {
+	response := &raft.AppendEntriesResponse{RPCHeader: t.header(), Term: t.store.term.Load(), LastLog: t.store.last.Load()}
+	if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && request.Term >= response.Term {
+		response.Term, response.Success = request.Term, true
+		select {
+		case t.pending <- localRPC(request):
+		default: // one is already waiting, and the leader sends more
+		}
+	}
+	rpc.Respond(response, nil)
+}
+
+func (t *heartbeatTransport) deliverPending() {
+	for {
+		select {
+		case rpc := <-t.pending:
+			if !t.deliver(rpc) {
+				return
+			}
+		case <-t.closed:
+			return
+		}
+	}
+}
+
+// header returns the header of this node's Raft messages.
+func (t *transport) header() raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.self), Addr: []byte(t.self)}
+}
+
+// localRPC wraps a request whose response is not needed.
+func localRPC(request any) raft.RPC {
+	return raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}
+}
