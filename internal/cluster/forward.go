@@ -16,20 +16,24 @@ const (
 	withActions = "-actions" // prepare an action like an ordinary branch
 	withLevel8  = "-level8"  // drop the newer fields of a registration, or not know a list state
 	withLevel9  = "-level9"  // drop order keys, validate URLs, instances and declarations
+	withLevel10 = "-level10" // drop labels and the vote and batch URLs, and prepare an own branch like an operation
 )
 
 // The calls that a transaction's home shard executes.
 var (
 	submitCall = nodeCall("submit", (*driver.Node).Submit).clientWrite().
+			variant(withLevel10, (*wire.Submission).Labeled).
 			variant(withLevel9, (*wire.Submission).Ordered).
 			ownerVariant().
 			variant(withActions, (*wire.Submission).Acts)
 	beginCall = nodeCall("begin", (*driver.Node).Begin).clientWrite().
+			variant(withLevel10, (*wire.Beginning).Labeled).
 			ownerVariant().
 			variant(withActions, func(b *wire.Beginning) bool { return b.Check != nil })
 	enlistCall = nodeCall("enlist", func(n *driver.Node, ctx context.Context, q enlist) (wire.Transaction, error) {
 		return n.Enlist(ctx, q.ID, q.Step)
 	}).clientWrite().
+		variant(withLevel10, func(q *enlist) bool { return q.Step.HasOwn() }).
 		variant(withLevel9, func(q *enlist) bool { return q.Step.Ordered() }).
 		variant(withActions, func(q *enlist) bool { return q.Step.Acts() })
 	commitCall = nodeCall("commit", func(n *driver.Node, ctx context.Context, q commit) (wire.Transaction, error) {
@@ -85,6 +89,7 @@ var (
 // The calls that shard 0 executes, which holds the registry and the member table.
 var (
 	putServiceCall = nodeCall("put-service", (*driver.Node).PutService).clientWrite().
+			variant(withLevel10, (*wire.ServiceSpec).NeedsLevel10).
 			variant(withLevel9, (*wire.ServiceSpec).NeedsLevel9).
 			variant(withLevel8, (*wire.ServiceSpec).Extended).
 			variant(withActions, func(s *wire.ServiceSpec) bool { return len(s.Actions) > 0 })
