@@ -79,7 +79,7 @@ func (k *leaderCall[Q, A]) nameFor(r *callRequest[Q]) string {
 func (c *Cluster) Handlers() map[string]peer.Handler {
 	handlers := map[string]peer.Handler{
 		"messages": c.handleMessages, "status": c.handleStatus, "relay": c.handleRelay,
-		"hello": c.handleHello, "join": c.handleJoin, "testify": c.handleTestimony,
+		"hello": c.handleHello, "join": c.handleJoin, "testify": c.handleTestimony, "failover": c.handleFailover,
 	}
 	for _, k := range leaderCalls {
 		k.addHandlers(c, handlers)

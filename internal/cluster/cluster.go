@@ -14,6 +14,7 @@
 //	vitals.go    the health of each member
 //	notes.go     the time of the latest backup, and diverged members
 //	witness.go   detecting data directories that were reverted to an earlier state
+//	failover.go  replacing a dead leader without waiting for the election timeout
 //	relay.go     reaching a node through a third node
 //	route.go     routing requests to leaders, with retries
 //	calls.go     how a call to a leader is defined, named and served
@@ -70,6 +71,9 @@ type Config struct {
 	Forwarded func(result string)
 	// Relayed, if not nil, is called for each call that this node sends through a third node.
 	Relayed func()
+	// FailoverChecked, if not nil, is called with the result of each check of a leader whose connection
+	// broke: "alive", "declined" or "election".
+	FailoverChecked func(result string)
 	// Certificates return the expiry times of this node's certificates, keyed by use.
 	Certificates map[string]func() time.Time
 	// Files report problems with the files named in this node's settings, keyed by flag.
@@ -156,6 +160,9 @@ func New(cfg Config) *Cluster {
 	if cfg.Forwarded == nil {
 		cfg.Forwarded = func(string) {}
 	}
+	if cfg.FailoverChecked == nil {
+		cfg.FailoverChecked = func(string) {}
+	}
 	if cfg.Relayed == nil {
 		cfg.Relayed = func() {}
 	}
@@ -185,6 +192,8 @@ func (c *Cluster) Start(n *driver.Node, log *replog.Log) {
 	if c.cfg.Port != nil {
 		c.wg.Go(c.testify)
 		c.wg.Go(c.broadcastStatus)
+		c.wg.Go(c.watchDisconnects)
+		c.wg.Go(c.watchLeaders)
 		c.wg.Go(c.search)
 		c.wg.Go(c.syncMembership)
 		c.wg.Go(c.balance)

@@ -16,6 +16,7 @@ type peerState struct {
 	at       time.Time // when its status last arrived, in a request or a response
 	reached  time.Time // when it last responded to this node
 	inFlight bool
+	queued   []byte // this node's status, to be sent when the exchange in flight ends
 
 	firstPolled time.Time
 	failure     error // the error from the latest completed status request
@@ -25,9 +26,6 @@ type peerState struct {
 func (h *peerState) silent(long time.Duration) bool {
 	return h != nil && !h.firstPolled.IsZero() && time.Since(h.firstPolled) >= long && time.Since(h.reached) >= long
 }
-
-// leadershipPollInterval is how often this node checks for leadership changes, which it announces immediately.
-const leadershipPollInterval = 20 * time.Millisecond
 
 func (c *Cluster) ownStatus(r *running) status {
 	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.node.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
@@ -46,8 +44,7 @@ func (c *Cluster) ownStatus(r *running) status {
 	return s
 }
 
-// leads returns, for each shard, the term in which this node leads it, or 0. Other nodes must learn of
-// changes to it quickly.
+// leads returns, for each shard, the term in which this node leads it, or 0.
 func (c *Cluster) leads(r *running) []uint64 {
 	terms := make([]uint64, r.node.Shards())
 	for i := range terms {
@@ -62,31 +59,24 @@ func (c *Cluster) leads(r *running) []uint64 {
 // leadership.
 func (c *Cluster) broadcastStatus() {
 	r := c.running.Load()
-	tick := time.NewTicker(leadershipPollInterval)
+	tick := time.NewTicker(c.cfg.StatusEvery)
 	defer tick.Stop()
-	var announced []uint64
-	var next time.Time
 	missing := map[string]string{} // the last warning logged for each member
-	for {
-		leads := c.leads(r)
-		changed := !slices.Equal(leads, announced)
-		if changed {
-			announced = leads
-			c.notifyChange()
+	for changed := false; ; {
+		own := encode(c.ownStatus(r))
+		for _, m := range c.others(r) {
+			c.exchange(m, own, changed)
 		}
-		if now := time.Now(); changed || !now.Before(next) {
-			next = now.Add(c.cfg.StatusEvery)
-			own := encode(c.ownStatus(r))
-			for _, m := range c.others(r) {
-				c.exchange(m, own)
-			}
-			c.cancelStaleForwards()
-			c.noteLeaders(r)
-			c.agreeOnLevel(r)
-			c.logMissing(r, missing)
-		}
+		c.cancelStaleForwards()
+		c.noteLeaders(r)
+		c.agreeOnLevel(r)
+		c.logMissing(r, missing)
 		select {
 		case <-tick.C:
+			changed = false
+		case <-r.node.LeadershipChanged():
+			changed = true
+			c.notifyChange()
 		case <-c.ctx.Done():
 			return
 		}
@@ -115,7 +105,9 @@ func (c *Cluster) allMembers(r *running) []string {
 	return slices.Sorted(slices.Values(append(c.others(r), c.self.Member)))
 }
 
-func (c *Cluster) exchange(member string, own []byte) {
+// exchange sends this node's status to a member in the background, and records the response. If an exchange is
+// already in flight, an urgent status follows it, and any other is dropped.
+func (c *Cluster) exchange(member string, own []byte, urgent bool) {
 	c.mu.Lock()
 	h := c.peers[member]
 	if h == nil {
@@ -123,6 +115,9 @@ func (c *Cluster) exchange(member string, own []byte) {
 		c.peers[member] = h
 	}
 	if h.inFlight {
+		if urgent || h.queued != nil {
+			h.queued = own
+		}
 		c.mu.Unlock()
 		return
 	}
@@ -130,6 +125,7 @@ func (c *Cluster) exchange(member string, own []byte) {
 	if h.firstPolled.IsZero() {
 		h.firstPolled = time.Now()
 	}
+	heardAt := h.at
 	c.mu.Unlock()
 	c.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.cfg.DownAfter)
@@ -141,15 +137,22 @@ func (c *Cluster) exchange(member string, own []byte) {
 		}
 		known := err == nil && s.Member == member
 		if known {
-			c.recordStatus(s)
 			c.addresses.addAdvertised(s.Places)
 		}
 		c.mu.Lock()
-		h.inFlight, h.failure = false, err
+		// A request from the member may have overtaken this response, with news of a leadership.
+		if known && h.at.Equal(heardAt) {
+			c.recordStatusLocked(s)
+		}
+		queued := h.queued
+		h.inFlight, h.failure, h.queued = false, err, nil
 		if known {
 			h.reached = time.Now()
 		}
 		c.mu.Unlock()
+		if queued != nil && c.ctx.Err() == nil {
+			c.exchange(member, queued, false)
+		}
 		if known {
 			c.mergeNotes(c.running.Load(), s.Notes)
 		}
@@ -178,6 +181,10 @@ func (c *Cluster) handleStatus(_ context.Context, from peer.Caller, body []byte)
 func (c *Cluster) recordStatus(s status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.recordStatusLocked(s)
+}
+
+func (c *Cluster) recordStatusLocked(s status) {
 	h := c.peers[s.Member]
 	if h == nil {
 		h = &peerState{}

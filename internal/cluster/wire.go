@@ -111,6 +111,17 @@ type memberAddresses struct {
 	At     []string `json:"at"`
 }
 
+// failoverRequest polls a voter about replacing a dead leader with the caller.
+type failoverRequest struct {
+	Dead        string             `json:"dead"` // a member id
+	Candidacies []replog.Candidacy `json:"candidacies"`
+}
+
+// failoverResponse is the response to failoverRequest. A missing verdict is an abstention.
+type failoverResponse struct {
+	Verdicts map[uint32]replog.Verdict `json:"verdicts"` // by shard
+}
+
 // relayed is a call to be relayed to another member.
 type relayed struct {
 	To   string          `json:"to"`

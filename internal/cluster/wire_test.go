@@ -29,6 +29,8 @@ func wireMessages() map[string]any {
 		"hello.answer":  wiretest.Fill[helloResponse](),
 		"join.request":  wiretest.Fill[txn.Member](), "join.answer": wiretest.Fill[callResponse[Founding]](),
 		"testify.request": wiretest.Fill[replog.Testimony](), "testify.answer": wiretest.Fill[replog.Testimony](),
+		"failover.request": wiretest.Fill[failoverRequest](),
+		"failover.answer":  failoverResponse{map[uint32]replog.Verdict{0: replog.Abstain, 1: replog.Support, 2: replog.Object}},
 
 		// What a node keeps of it for its next start.
 		"file.announced": wiretest.Fill[announcement](), "file.members": wiretest.Fill[[]*txn.Member](), "file.notes": wiretest.Fill[notes](),
@@ -76,6 +78,9 @@ func TestWireIsWhole(t *testing.T) {
 	pinned["submit-as"], pinned["begin-as"], pinned["rollback-as"] = true, true, true
 	pinned["put-service-level8"], pinned["transactions-level8"] = true, true
 	pinned["submit-level9"], pinned["enlist-level9"], pinned["put-service-level9"] = true, true, true
+	for _, call := range []string{"submit", "begin", "enlist", "put-service"} {
+		pinned[call+"-level10"] = true
+	}
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {
@@ -109,6 +114,8 @@ func TestCallNames(t *testing.T) {
 		"submit-actions":      submit(wire.Operation{Action: "a"}, wire.Caller{}),
 		"submit-as":           submit(wire.Operation{Action: "a"}, shop),
 		"submit-level9":       submit(wire.Operation{Action: "a", Order: "k"}, shop),
+		"submit-level10":      submitCall.nameFor(&callRequest[wire.Submission]{Request: wire.Submission{Labels: wire.Labels{"a": "b"}}, Caller: shop}),
+		"begin-level10":       beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{Labels: wire.Labels{"a": "b"}}, Caller: shop}),
 		"begin-as":            beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{Check: &wire.Check{}}, Caller: shop}),
 		"put-service":         put(),
 		"put-service-actions": put(wire.Action{}),

@@ -131,6 +131,8 @@ type Node struct {
 	stop     chan struct{}
 	stopOnce sync.Once
 	loops    sync.WaitGroup
+
+	leadershipChanged chan struct{}
 }
 
 // New starts the shards' loops. The shards remain followers until Start connects them to a log.
@@ -138,6 +140,7 @@ func New(cfg Config, caller rm.Caller, metrics *Metrics) *Node {
 	cfg.fill()
 	n := &Node{cfg: cfg, caller: caller, log: cfg.Logger, started: time.Now(), listing: make(chan struct{}, 1), metrics: metrics, dates: make(dates, cfg.Shards), stop: make(chan struct{})}
 	n.Lists = Lists{n}
+	n.leadershipChanged = make(chan struct{}, 1)
 	n.sweeping = &sweeping{n: n, back: make(chan string, maxReturning)}
 	if cfg.Peers != nil {
 		n.allKnow.Store(1) // until every member has reported its level

@@ -47,6 +47,7 @@ type Metrics struct {
 	checks       *prometheus.CounterVec // by result
 	forwarded    *prometheus.CounterVec // by result
 	relayed      prometheus.Counter
+	failovers    *prometheus.CounterVec // by result
 	messages     *prometheus.CounterVec // by shard
 	members      atomic.Pointer[func() (up, down int)]
 
@@ -100,6 +101,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.checks = counter("state_checks_total", "Comparisons of this replica's state with the leader's, by result. A replica that diverged halts.", "result")
 	m.forwarded = counter("forwarded_requests_total", "Requests forwarded to a leader on another node, by result: answered, refused, unreachable.", "result")
 	m.relayed = counter("relayed_calls_total", "Calls relayed through a third node because this node cannot reach the target.").WithLabelValues()
+	m.failovers = counter("failover_checks_total", "Checks of a leader whose connection broke, by result: alive, declined, election.", "result")
 	m.messages = counter("shard_messages_total", "Messages sent to other shards, by destination shard. Grows with the number of transactions that lock keys on several shards.", "to")
 	m.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "assent_call_seconds", Help: "Calls to participants, by service, phase and result.", Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
@@ -126,6 +128,9 @@ func (m *Metrics) Snapshotted(_ uint32, took time.Duration, _ int64, err error) 
 		m.snapshots.Observe(took.Seconds())
 	}
 }
+
+// FailoverChecked counts one check of a leader whose connection broke.
+func (m *Metrics) FailoverChecked(result string) { m.failovers.WithLabelValues(result).Inc() }
 
 // Relayed counts one call that was relayed through a third node.
 func (m *Metrics) Relayed() { m.relayed.Inc() }

@@ -266,6 +266,9 @@ func (r *runner) report() {
 	if *old != h {
 		r.status.Store(new(h)) // copy here, so that h is not heap-allocated on every turn
 	}
+	if old.Leading != leading || leading && old.Term != h.Term {
+		r.n.signalLeadershipChange()
+	}
 }
 
 func (r *runner) untilWake() time.Duration {

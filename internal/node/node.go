@@ -153,6 +153,7 @@ func (m *Node) setUpCluster() error {
 	cc := c.Cluster
 	cc.Dir = c.Data
 	cc.Self, cc.Hint, cc.Forwarded, cc.Relayed, cc.Logger = self, c.Join, m.metrics.Forwarded, m.metrics.Relayed, c.Logger
+	cc.FailoverChecked = m.metrics.FailoverChecked
 	if m.listeners.peer == nil {
 		m.coordinator = cluster.New(cc)
 		return nil

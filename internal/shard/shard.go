@@ -230,6 +230,8 @@ func (s *Shard) take(ev Event) {
 		s.callDone(ev)
 	case *Message:
 		s.message(ev)
+	case *NewLeader:
+		s.newLeader(ev.Shard)
 	case *ServiceBack:
 		s.serviceBack(ev.Name)
 	case *RenewInstance:

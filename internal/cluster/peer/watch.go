@@ -31,21 +31,34 @@ func (c *conn) noteHangup(err error) {
 	}
 }
 
-// Down reports whether nothing serves the address at which member was last reached: a new connection is
-// refused, or closed without a response, which is how a proxy passes on a refusal. A timeout proves nothing,
-// so Down then returns false.
+// Down reports whether a member's process appears to be dead: it has no open connection to this node, and the
+// address at which it was last reached refuses connections. Neither is enough alone. A firewall may reject
+// connections to a member that still sends heartbeats, and a proxy may reset those of a healthy one.
 func (p *Port) Down(ctx context.Context, member string) bool {
 	p.mu.Lock()
 	address := p.dialled[member].at
 	p.mu.Unlock()
-	if address == "" {
+	if address == "" || p.connectedFrom(member) {
 		return false
 	}
 	c, err := p.connect(ctx, address, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, To: member, Kind: kindCall})
 	if err == nil {
 		_ = c.Close()
 	}
-	return errors.Is(err, syscall.ECONNREFUSED) || closedByPeer(err)
+	return errors.Is(err, syscall.ECONNREFUSED) && !p.connectedFrom(member)
+}
+
+// connectedFrom reports whether a connection that the member dialed is open. Those that this node dialed prove
+// nothing, because an idle one may have no reader to notice its end.
+func (p *Port) connectedFrom(member string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		if c.address == "" && c.member == member {
+			return true
+		}
+	}
+	return false
 }
 
 func closedByPeer(err error) bool {

@@ -53,8 +53,8 @@ func TestDisconnectAndDown(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("no disconnect was reported")
 	}
-	if !one.Down(ctx, "n2@2") {
-		t.Error("a member behind a proxy that hangs up is not down")
+	if one.Down(ctx, "n2@2") {
+		t.Error("a member behind a proxy that hangs up is down")
 	}
 	links.Close()
 	if !one.Down(ctx, "n2@2") {

@@ -16,7 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
-var failoverKills = flag.Int("failover.kills", 5, "how many leaders TestFailoverGap kills")
+var failoverKills = flag.Int("failover.kills", 2, "how many leaders TestFailoverGap kills")
 
 // twoBooks are a cluster with two ledgers behind gates.
 func twoBooks(ctx context.Context, t *testing.T, shards int) (*cluster, []*gate) {
@@ -357,41 +357,58 @@ func (c *cluster) apart(ctx context.Context, cut serveproc.Link) (taken bool) {
 	return taken
 }
 
-// TestFailoverGap measures how long a steady load is without a commit when the leader is
-// killed. It asserts only that work goes on.
+// TestFailoverGap measures how long commits stop when a leader is killed. The gap is that of the worst shard,
+// as Go clients see it. The test asserts only that work continues and that the books balance.
 func TestFailoverGap(t *testing.T) {
+	for _, shards := range []int{1, 6} {
+		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) { measureFailover(t, shards) })
+	}
+}
+
+func measureFailover(t *testing.T, shards int) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(*failoverKills)*time.Minute+time.Minute)
 	defer cancel()
-	c, _ := twoBooks(ctx, t, 1)
+	c := clusterOf(t, serveproc.NewPlainCluster, shards) // a proxy would accept connections for a dead node
+	c.start(ctx)
+	c.bank.covered = true
+	c.behindGate(ctx, "bank-a")
+	c.behindGate(ctx, "bank-b")
 	l, working := c.newLoad(ctx)
-	c.oneShots(working, l, 8)
-	var gaps, elections, quiet []time.Duration
+	homes := c.loadEachShard(working, l, shards)
+	gap := func(from time.Time) (longest time.Duration) {
+		to := time.Now()
+		for _, home := range homes {
+			longest = max(longest, home.gap(from, to))
+		}
+		return longest
+	}
+	progress := func() {
+		t.Helper()
+		for _, home := range homes {
+			if err := home.progress(ctx, 5); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	var gaps, quiet []time.Duration
 	for i := range *failoverKills {
-		if err := c.bank.progress(ctx, 50); err != nil {
+		progress()
+		if shards > 1 {
+			c.steady(ctx, uint32(shards)) // the restarted node gets its share of the leaders back
+		}
+		leader, err := c.AwaitLeader(ctx, uint32(i%shards), nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 		before := time.Now()
-		time.Sleep(time.Second + rand.N(200*time.Millisecond)) // how the load is without a kill
-		quiet = append(quiet, c.bank.gap(before, time.Now()))
-		leader, err := c.AwaitLeader(ctx, 0, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		time.Sleep(500*time.Millisecond + rand.N(200*time.Millisecond)) // the baseline
+		quiet = append(quiet, gap(before))
 		killed := time.Now()
 		leader.Kill()
-		next, err := c.AwaitLeader(ctx, 0, leader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		elected := time.Since(killed)
-		if err := c.bank.progress(ctx, 50); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Second) // what comes late
-		gap := c.bank.gap(killed, time.Now())
-		gaps, elections = append(gaps, gap), append(elections, elected)
-		t.Logf("kill %d: %s, then %s: a leader after %v, %v without a commit (%v before)", i+1, leader.Name, next.Name,
-			elected.Round(time.Millisecond), gap.Round(time.Millisecond), quiet[i].Round(time.Millisecond))
+		progress()
+		time.Sleep(500 * time.Millisecond) // a later stall counts too
+		gaps = append(gaps, gap(killed))
+		t.Logf("kill %d (%s): %v without a commit (%v before)", i+1, leader.Name, gaps[i].Round(time.Millisecond), quiet[i].Round(time.Millisecond))
 		if err := leader.Start(ctx, hashChecks); err != nil {
 			t.Fatal(err)
 		}
@@ -400,15 +417,42 @@ func TestFailoverGap(t *testing.T) {
 	if c.quiet(ctx) {
 		c.bank.audit(ctx, t)
 	}
-	t.Log(c.caller.seen())
 	for _, d := range []struct {
 		what string
 		list []time.Duration
-	}{{"without a commit", gaps}, {"until a leader has applied its LEAD", elections}, {"without a commit in a second before", quiet}} {
+	}{{"after the kill", gaps}, {"before the kill", quiet}} {
 		slices.Sort(d.list)
 		at := func(q float64) time.Duration {
 			return d.list[int(q*float64(len(d.list)-1)+0.5)].Round(time.Millisecond)
 		}
-		t.Logf("%d kills: %s: p50 %v, p90 %v, p99 %v, max %v", len(d.list), d.what, at(.5), at(.9), at(.99), at(1))
+		t.Logf("shards: %d, kills: %d, longest time without a commit %s: p50 %v, p90 %v, p99 %v, max %v", shards, len(d.list), d.what, at(.5), at(.9), at(.99), at(1))
 	}
+}
+
+// loadEachShard starts one client for each shard, and at least four. Each has its own accounts, and submits
+// transfers with that shard as their home. The returned banks record only the commits of each shard.
+func (c *cluster) loadEachShard(ctx context.Context, l *load, shards int) []*bank {
+	homes := make([]*bank, shards)
+	for i := range homes {
+		homes[i] = &bank{told: map[string]string{}}
+	}
+	for i := range max(shards, 4) {
+		l.all.Go(func() {
+			for home := i % shards; ctx.Err() == nil; {
+				id := assent.NewID()
+				id = fmt.Sprintf("%s%03x%s", id[:15], home, id[18:])
+				ops := c.bank.transfer(id, c.bank.places[0], c.bank.places[1], 1+i)
+				hard, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+				_, err := c.client.Submit(hard, assent.Submission{ID: id, Operations: ops, Timeout: coveredTimeout})
+				cancel()
+				if err != nil {
+					c.t.Errorf("transaction %s: %v", id, err)
+					return
+				}
+				c.bank.tell(id, "committed", "")
+				homes[home].tell(id, "committed", "")
+			}
+		})
+	}
+	return homes
 }

@@ -1,0 +1,25 @@
+package shard
+
+// NewLeader reports that another shard has a new leader. It is only a hint: what it triggers would otherwise
+// happen after ResendUs.
+type NewLeader struct{ Shard uint32 }
+
+func (*NewLeader) event() {}
+
+// newLeader repeats the messages to a shard that may have been lost with its previous leader.
+func (s *Shard) newLeader(shard uint32) {
+	if !s.leading || s.st.Held() || shard >= s.cfg.Shards || shard == s.cfg.Shard {
+		return
+	}
+	l := &s.foreign.links[shard]
+	l.sinceUs, l.unreachable, l.backlog = 0, false, nil
+	s.refillBacklog(shard)
+	// The new leader repeats its lock requests itself, but this node may have responded before it knew where to.
+	reported := 0
+	for _, id := range s.st.ForeignClaims() {
+		if id.Shard(s.cfg.Shards) == shard && reported < backlogBatch {
+			s.reportClaim(id, s.st.ForeignClaim(id).Request)
+			reported++
+		}
+	}
+}
