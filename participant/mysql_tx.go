@@ -26,6 +26,7 @@ type mysqlTx struct {
 	restore string // the statement that restores the session
 	xid     string // as written in statements; empty unless it is an XA transaction
 	binlog  bool   // the server writes a binary log; begin verifies that for an XA transaction
+	bare    bool   // beginning and ending tx sends nothing to the server; see bareBeginner
 	state   mysqlTxState
 	onEnd   func(attached bool) // optional; takes over the connection if a prepared transaction is attached to it
 }
@@ -39,6 +40,13 @@ const (
 	txUncertain              // a commit or XA PREPARE has failed, and may have taken effect
 )
 
+// bareBeginner is a driver's connection that can create a *sql.Tx without a transaction on the server, as the MySQL
+// agent's can. That saves an XA transaction up to three round trips.
+type bareBeginner interface {
+	// BeginBareNext makes the next BeginTx, and the end of its transaction, send no statement.
+	BeginBareNext()
+}
+
 // begin begins a local transaction, which is an XA transaction if xid is not empty. The transaction
 // outlives ctx. Unless begin fails, the caller must call end.
 func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid string) (*mysqlTx, error) {
@@ -50,6 +58,13 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid s
 	var set string
 	set, t.restore = m.sessionSettings(t.lock, level, xid != "", t.binlog)
 	if _, err = conn.ExecContext(ctx, set); err == nil {
+		_ = conn.Raw(func(driverConn any) error { // if the connection is closed, BeginTx fails too
+			if c, ok := driverConn.(bareBeginner); ok && xid != "" {
+				c.BeginBareNext()
+				t.bare = true
+			}
+			return nil
+		})
 		life, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		stop := context.AfterFunc(ctx, cancel)
 		t.tx, err = conn.BeginTx(life, nil)
@@ -65,8 +80,10 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid s
 	if xid == "" {
 		return t, nil
 	}
-	// Only BeginTx creates a *sql.Tx, but XA START fails inside the transaction that it begins.
-	if err = t.exec(ctx, "ROLLBACK"); err == nil {
+	if !t.bare { // only BeginTx creates a *sql.Tx, but XA START fails inside the transaction that it begins
+		err = t.exec(ctx, "ROLLBACK")
+	}
+	if err == nil {
 		err = t.exec(ctx, "XA START "+xid)
 	}
 	if err != nil {
@@ -133,9 +150,7 @@ func (t *mysqlTx) end(ctx context.Context, cause error) {
 	if t.state == txActive && t.rollback(ctx) == nil {
 		t.state = txEnded
 	}
-	// A prepared transaction that is still attached to its session rejects ROLLBACK.
-	err := t.tx.Rollback()
-	attached := t.state == txPrepared && isMySQLError(err, mysqlXAWrongState)
+	attached, err := t.releaseTx(ctx)
 	switch {
 	case attached:
 	case t.state == txActive:
@@ -149,6 +164,20 @@ func (t *mysqlTx) end(ctx context.Context, cause error) {
 	if t.onEnd != nil {
 		t.onEnd(attached)
 	}
+}
+
+// releaseTx releases the *sql.Tx, and reports whether a prepared transaction is still attached to the session. Such
+// a transaction rejects ROLLBACK.
+func (t *mysqlTx) releaseTx(ctx context.Context) (attached bool, err error) {
+	switch err = t.tx.Rollback(); {
+	case t.state != txPrepared:
+		return false, err
+	case err == nil && t.bare && t.server.mariaDB: // it never detaches a transaction from a live session
+		return true, nil
+	case err == nil && t.bare:
+		_, err = t.conn.ExecContext(ctx, "ROLLBACK")
+	}
+	return isMySQLError(err, mysqlXAWrongState), err
 }
 
 func (t *mysqlTx) rollback(ctx context.Context) error {

@@ -41,6 +41,7 @@ type session struct {
 	// cannot be read-only.
 	writesBefore string
 	tainted      bool // the session must not be reused once its branch has ended
+	beginBare    bool // see BeginBareNext
 }
 
 // sessionSettings is an SQL expression for the variables that would change the meaning of another branch's
@@ -82,6 +83,26 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 
 // IsValid implements driver.Validator.
 func (s *session) IsValid() bool { return !s.tainted && s.driverConn.IsValid() }
+
+// BeginBareNext is called by the SDK before it starts an XA transaction, which needs a *sql.Tx but no START
+// TRANSACTION.
+func (s *session) BeginBareNext() { s.beginBare = true }
+
+// BeginTx implements driver.ConnBeginTx.
+func (s *session) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
+	if s.beginBare {
+		s.beginBare = false
+		return bareTx{}, nil
+	}
+	return s.driverConn.BeginTx(ctx, options)
+}
+
+// bareTx stands in for an XA transaction, which only XA statements end.
+type bareTx struct{}
+
+// Commit fails, so that a commit that has not happened is never reported.
+func (bareTx) Commit() error   { return errors.New("an XA transaction cannot be committed with COMMIT") }
+func (bareTx) Rollback() error { return nil }
 
 // sessionFuncKey is the context key through which onSession passes its function to session.ExecContext.
 type sessionFuncKey struct{}
