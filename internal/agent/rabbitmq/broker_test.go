@@ -113,17 +113,16 @@ func TestPublish(t *testing.T) {
 	publishtest.Run(t, func(t *testing.T) *publishtest.Queue { return newVhost(t, nil).Queue })
 }
 
-func TestServerKilled(t *testing.T) {
-	testRestart(t, server.Kill)
-}
-
-func TestServerShutDown(t *testing.T) {
-	testRestart(t, server.Shutdown)
+// The shutdown comes first, because it makes the declarations durable: RabbitMQ 4.2 does not recover a quorum queue
+// if its only node is killed just after the queue was declared.
+func TestServerRestarts(t *testing.T) {
+	classic, replicated := newVhost(t, nil), newVhost(t, quorum)
+	t.Run("shut down", func(t *testing.T) { testRestart(t, server.Shutdown, newVhost(t, nil), newVhost(t, quorum)) })
+	t.Run("killed", func(t *testing.T) { testRestart(t, server.Kill, classic, replicated) })
 }
 
 // testRestart also checks that a broker that is stopping or recovering causes no refusal.
-func testRestart(t *testing.T, stop func()) {
-	classic, replicated := newVhost(t, nil), newVhost(t, quorum)
+func testRestart(t *testing.T, stop func(), classic, replicated *vhost) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
