@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/batch"
@@ -22,12 +25,9 @@ import (
 // minBatchReads is the least number of batches whose bodies may be read at once.
 const minBatchReads = 64
 
-// forwardedKey marks the context of a probe that the binding has passed to the server's handler.
-type forwardedKey struct{}
-
 // serveBatch handles a request to …/batch.
 func (h *binding) serveBatch(w http.ResponseWriter, r *http.Request) {
-	if r.Context().Value(forwardedKey{}) != nil {
+	if r.Context().Value(stallWatchKey{}) != nil { // a probe that has passed through the server's handler
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
@@ -36,6 +36,9 @@ func (h *binding) serveBatch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	handler, err := serverHandler(r)
+	if h.stalled.Load() {
+		err = errStalled
+	}
 	if err != nil {
 		fail(w, http.StatusNotImplemented, err.Error())
 		return
@@ -43,14 +46,29 @@ func (h *binding) serveBatch(w http.ResponseWriter, r *http.Request) {
 	// The values in r's context belong to the batch. Routers keep their state there, and would resume it.
 	ctx, cancel := context.WithCancel(serverContext{r.Context()})
 	defer cancel()
-	server := batch.Server{Handler: handler, Serves: servedInBatch, Logger: h.log}
+	watch := &stallWatch{next: handler}
+	watch.start(func() {
+		if !h.stalled.Swap(true) {
+			h.log.Warn("assent: the service takes no more batches", "service", h.service, "error", errStalled)
+		}
+		cancel()
+	})
+	defer watch.stop()
+	ctx = context.WithValue(ctx, stallWatchKey{}, watch)
+	server := batch.Server{Handler: watch, Serves: servedInBatch, Logger: h.log}
 	if !batch.IsProbe(body) {
 		server.Serve(ctx, w, r, body)
 		return
 	}
-	if status := server.Forward(context.WithValue(ctx, forwardedKey{}, true), r); status != http.StatusNoContent {
-		fail(w, http.StatusNotImplemented, fmt.Sprintf("the server's middleware responds to a call from a batch with status %d", status))
-	} else if err := batch.ServeProbe(w, r); err != nil {
+	switch status := server.Forward(ctx, r); status {
+	case http.StatusNoContent:
+		err = batch.ServeProbe(w, r)
+	case 0:
+		err = errStalled
+	default:
+		err = fmt.Errorf("the server's middleware responds to a call from a batch with status %d", status)
+	}
+	if err != nil {
 		fail(w, http.StatusNotImplemented, err.Error())
 	}
 }
@@ -111,4 +129,55 @@ func servedInBatch(urlPath string) bool {
 		return path.Base(path.Dir(path.Dir(urlPath))) == "actions"
 	}
 	return false
+}
+
+// stallWatch detects calls that are stuck in middleware. One that limits concurrent requests may give all of its slots
+// to batches, whose calls then wait for a slot forever.
+type stallWatch struct {
+	next      http.Handler
+	inTransit atomic.Int32 // calls that are in next, but not in the binding
+
+	mu      sync.Mutex
+	timer   *time.Timer // nil after stop
+	suspect bool        // the previous check found calls in transit
+}
+
+// stallWatchKey is the context key for the stallWatch of a call's batch.
+type stallWatchKey struct{}
+
+// stallCheckInterval is short enough for two checks to fit into a probe's timeout.
+const stallCheckInterval = batch.ProbeTimeout / 3
+
+var errStalled = errors.New("calls from a batch were held up in the server's middleware: if it limits concurrent requests, exempt the path of batches")
+
+// ServeHTTP implements http.Handler.
+func (s *stallWatch) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.inTransit.Add(1)
+	defer s.inTransit.Add(-1)
+	s.next.ServeHTTP(w, r)
+}
+
+// start calls stalled if two checks in a row find calls in transit.
+func (s *stallWatch) start(stalled func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.timer = time.AfterFunc(stallCheckInterval, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		switch found := s.inTransit.Load() > 0; {
+		case s.timer == nil:
+		case found && s.suspect:
+			stalled()
+		default:
+			s.suspect = found
+			s.timer.Reset(stallCheckInterval)
+		}
+	})
+}
+
+func (s *stallWatch) stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.timer.Stop()
+	s.timer = nil
 }

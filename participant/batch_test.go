@@ -209,6 +209,52 @@ func TestProbeSucceedsOnlyIfBatchesWouldWork(t *testing.T) {
 	}
 }
 
+// slowResource takes longer to prepare than the binding lets a call spend in middleware.
+type slowResource struct{ echoResource }
+
+func (r slowResource) Prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
+	time.Sleep(batch.ProbeTimeout)
+	return r.echoResource.Prepare(ctx, c)
+}
+
+func TestOnlyMiddlewareThatBlocksEndsBatching(t *testing.T) {
+	t.Parallel()
+	for name, body := range map[string]func(signature.Key) string{
+		"probe": func(signature.Key) string { return batch.Probe },
+		"batch": func(key signature.Key) string { return signedLine(key, time.Now(), 1, "commit", "commit", "") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			key := newKey()
+			h := bindingOf(t, echoResource{}, key)
+			var oneAtATime sync.Mutex
+			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				oneAtATime.Lock()
+				defer oneAtATime.Unlock()
+				h.ServeHTTP(w, r)
+			}))
+			defer s.Close()
+			postBatch(t, s, key, batch.SignedAs, body(key)).Body.Close()
+			resp := postBatch(t, s, key, batch.SignedAs, signedLine(key, time.Now(), 2, "commit", "commit", ""))
+			defer resp.Body.Close()
+			if got, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusNotImplemented || !strings.Contains(string(got), "held up") {
+				t.Errorf("the next batch: status %d, %s", resp.StatusCode, got)
+			}
+		})
+	}
+	t.Run("slow prepare", func(t *testing.T) {
+		t.Parallel()
+		key := newKey()
+		s := httptest.NewServer(bindingOf(t, slowResource{}, key))
+		defer s.Close()
+		resp := postBatch(t, s, key, batch.SignedAs, signedLine(key, time.Now(), 1, "prepare", "prepare", oddOperations))
+		defer resp.Body.Close()
+		if got, _ := io.ReadAll(resp.Body); !strings.Contains(string(got), `"vote":"yes"`) {
+			t.Errorf("status %d, %s", resp.StatusCode, got)
+		}
+	})
+}
+
 // level9Registry rejects the fields of log level 10 until it is upgraded.
 type level9Registry struct {
 	mu       sync.Mutex

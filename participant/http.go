@@ -7,15 +7,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"mime"
 	"net/http"
 	"path"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/batch"
 )
 
 // Limits bound the load that the HTTP binding accepts. Zero values select the defaults.
@@ -120,6 +121,7 @@ type binding struct {
 	auth                       *authenticator
 	executes, prepares, others chan struct{}
 	batches                    chan struct{} // held while a batch is read; its calls take their own slots
+	stalled                    atomic.Bool   // see stallWatch
 }
 
 // executing is a Resource that executes before prepare.
@@ -133,6 +135,10 @@ type voting interface {
 }
 
 func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if watch, batched := r.Context().Value(stallWatchKey{}).(*stallWatch); batched {
+		watch.inTransit.Add(-1)
+		defer watch.inTransit.Add(1)
+	}
 	if !h.auth.checkCaller(w, r) {
 		return
 	}
@@ -222,7 +228,7 @@ func (h *binding) readBodyAs(w http.ResponseWriter, r *http.Request, mediaType s
 		control := http.NewResponseController(w)
 		_ = control.SetReadDeadline(time.Now().Add(h.limits.CallTimeout)) // if unsupported, the server's timeouts apply
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
+	body, err := batch.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes), r.ContentLength)
 	if err != nil {
 		var tooLarge *http.MaxBytesError
 		if errors.As(err, &tooLarge) {

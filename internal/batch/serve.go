@@ -27,8 +27,9 @@ type Server struct {
 	Logger  *slog.Logger           // for panics
 }
 
-// Serve responds to the batch r, whose body has been read and authenticated. It returns when all of its calls have.
-// The contexts of their requests derive from ctx, which should end with that of r.
+// Serve responds to the batch r, whose body has been read and authenticated. It returns when all of its calls have,
+// or when ctx ends: a call may be waiting for something that r holds. The contexts of their requests derive from
+// ctx, which should end with that of r.
 func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Request, body []byte) {
 	if bytes.Count(bytes.TrimSuffix(body, []byte("\n")), []byte("\n")) >= MaxCalls {
 		http.Error(w, fmt.Sprintf("a batch has at most %d lines", MaxCalls), http.StatusRequestEntityTooLarge)
@@ -59,14 +60,17 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 			out.add(appendRejection(nil, c.ID, err.Error()))
 			continue
 		}
-		go s.run(ctx, requests, u, &c, out)
+		go s.run(ctx, requests, u, &c, func(w *recorder) {
+			w.line = appendResponse(w.line[:0], c.ID, w.status, w.header, w.body)
+			out.add(w.line)
+		})
 	}
 	startStream(w)
-	out.copyTo(w)
+	out.copyTo(ctx, w)
 }
 
-// run serves one call, and adds its response to out.
-func (s *Server) run(ctx context.Context, requests *requests, u *url.URL, c *Call, out *stream) {
+// run serves one call. It always passes a response to done, which must not keep it.
+func (s *Server) run(ctx context.Context, requests *requests, u *url.URL, c *Call, done func(*recorder)) {
 	if c.Timeout > 0 { // stands in for the disconnect with which the coordinator abandons a single call
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.Timeout)
@@ -79,20 +83,19 @@ func (s *Server) run(ctx context.Context, requests *requests, u *url.URL, c *Cal
 			s.Logger.Error("a call in a batch panicked", "path", u.Path, "panic", cause, "stack", string(debug.Stack()))
 		}
 		if !returned { // whatever it wrote may be incomplete
-			out.add(appendResponse(nil, c.ID, http.StatusInternalServerError, nil, []byte(`{"error":"the handler panicked"}`)))
+			done(&recorder{status: http.StatusInternalServerError, body: []byte(`{"error":"the handler panicked"}`)})
 			return
 		}
 		w.WriteHeader(http.StatusOK)
-		w.line = appendResponse(w.line[:0], c.ID, w.status, w.header, w.body)
-		out.add(w.line)
+		done(w)
 		w.free()
 	}()
 	s.Handler.ServeHTTP(w, requests.build(ctx, u, c))
 	returned = true
 }
 
-// Forward passes the batch r to the Handler once more, as Serve would pass one of its calls, and returns the status
-// of the response. A probe uses it to find out whether calls can get through.
+// Forward passes the batch r to the Handler once more, as Serve would pass one of its calls. It returns the status
+// of the response, or 0 if ctx ends first. A probe uses it to find out whether calls can get through.
 func (s *Server) Forward(ctx context.Context, r *http.Request) int {
 	requests, err := newRequests(r)
 	if err != nil {
@@ -102,11 +105,21 @@ func (s *Server) Forward(ctx context.Context, r *http.Request) int {
 	for name := range r.Header { // in any order: they end up in a map
 		c.Names, c.Values = append(c.Names, name), append(c.Values, r.Header.Get(name))
 	}
-	w := recorders.Get().(*recorder)
-	defer w.free()
-	s.Handler.ServeHTTP(w, requests.build(ctx, requests.batch, c))
-	w.WriteHeader(http.StatusOK)
-	return w.status
+	status := make(chan int, 1)
+	go s.run(ctx, requests, requests.batch, c, func(w *recorder) { status <- w.status })
+	select {
+	case got := <-status:
+		return got
+	case <-ctx.Done():
+		return 0
+	}
+}
+
+// ReadAll is io.ReadAll for a body whose Content-Length is known, or else -1. It saves growing the buffer.
+func ReadAll(body io.Reader, length int64) ([]byte, error) {
+	buf := bytes.NewBuffer(make([]byte, 0, min(max(length, 0), MaxBytes)+bytes.MinRead))
+	_, err := buf.ReadFrom(body)
+	return buf.Bytes(), err
 }
 
 // IsProbe reports whether the body of a batch is a probe.
@@ -256,8 +269,8 @@ func (s *stream) add(line []byte) {
 	}
 }
 
-// copyTo writes the lines as they are added, until none is missing.
-func (s *stream) copyTo(w http.ResponseWriter) {
+// copyTo writes the lines as they are added, until none is missing or ctx ends.
+func (s *stream) copyTo(ctx context.Context, w http.ResponseWriter) {
 	control := http.NewResponseController(w)
 	var lines []byte
 	for {
@@ -274,7 +287,11 @@ func (s *stream) copyTo(w http.ResponseWriter) {
 		if complete {
 			return
 		}
-		<-s.ready
-		runtime.Gosched() // lets the calls that are runnable finish first
+		select {
+		case <-s.ready:
+			runtime.Gosched() // lets the calls that are runnable finish first
+		case <-ctx.Done():
+			return
+		}
 	}
 }
