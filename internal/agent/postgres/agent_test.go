@@ -54,6 +54,7 @@ func TestAgent(t *testing.T) {
 		"declared operations": declaredOperations, "declared statements are checked": declaredStatementsAreChecked,
 		"roles": roles, "sessions": sessions, "reads count": readsCount,
 		"conflicts are waited out": conflictsAreWaitedOut, "conflicts do not deadlock": conflictsDoNotDeadlock,
+		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

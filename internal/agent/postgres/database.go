@@ -76,6 +76,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
+		err = d.allowOwnBranches(ctx)
+	}
+	if err == nil {
 		err = d.warnAboutSettings(ctx, &s, env.MaxInFlight)
 	}
 	if err == nil {

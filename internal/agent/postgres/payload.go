@@ -34,6 +34,9 @@ func checkText(s *sqlagent.Statement) error {
 	if why := sessionEffect(s.SQL); why != "" {
 		return errors.New(why)
 	}
+	if name := agentObjectIn(s.SQL); name != "" {
+		return fmt.Errorf("%s belongs to the agent: changing it could apply a transaction twice, or only in part", name)
+	}
 	if len(s.Args) > 0 && usesQuestionMarks(s.SQL) {
 		return errors.New("? is a MySQL placeholder, but this service is a PostgreSQL database: use $1, $2 and so on")
 	}

@@ -1,0 +1,182 @@
+package assent
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/assent-tx/assent/internal/unanswered"
+)
+
+// OwnDatabase is the application's own PostgreSQL database, whose local transactions can be branches of a
+// distributed one; see Tx.Own. `assent agent postgres` must serve the same database with the same role.
+type OwnDatabase struct {
+	Service string // the agent's --service
+
+	// DB needs a driver that accepts $n placeholders and whose errors have the method SQLState() string,
+	// such as github.com/jackc/pgx/v5/stdlib or github.com/lib/pq.
+	DB        *sql.DB
+	Isolation sql.IsolationLevel // default: the database's
+}
+
+// Errors of Client.Join.
+var (
+	// ErrNoTransaction means that a request does not name exactly one transaction.
+	ErrNoTransaction = errors.New("assent: the request needs one " + transactionHeader + " header: its sender must add Tx.Headers")
+	// ErrAlreadyJoined means that the service has a running or prepared branch in the transaction.
+	ErrAlreadyJoined = errors.New("assent: the service has already joined this transaction, and can do so only once")
+)
+
+const transactionHeader = "Assent-Transaction"
+
+// Headers returns the headers that let a called service join the transaction; see Client.Join.
+func (tx *Tx) Headers() http.Header { return http.Header{transactionHeader: {tx.id}} }
+
+// Own locks the keys, runs f in a local transaction of d, and prepares that. The work then commits or rolls
+// back with tx, even if this process dies. Without keys, Own locks the whole service.
+//
+// f must do all its work through local, and must not end it: a commit fails. It may take other steps of tx.
+// If f or its local transaction fails, tx can no longer commit. Own returns f's error unchanged.
+//
+// A transaction can have one own branch per service, and no other operation on that service.
+func (tx *Tx) Own(ctx context.Context, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) error {
+	return tx.own(ctx, ownStep{Step: tx.step.Add(1)}, d, f, locks)
+}
+
+// Join is like Tx.Own, for a service that was called in another client's transaction. header is that of the
+// request. Join must return before your service responds, because the client commits after that.
+//
+// If f fails, the transaction aborts even if the client ignores your response, unless a retry of the request
+// joins successfully first. Join returns ErrNoTransaction without calling f if the header is missing, and
+// ErrAlreadyJoined if an earlier Join has succeeded or is still running. For other errors, see Client.Enlist.
+func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) error {
+	ids := header.Values(transactionHeader)
+	if len(ids) != 1 || ids[0] == "" {
+		return ErrNoTransaction
+	}
+	tx := &Tx{c: c, id: url.PathEscape(ids[0])}
+	entered := false
+	err := tx.own(ctx, ownStep{Key: "own/" + d.Service}, d, func(ctx context.Context, local *sql.Tx) error {
+		entered = true
+		return f(ctx, local)
+	}, locks)
+	if rejected := (*Error)(nil); errors.As(err, &rejected) && rejected.Reason == "STEP_CONFLICT" && !entered {
+		return ErrAlreadyJoined // with other keys
+	}
+	// A branch that is not prepared votes no, so only this failure could end in a commit.
+	if errors.Is(err, errMaybePrepared) && tx.rollback(ctx, err) == nil {
+		unanswered.Report(ctx, ids[0])
+	}
+	return err
+}
+
+type ownStep struct {
+	Step       uint32         `json:"step,omitempty"`
+	Key        string         `json:"step_key,omitempty"`
+	Operations []ownOperation `json:"operations"`
+}
+
+type ownOperation struct {
+	Service string `json:"service"`
+	When    string `json:"when"`
+	Locks   []Lock `json:"locks,omitempty"`
+}
+
+var errMaybePrepared = errors.New("the local transaction may have been prepared")
+
+// own follows the sequence in sdk/sql/README.md.
+func (tx *Tx) own(ctx context.Context, step ownStep, d OwnDatabase, f func(context.Context, *sql.Tx) error, locks []Lock) error {
+	if d.Service == "" || d.DB == nil {
+		return errors.New("assent: OwnDatabase needs a Service and a DB")
+	}
+	step.Operations = []ownOperation{{Service: d.Service, When: "own", Locks: locks}}
+	tickets, err := tx.enlist(ctx, step, 1)
+	if err != nil {
+		return err
+	}
+	failed := func(err error) error { return fmt.Errorf("assent: own branch of %s: %w", d.Service, err) }
+	local, err := d.DB.BeginTx(ctx, &sql.TxOptions{Isolation: d.Isolation})
+	if err != nil {
+		return failed(err)
+	}
+	// This also runs if f panics, and before Run's rollback, which would wait for it. It does not affect prepared work.
+	defer func() { _ = local.Rollback() }()
+	if _, err := local.ExecContext(ctx, `SELECT assent_v1.enter_own($1)`, string(tickets[0])); err != nil {
+		_ = local.Rollback()
+		return failed(tx.explainEnter(ctx, err))
+	}
+	if err := f(ctx, local); err != nil {
+		return err
+	}
+	prepare, err := seal(ctx, local)
+	if err != nil {
+		return failed(err)
+	}
+	// BEGIN gives the deferred rollback a transaction to end, so the connection returns to the pool clean.
+	if _, err := local.ExecContext(ctx, prepare+"; BEGIN"); err != nil {
+		if !isStatementError(err) {
+			err = tx.left(fmt.Errorf("%w: %w", errMaybePrepared, err))
+		}
+		return failed(err)
+	}
+	return nil
+}
+
+// explainEnter adds the cause to an error of enter_own.
+func (tx *Tx) explainEnter(ctx context.Context, err error) error {
+	switch sqlState(err) {
+	case "AS003": // the transaction has ended
+		if t, unknown := tx.c.Get(ctx, tx.id); unknown == nil && t.Aborted() {
+			err = tx.abortIn(t)
+			tx.end(err)
+		}
+	case "AS004":
+		return ErrAlreadyJoined
+	case "3F000", "42883": // no such schema or function
+		return fmt.Errorf("%w; check that the agent uses this database, and that its log reports no failure to install the schema assent_v1", err)
+	}
+	return err
+}
+
+// seal ends the work, and returns the statement that prepares it.
+func seal(ctx context.Context, local *sql.Tx) (prepare string, err error) {
+	var text []byte
+	switch err := local.QueryRowContext(ctx, `SELECT assent_v1.seal()`).Scan(&text); {
+	case errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil:
+		return "", errors.New("the function ended its local transaction, so its work is lost: it must not call Commit or Rollback")
+	case sqlState(err) == "25P02":
+		return "", fmt.Errorf("the function ignored an SQL error, which aborted its local transaction: %w", err)
+	case err != nil:
+		return "", err
+	}
+	var reply struct{ Prepare string }
+	err = json.Unmarshal(text, &reply)
+	return reply.Prepare, err
+}
+
+// sqlState returns the SQLSTATE of an error, or "" if it did not come from the server.
+func sqlState(err error) string {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return coded.SQLState()
+	}
+	return ""
+}
+
+// isStatementError reports whether the server rejected a statement, which then had no effect. After a lost
+// connection, a cancellation, a shutdown or an internal failure, that is unknown.
+func isStatementError(err error) bool {
+	state := sqlState(err)
+	if len(state) < 2 {
+		return false
+	}
+	switch state[:2] {
+	case "08", "25", "57", "58", "F0", "XX":
+		return false
+	}
+	return true
+}
