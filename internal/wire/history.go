@@ -37,13 +37,21 @@ type SearchPage struct {
 
 // Coverage says which transactions a search can have missed.
 type Coverage struct {
-	// CompleteSince is the time after which every transaction is known, except for those in Gaps. It is
+	// CompleteSince is the time from which every transaction is known, except for those in Gaps. It is
 	// compared with the timestamp in the id. It is zero if nothing has expired since the cluster was created.
 	CompleteSince time.Time `json:"CompleteSince,omitzero"`
 	// Gaps has at most MaxGaps entries for each shard. Gaps that end before the query's Since are left out.
 	Gaps []Gap `json:"Gaps,omitzero"`
 	// Off is true if a node that responded keeps no history.
 	Off bool `json:"Off,omitzero"`
+}
+
+// Add combines the coverage of another shard with c.
+func (c *Coverage) Add(other Coverage) {
+	if other.CompleteSince.After(c.CompleteSince) {
+		c.CompleteSince = other.CompleteSince
+	}
+	c.Gaps, c.Off = append(c.Gaps, other.Gaps...), c.Off || other.Off
 }
 
 // MaxGaps bounds the gaps that are reported for one shard. Beyond it, the oldest are reported as one.
@@ -63,6 +71,31 @@ type Gap struct {
 	Refilling bool `json:"Refilling,omitzero"`
 	// Expired, in an export, is true if the records were deleted for age or space before the cursor reached them.
 	Expired bool `json:"Expired,omitzero"`
+}
+
+// SearchPart is one shard's part of a page of a search.
+type SearchPart struct {
+	Transactions []Transaction `json:"Transactions"`
+	// Through is the id up to which Transactions has every match. It is empty if there are no further matches.
+	Through string   `json:"Through,omitzero"`
+	History Coverage `json:"History"`
+}
+
+// ExportRange requests one shard's part of a page of an export.
+type ExportRange struct {
+	Next  uint64 `json:"Next"` // the number of the first record; 0 means the oldest
+	Count int    `json:"Count"`
+	Bytes int    `json:"Bytes"` // of the stored records; the last one may exceed it
+}
+
+// ExportPart is one shard's part of a page of an export.
+type ExportPart struct {
+	Records []Transaction `json:"Records"`
+	Next    uint64        `json:"Next"` // the number at which to continue; 0 if the export has not started
+	Bytes   int           `json:"Bytes"`
+	More    bool          `json:"More,omitzero"`
+	Skipped []Gap         `json:"Skipped,omitzero"`
+	History Coverage      `json:"History"`
 }
 
 // ExportQuery requests the archived records that follow a cursor.
@@ -107,6 +140,6 @@ type Archive struct {
 	Trimmed time.Time `json:"Trimmed,omitzero"`
 	// Failure is why the archive takes no records at present. It is empty if the archive works.
 	Failure string `json:"Failure,omitzero"`
-	// Damaged is the directory to which a damaged archive was moved, for as long as that directory exists.
+	// Damaged is the directory to which a damaged file was moved, for as long as the file is there.
 	Damaged string `json:"Damaged,omitzero"`
 }

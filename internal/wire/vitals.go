@@ -37,6 +37,8 @@ type Vitals struct {
 	OrphanCounts map[string]int `json:"OrphanCounts,omitzero"` // total number of orphans, by service
 	SweepErrors  []SweepError   `json:"SweepErrors,omitzero"`
 
+	History *Archive `json:"History,omitzero"` // nil if the member runs a version without history
+
 	MaxKeyWaiters    int `json:"MaxKeyWaiters"`
 	MaxOutboxActions int `json:"MaxOutboxActions"`
 }

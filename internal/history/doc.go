@@ -1,0 +1,30 @@
+// Package history is a node's archive of the transactions that its replicas have forgotten. No decision depends on
+// it: a record that it returns is true, and it reports which records it lacks.
+//
+//	shard loops --Add--> bounded queue --> writer --+
+//	other nodes --Fill------------------------------+--> segments <-- Get, Search, Export, Read
+//
+// Each shard numbers what it forgets, identically on every replica. A segment holds a run of consecutive numbers
+// of one shard, so a gap is whatever lies between two segments. It consists of two files:
+//
+//	history/<cluster>-<incarnation>/<shard>/<first number>-<salt>.rec   the records, append-only (segment.go)
+//	history/<cluster>-<incarnation>/<shard>/<first number>-<salt>.idx   their index (index.go)
+//
+// The index of an open segment is in memory. It is written once, when the segment is sealed, and can always be
+// rebuilt from the records. Nothing is ever compacted, and expiry deletes the files of a shard's oldest segment.
+// A general key-value store would cost more CPU time for each record, free space late, and end the process on
+// errors that the archive must survive.
+//
+// Records are synced only before a snapshot of the shard is stored, and when their segment is sealed. What a
+// crash loses is written again when the log is replayed.
+//
+//	record.go   a record and its encoding
+//	store.go    the queue and the writer's goroutine
+//	write.go    appending records, and sealing segments
+//	view.go     a shard's segments and gaps, as readers see them
+//	load.go     reading the directory at startup, and repairing damaged segments
+//	expire.go   the limits on age and bytes, and a full disk
+//	filter.go   what a search matches, and the terms under which a record is indexed
+//	search.go   lookups and searches
+//	copy.go     reading records by number, for exports and other nodes
+package history
