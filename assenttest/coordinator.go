@@ -23,6 +23,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/participant"
@@ -50,6 +51,8 @@ func Start(t testing.TB) *Coordinator {
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Node:   driver.Config{LowSpace: func() bool { return false }},
 		Log:    replog.Config{OnFatal: func(err error) { fatal <- err }},
+
+		History: history.Config{MaxAge: history.DefaultMaxAge, MaxBytes: 64 << 20},
 	})
 	if err != nil {
 		t.Fatalf("assenttest: %v", err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
@@ -46,6 +47,7 @@ func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry
 			ElectionTimeoutMs: int(c.ElectionTimeout.Milliseconds()), AppendStallMs: c.AppendStallMs(),
 			SnapshotAfterBytes: int64(c.SnapshotBytes), MinFreeBytes: uint64(c.MinFreeSpace), AcceptOld: c.AcceptOldData,
 		},
+		History: history.Config{MaxAge: c.History, MaxBytes: uint64(c.HistoryBytes)},
 	}, nil
 }
 

@@ -235,6 +235,32 @@ groups:
           summary: "No backup has been recorded"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbackupold
 
+      - alert: AssentHistoryFailed
+        expr: assent_history_failed == 1
+        for: 1m
+        labels: {severity: warning, finding: history_failed}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its history, or found it damaged"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryfailed
+
+      - alert: AssentHistoryGap
+        expr: assent_history_missing_records > 0
+        for: 15m
+        labels: {severity: info, finding: history_gap}
+        annotations:
+          summary: "The history of {{ $labels.instance }} lacks {{ $value }} transactions"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistorygap
+
+      - alert: AssentHistoryShort
+        expr: |
+          time() - (assent_history_oldest_timestamp_seconds > 0) < 86400
+          and time() - (assent_history_trimmed_timestamp_seconds > 0) < 86400
+        for: 15m
+        labels: {severity: info, finding: history_short}
+        annotations:
+          summary: "The history of {{ $labels.instance }} goes back less than a day"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryshort
+
       - alert: AssentOverloaded
         expr: sum by (job, cluster, reason) (rate(assent_overload_refusals_total[2m])) > 0
         for: 5m

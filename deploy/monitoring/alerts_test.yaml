@@ -305,6 +305,41 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
       - {alertname: AssentDiskLow, eval_time: 3m, exp_alerts: []}
 
+  - name: a history is short, fails and is refilled
+    interval: 1m
+    input_series:
+      - {series: 'assent_history_failed{cluster="a", instance="a1"}', values: 0 1x20 0x20}
+      - {series: 'assent_history_missing_records{cluster="a", instance="a1"}', values: 0 12x20 0x20}
+      - {series: 'assent_history_oldest_timestamp_seconds{cluster="a", instance="a1"}', values: 1x40}
+      - {series: 'assent_history_trimmed_timestamp_seconds{cluster="a", instance="a1"}', values: 0 30x40}
+      - {series: 'assent_history_oldest_timestamp_seconds{cluster="b", instance="b1"}', values: 1x40}
+      - {series: 'assent_history_trimmed_timestamp_seconds{cluster="b", instance="b1"}', values: 0x40}
+    alert_rule_test:
+      - {alertname: AssentHistoryFailed, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentHistoryFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: history_failed, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 cannot write its history, or found it damaged"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryfailed
+      - {alertname: AssentHistoryGap, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentHistoryGap
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: history_gap, severity: info, instance: a1}
+            exp_annotations:
+              summary: "The history of a1 lacks 12 transactions"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistorygap
+      - {alertname: AssentHistoryShort, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentHistoryShort
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: history_short, severity: info, instance: a1}
+            exp_annotations:
+              summary: "The history of a1 goes back less than a day"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryshort
+
   - name: a certificate is about to expire, and is renewed
     interval: 1m
     input_series:

@@ -24,6 +24,7 @@ func (c *Cluster) balance() {
 	r := c.running.Load()
 	tick := time.NewTicker(c.cfg.BalanceEvery)
 	defer tick.Stop()
+	waits := copyWaits{}
 	for {
 		select {
 		case <-tick.C:
@@ -38,7 +39,7 @@ func (c *Cluster) balance() {
 			continue
 		}
 		for _, s := range placement.Next(v) {
-			if behind[changes(s)] {
+			if leaving := departing(v, s); behind[changes(s)] || leaving != "" && c.awaitsCopy(r, leaving, waits) {
 				continue
 			}
 			if err := c.step(s); err != nil {
@@ -47,6 +48,15 @@ func (c *Cluster) balance() {
 		}
 		c.dropDepartedMembers(r, v)
 	}
+}
+
+// departing returns the leaving member whose replica s removes, or "".
+func departing(v placement.View, s placement.Step) string {
+	remove, ok := s.(placement.Remove)
+	if ok && slices.ContainsFunc(v.Members, func(m placement.Member) bool { return m.ID == remove.Member && m.Gone }) {
+		return remove.Member
+	}
+	return ""
 }
 
 // changes returns 1 plus the number of the shard whose membership s changes, or 0 if s changes none.

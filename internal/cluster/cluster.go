@@ -28,6 +28,8 @@
 //	backup.go    collecting a snapshot of every shard
 //	hold.go      releasing a restored cluster from its hold
 //	audit.go     the audit trail of operator actions
+//	history.go   searching and exporting the history
+//	refill.go    filling the gaps of this node's archive from other nodes
 //	balance.go   moving replicas and leaders, one step at a time
 package cluster
 
@@ -197,6 +199,7 @@ func (c *Cluster) Start(n *driver.Node, log *replog.Log) {
 		c.wg.Go(c.search)
 		c.wg.Go(c.syncMembership)
 		c.wg.Go(c.balance)
+		c.wg.Go(c.refillHistory)
 	}
 }
 

@@ -113,6 +113,16 @@ func TestStepsOfOthersRevealNothing(t *testing.T) {
 		}
 	}
 
+	labeled := wire.Beginning{ID: driver.NewID().String(), Labels: wire.Labels{"order": "4711"}}
+	w.await("the log has labels", func() bool { _, err := at.Begin(as(t.Context(), "shop"), labeled); return err == nil })
+	id = labeled.ID
+	for name, shown := range map[string]bool{"shop": true, "mall": false} {
+		got, err := step(name, wire.Step{Key: name}, wire.StepOperation{Operation: transfer(id, 7, 8, 1).Operations[0]})
+		if err != nil || (got.Labels != nil) != shown || (got.Keys != nil) != shown {
+			t.Errorf("%s sees %v and %v, %v", name, got.Labels, got.Keys, err)
+		}
+	}
+
 	id = w.begunBy("shop", 0).ID
 	overdraft := wire.StepOperation{Operation: transfer(id, 3, 4, 1_000_000).Operations[0], Now: true}
 	own, err := step("till", wire.Step{Key: "own"}, overdraft)

@@ -84,6 +84,9 @@ type Serve struct {
 	MaxKeyWaiters        int           `group:"transactions" default:"1000" help:"Maximum number of transactions waiting for one key; more are rejected, unless they are older than those waiting."`
 	MaxLockWait          time.Duration `group:"transactions" default:"0s" help:"How long a one-shot transaction or one step may wait for locks before it is aborted; 0 means until its timeout."`
 
+	History      time.Duration `group:"history" default:"168h" help:"How long to keep transactions on disk after their retention, for searches and late retries; 0 keeps no history."`
+	HistoryBytes Bytes         `group:"history" default:"2GiB" help:"Maximum disk space for the history on this node; beyond it, the oldest records are deleted."`
+
 	MaxPreparedTime  time.Duration `group:"actions" default:"5s" help:"Maximum time from the first yes vote to the decision in a transaction with undoable actions; it then aborts, so that databases release their locks. 0 means until its timeout."`
 	MaxOutboxActions int           `group:"actions" default:"10000" help:"Maximum number of pending after-commit actions per service and shard; transactions that add more are rejected."`
 	MaxOutboxBytes   Bytes         `group:"actions" default:"64MiB" help:"Maximum total payload size of those actions, enforced in the same way."`
@@ -123,6 +126,7 @@ var Groups = kong.Groups{
 	"cluster":      "Cluster",
 	"security":     "Security",
 	"transactions": "Transactions",
+	"history":      "History",
 	"actions":      "Actions",
 	"requests":     "Requests",
 	"services":     "Calls to services",
@@ -294,11 +298,15 @@ func (s *Serve) Validate() error {
 		{"max-request-bytes", s.MaxRequestBytes, 1 << 10, 8 << 20},         // a log entry holds at most 16 MiB
 		{"max-outbox-bytes", s.MaxOutboxBytes, s.MaxRequestBytes, 1 << 30}, // an empty outbox must accept any payload
 		{"snapshot-bytes", s.SnapshotBytes, 1 << 20, 1 << 40},
+		{"history-bytes", s.HistoryBytes, 1 << 20, 1 << 40},
 		{"max-answer-memory", s.MaxAnswerMemory, 1 << 20, 1 << 40},
 	} {
 		if v.value < v.lo || v.value > v.hi {
 			return fmt.Errorf("--%s is %v: use %v to %v", v.name, v.value, v.lo, v.hi)
 		}
+	}
+	if s.History != 0 && s.History < time.Minute {
+		return fmt.Errorf("--history is %v: use at least 1m, or 0 to keep no history", s.History)
 	}
 	if strings.ContainsAny(s.Node, "/@=;,# ") { // checked here, where errors mask passwords: it may be a misplaced DSN
 		return fmt.Errorf("--node is %q: use letters, digits, '-', '_' and '.'", s.Node)

@@ -111,12 +111,18 @@ func (n *Node) openChecked(ctx context.Context, c txn.Open, q *wire.Check) (wire
 // unlessBegun returns refused, or nil if the id already has a record. The record then determines the
 // response, regardless of the registry's current state.
 func (n *Node) unlessBegun(ctx context.Context, id txnid.ID, refused *reason.Error) *reason.Error {
+	expired := false
 	if err := n.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
-		if sh.State().Get(id) != nil {
+		if expired = sh.State().Expired(id); sh.State().Get(id) != nil {
 			refused = nil
 		}
 	}); err != nil {
 		return err
+	}
+	if expired {
+		if archived, _ := n.lookUp(ctx, id); archived != nil {
+			return nil
+		}
 	}
 	return refused
 }

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/failpoint"
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/rm"
@@ -60,6 +61,9 @@ type Config struct {
 
 	// Peers reaches the other nodes of the cluster. It is nil if there are none.
 	Peers Peers
+
+	// History receives the transactions that the shards forget. It is nil if the node keeps no history.
+	History *history.Store
 
 	Logger *slog.Logger
 	Tracer *telemetry.Tracer // nil disables tracing
@@ -133,6 +137,7 @@ type Node struct {
 	loops    sync.WaitGroup
 
 	leadershipChanged chan struct{}
+	incarnation       uint64 // set by Start
 }
 
 // New starts the shards' loops. The shards remain followers until Start connects them to a log.
@@ -181,7 +186,7 @@ func (n *Node) Start(log Log) error {
 	if _, err := hex.Decode(cluster[:], []byte(log.ClusterID())); err != nil {
 		return fmt.Errorf("cluster id %q: %w", log.ClusterID(), err)
 	}
-	n.cluster = log.ClusterID()
+	n.cluster, n.incarnation = log.ClusterID(), log.Incarnation()
 	for _, r := range n.runners {
 		err := r.run(context.Background(), func(sh *shard.Shard) { sh.Identify(cluster, uint32(log.Incarnation())) })
 		if err != nil {

@@ -63,7 +63,8 @@ func (n *Node) open(ctx context.Context, c *txn.Open) (wire.Transaction, *reason
 	if rep.Err == nil && rep.View != nil && !sameCheck(&rep.View.Txn, c.Check) {
 		rep.Err = reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id", "transaction %s was begun with a different \"check\"", c.ID)
 	}
-	return n.computed(&rep)
+	t, err := n.computed(&rep)
+	return n.orArchived(ctx, c.ID, t, err, archivedBegin(c.Check))
 }
 
 // NewBeginningID generates an id for a transaction that has none. A retry gets the same home shard as
@@ -317,7 +318,8 @@ func (n *Node) Commit(ctx context.Context, id string, w wire.WaitMode) (wire.Tra
 	rep := home.reminders.around(ctx, home, tid, func() shard.Reply {
 		return home.do(ctx, token, &shard.Seal{Token: token, ID: tid, Wait: waitMode(w, isolated)}, &shard.Cancel{ID: tid})
 	})
-	return n.result(&rep)
+	t, refused := n.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedCommit)
+	return t, asError(refused)
 }
 
 // Heartbeat reports that the client of an interactive transaction is alive.

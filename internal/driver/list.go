@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
@@ -22,6 +23,7 @@ import (
 
 // Parts provides each shard's part of a list. *Node implements it for the shards that it leads.
 type Parts interface {
+	HistoryParts
 	Shards() uint32 // 0 if not known yet
 	TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) ([]wire.Transaction, error)
 	LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wire.Lock, error)
@@ -289,6 +291,11 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 			return nil, wire.NotAToken(q.PageToken)
 		}
 	}
+	return n.transactionsAt(ctx, at, q, after, nil)
+}
+
+// transactionsAt is TransactionsAt for the ids that follow after. A search also passes its further filters.
+func (n *Node) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, after txnid.ID, search *history.Filter) ([]wire.Transaction, error) {
 	states, ok := statesOf(q.State)
 	if !ok {
 		return nil, reason.InField(reason.NotOneOf(q.State, wire.ListStates...), "state")
@@ -309,12 +316,17 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 	var list []wire.Transaction
 	for more := true; more && len(list) < size; { // some may have changed state since the index was read
 		limit := size - len(list)
-		if q.OlderThan > 0 || q.Reason != "" || q.Hazard || q.State == "failing" || q.State == "restored" {
+		if search != nil || q.OlderThan > 0 || q.Reason != "" || q.Hazard || q.State == "failing" || q.State == "restored" {
 			limit = max(limit, siftedAtOnce)
 		}
 		found := n.runners[at].index.page(q.Service, states, after, limit, q.Newest)
 		if more = len(found) == limit; len(found) > 0 {
 			after = found[len(found)-1].ID
+		}
+		if search != nil {
+			var beyond bool
+			found, beyond = n.runners[at].index.narrow(found, search)
+			more = more && !beyond
 		}
 		for some := range slices.Chunk(slices.DeleteFunc(found, ruledOut), perTurn) {
 			var views []*shard.View
@@ -325,7 +337,7 @@ func (n *Node) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) 
 				if !hasActionsAsked(v, &q) {
 					continue
 				}
-				if t := convert(v); q.Admits(&t, now) {
+				if t := convert(v); q.Admits(&t, now) && (search == nil || search.Matches(&t)) {
 					list = append(list, t)
 				}
 			}

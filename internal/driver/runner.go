@@ -45,6 +45,9 @@ type runner struct {
 	index  *index
 	status atomic.Pointer[wire.ShardHealth]
 	group  atomic.Pointer[replog.Group] // nil before Start
+
+	// knownFromMs is the timestamp of the ids from which the shard has forgotten none without archiving it.
+	knownFromMs atomic.Uint64
 }
 
 // request is an event with the channel for its reply. The channel is nil if the event has no reply.
@@ -209,6 +212,7 @@ func (r *runner) act() {
 			m := rd.Messages[i]
 			r.n.send(&m)
 		}
+		r.archive(rd.Forgotten)
 		r.list(rd.Listed)
 		for i := range rd.Replies {
 			r.deliverReply(&rd.Replies[i])
@@ -496,7 +500,7 @@ func (r *runner) Snapshot() (replog.Snapshot, error) {
 	if err := r.run(context.Background(), func(sh *shard.Shard) { c = sh.State().Capture() }); err != nil {
 		return nil, err
 	}
-	return snapshot{c}, nil
+	return snapshot{c, r.n}, nil
 }
 
 // maxSnapshotBytes bounds what Restore reads into memory.
@@ -511,6 +515,7 @@ func (r *runner) Restore(from io.Reader) error {
 	var err error
 	if runErr := r.run(context.Background(), func(sh *shard.Shard) {
 		err = sh.Restore(buf.Bytes())
+		r.archiveRestored()
 		r.index.reset(sh.Listed())
 		r.published = 0
 		r.publish()
@@ -521,10 +526,14 @@ func (r *runner) Restore(from io.Reader) error {
 	return err
 }
 
-type snapshot struct{ c *txn.Capture }
+type snapshot struct {
+	c *txn.Capture
+	n *Node
+}
 
 // Persist implements replog.Snapshot.
 func (s snapshot) Persist(w io.Writer) error {
+	s.n.syncHistory()
 	return s.c.Write(func(b []byte) error {
 		_, err := w.Write(b)
 		return err

@@ -83,7 +83,11 @@ func (n *Node) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	}
 	token := shard.Token(n.tokens.Add(1))
 	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Wait: wait, Labels: txn.LabelsOf(s.Labels)}, &shard.Cancel{ID: id})
-	return n.computed(&rep)
+	t, err := n.computed(&rep)
+	if err != nil {
+		return n.orArchived(ctx, id, t, err, archivedSubmit(s))
+	}
+	return t, nil
 }
 
 // knownID is the result of a submission whose id already has a record.
@@ -96,7 +100,9 @@ func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire
 		return wire.Transaction{}, nil
 	}
 	var record *txn.Txn // a copy, which is compared outside the shard's loop
+	expired := false
 	err := n.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
+		expired = sh.State().Expired(id)
 		if t := sh.State().Get(id); t != nil {
 			record = new(*t)
 			record.Branches = slices.Clone(t.Branches)
@@ -105,8 +111,13 @@ func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire
 	if err != nil && err.Code == reason.OutcomeUnknown {
 		return wire.Transaction{}, &knownID{err}
 	}
-	switch {
-	case err != nil || record == nil:
+	if expired {
+		if archived, _ := n.lookUp(ctx, id); archived != nil {
+			t, err := archivedSubmit(s)(ctx, archived)
+			return t, &knownID{err}
+		}
+	}
+	if err != nil || record == nil {
 		return wire.Transaction{}, nil
 	}
 	asOwner := wire.WithCaller(ctx, wire.Caller{Name: wire.CallerOf(ctx).Name}) // read access does not permit a replay
@@ -376,7 +387,8 @@ func (n *Node) Transaction(ctx context.Context, id string) (wire.Transaction, er
 func (n *Node) get(ctx context.Context, id txnid.ID, payloads bool) (wire.Transaction, error) {
 	token := shard.Token(n.tokens.Add(1))
 	rep := n.home(id).do(ctx, token, &shard.Get{Token: token, ID: id}, &shard.Cancel{ID: id})
-	return withData(rep.View, payloads), asError(rep.Err)
+	t, err := n.orArchived(ctx, id, withData(rep.View, payloads), rep.Err, archivedGet)
+	return t, asError(err)
 }
 
 // Rollback aborts an undecided transaction. For an unknown id, it ensures that the id can never begin.
@@ -387,7 +399,8 @@ func (n *Node) Rollback(ctx context.Context, id string) (wire.Transaction, error
 	}
 	token := shard.Token(n.tokens.Add(1))
 	rep := n.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
-	return n.result(&rep)
+	t, refused := n.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)
+	return t, asError(refused)
 }
 
 var postedWork = map[string]shard.PostedWork{"run": shard.RunPosted, "drop": shard.DropPosted}

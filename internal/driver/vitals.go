@@ -36,6 +36,7 @@ func (n *Node) AddVitals(v *wire.Vitals) {
 		h := n.Shard(v.Shards[i].Shard)
 		v.Shards[i].Open, v.Shards[i].Hazards = h.Open, h.Hazards
 	}
+	v.History = n.archiveStatus()
 	swept := n.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
 	if n.metrics == nil {

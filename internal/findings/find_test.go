@@ -210,6 +210,16 @@ var cases = []struct {
 	}},
 	{"never backed up", "notice backup_old", "No backup", func(w *world) { w.vitals[0].Started = ago(9 * day) }},
 	{"old backup", "warning backup_old", "3 days old", func(w *world) { w.vitals[0].Backup, w.vitals[1].Backup = ago(3*day), ago(9*day) }},
+	{"a healthy history", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Oldest: ago(time.Hour)} }},
+	{"history cannot be written", "warning history_failed n1", "no space left", func(w *world) { w.vitals[0].History = &wire.Archive{Failure: "no space left"} }},
+	{"damaged history", "warning history_failed n1", "delete /d/damaged", func(w *world) { w.vitals[0].History = &wire.Archive{Damaged: "/d/damaged"} }},
+	{"gaps", "notice history_gap n2", "lacks 12 transactions", func(w *world) {
+		w.vitals[1].History = &wire.Archive{Gaps: []wire.Gap{{Records: 5}, {Records: 7, Refilling: true}}}
+	}},
+	{"history holds two days", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Oldest: ago(2 * day), Trimmed: ago(time.Minute)} }},
+	{"short history", "notice history_short n1", "only 2 h", func(w *world) {
+		w.vitals[0].History = &wire.Archive{Oldest: ago(2 * time.Hour), Trimmed: ago(time.Minute)}
+	}},
 	{"overload", "warning overload", "7 were rejected with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},
 	{"an instance restarts", "", "", func(w *world) { w.failingInstance(time.Minute, "refused") }},
 	{"an instance fails", "warning instance_failing a", "remove-instance a pod-2", func(w *world) { w.failingInstance(time.Hour, "refused") }},

@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, messages.go, sweep.go, hazards.go, restore.go, waits.go, cluster.go,
-//     nodes.go: the rules for each subject
+//     nodes.go, history.go: the rules for each subject
 //   - format.go: formats numbers and durations for sentences
 package findings
 
@@ -41,6 +41,9 @@ const (
 	FileUnusable       Kind = "file_unusable"
 	FileExposed        Kind = "file_exposed"
 	BackupOld          Kind = "backup_old"
+	HistoryFailed      Kind = "history_failed"
+	HistoryGap         Kind = "history_gap"
+	HistoryShort       Kind = "history_short"
 	Overload           Kind = "overload"
 	KeyQueue           Kind = "key_queue"
 	NoKeys             Kind = "no_keys"
@@ -74,6 +77,9 @@ var Alerts = map[Kind]string{
 	FileUnusable:       "AssentFileUnusable",
 	FileExposed:        "AssentFileExposed",
 	BackupOld:          "AssentBackupOld",
+	HistoryFailed:      "AssentHistoryFailed",
+	HistoryGap:         "AssentHistoryGap",
+	HistoryShort:       "AssentHistoryShort",
 	Overload:           "AssentOverloaded",
 	KeyQueue:           "AssentKeyQueueLong",
 	NoKeys:             "AssentServiceDeclaresNoKeys",

@@ -15,6 +15,7 @@ import (
 type files struct {
 	limit   int
 	tables  int // table files of the log's database
+	history int // indexes of the history that stay open
 	peers   int // connections from other nodes
 	clients int // connections to the API, over both protocols
 }
@@ -24,17 +25,18 @@ const (
 	ownFiles   = 64
 	minTables  = 64
 	maxTables  = 256
+	maxHistory = 128
 	maxPeers   = 4096
 	minClients = 16
 )
 
 // budgetFiles divides up limit, reserving a quarter for outgoing calls to services and other nodes.
 func budgetFiles(limit int, standalone bool) files {
-	f := files{limit: limit, tables: min(max(limit/8, minTables), maxTables)}
+	f := files{limit: limit, tables: min(max(limit/8, minTables), maxTables), history: min(limit/64, maxHistory)}
 	if !standalone {
 		f.peers = min(limit/4, maxPeers)
 	}
-	f.clients = max(limit-limit/4-ownFiles-f.tables-f.peers, minClients)
+	f.clients = max(limit-limit/4-ownFiles-f.tables-f.history-f.peers, minClients)
 	return f
 }
 

@@ -8,7 +8,7 @@ func TestShareFiles(t *testing.T) {
 		for _, standalone := range []bool{true, false} {
 			f := budgetFiles(limit, standalone)
 			calls := limit / 4
-			if sum := ownFiles + f.tables + f.peers + f.clients + calls; sum > limit+minClients || f.clients < minClients || f.tables < minTables || standalone != (f.peers == 0) {
+			if sum := ownFiles + f.tables + f.history + f.peers + f.clients + calls; sum > limit+minClients || f.clients < minClients || f.tables < minTables || standalone != (f.peers == 0) {
 				t.Errorf("%d files: %+v, %d in all", limit, f, sum)
 			}
 		}

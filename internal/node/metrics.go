@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -21,9 +22,25 @@ var (
 	descQueueLimit  = prometheus.NewDesc("assent_lock_queue_limit", "Maximum number of transactions that may wait for one key (--max-key-waiters).", nil, nil)
 )
 
+// countBatches exports the counters of batched calls to participants.
+func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
+	counter := func(name, help string, value func() float64) {
+		registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, value))
+	}
+	counter("assent_call_batches_total", "Requests to participants that carried several calls.",
+		func() float64 { return float64(calls.BatchStats().Batches) })
+	counter("assent_batched_calls_total", "Calls to participants that were sent in batches.",
+		func() float64 { return float64(calls.BatchStats().Calls) })
+	counter("assent_call_batch_failures_total", "Batches and probes for batching that failed; calls are then sent one by one.",
+		func() float64 { return float64(calls.BatchStats().Failures) })
+}
+
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descQueueLimit} {
+		ch <- d
+	}
+	for _, d := range historyDescs {
 		ch <- d
 	}
 }
@@ -53,6 +70,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descQueueLimit, float64(v.MaxKeyWaiters))
 	for _, name := range c.m.DivergedNodes() {
 		gauge(descDiverged, 1, name)
+	}
+	if c.m.history != nil {
+		collectHistory(ch, v.History, c.m.history.Counts())
 	}
 	if v.Disk.Size > 0 {
 		gauge(descDiskSize, float64(v.Disk.Size))

@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/replog"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/rm/local"
@@ -59,6 +60,7 @@ type Config struct {
 	Port    peer.Config
 	Node    driver.Config
 	Log     replog.Config
+	History history.Config // the node keeps none unless MaxAge is set
 
 	// Unknown lists peer calls that this node does not handle, so that tests can simulate an earlier
 	// version.
@@ -81,6 +83,7 @@ type Node struct {
 
 	cfg       Config
 	caller    *queue.Queue
+	history   *history.Store // nil before Open, or if the node keeps none
 	files     files
 	listeners *listeners
 	identity  replog.Identity
@@ -125,7 +128,10 @@ func (m *Node) assemble() error {
 	m.metrics = driver.NewMetrics(c.Registry)
 	m.Agents = local.NewTransport()
 	m.Agents.Tracer, c.API.Exemplars = c.Node.Tracer, c.Node.Tracer != nil
-	m.caller = queue.New(c.Queue, m.Agents, rmhttp.New(c.Calls)) // the first transport that reaches a service is used
+	c.Calls.Logger = c.Logger
+	calls := rmhttp.New(c.Calls)
+	countBatches(c.Registry, calls)
+	m.caller = queue.New(c.Queue, m.Agents, calls) // the first transport that reaches a service is used
 	if err := m.setUpCluster(); err != nil {
 		return err
 	}
@@ -217,6 +223,9 @@ func (m *Node) Close() error {
 			m.Driver.Close()
 		} else if m.caller != nil {
 			m.caller.Close()
+		}
+		if m.history != nil {
+			m.history.Close()
 		}
 		m.listeners.close()
 		m.serving.Wait()

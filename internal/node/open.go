@@ -77,6 +77,10 @@ func (m *Node) join(ctx context.Context) (cluster.Founding, error) {
 
 // follow opens the log and starts the shards that apply it.
 func (m *Node) follow(f cluster.Founding) error {
+	m.history = m.newHistory(f.Shards)
+	if m.identity.Shards != 0 { // before the log is replayed, which could otherwise overflow the archive's queue
+		m.startHistory(m.identity.Cluster, m.identity.Incarnation)
+	}
 	m.Driver = driver.New(m.nodeConfig(f.Shards), m.caller, m.metrics)
 	var err error
 	if m.Log, err = replog.Open(m.logConfig(f)); err != nil {
@@ -89,6 +93,7 @@ func (m *Node) follow(f cluster.Founding) error {
 	if m.cfg.onlyJoins() && m.identity.Shards != 0 && !m.identity.Joined && len(m.identity.Founders) == 0 && len(members) < 2 {
 		return errors.New("it holds a cluster of its own, as after a restore: omit --join to keep using it; only a node with an empty directory can join another cluster")
 	}
+	m.startHistory(m.Log.ClusterID(), m.Log.Incarnation())
 	if err := m.Driver.Start(m.Log); err != nil {
 		return err
 	}
@@ -99,7 +104,7 @@ func (m *Node) follow(f cluster.Founding) error {
 func (m *Node) nodeConfig(shards uint32) driver.Config {
 	c := m.cfg.Node
 	c.Name, c.Shards, c.Logger = m.cfg.Name, shards, m.cfg.Logger
-	c.Halting = m.Halting
+	c.Halting, c.History = m.Halting, m.history
 	if c.LowSpace == nil {
 		c.LowSpace = func() bool { return m.Log.LowSpace() }
 	}

@@ -1,0 +1,154 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/history"
+	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// HistoryParts provides each shard's part of a search or an export.
+type HistoryParts interface {
+	SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error)
+	ExportAt(ctx context.Context, at uint32, q wire.ExportRange) (wire.ExportPart, error)
+	// HistoryID names the numbering of records, which a restore starts again.
+	HistoryID() (cluster string, incarnation uint64)
+}
+
+// searchedAtOnce is how many shards one search queries concurrently.
+const searchedAtOnce = 8
+
+// Search returns a page of the live and archived transactions that match a query.
+func (l Lists) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage, error) {
+	shards := l.Parts.Shards()
+	if shards == 0 {
+		return wire.SearchPage{}, wire.NotStarted()
+	}
+	size := pageSize(q.PageSize)
+	q.PageSize = min(size, 2*size/int(shards)+10)
+	parts, errs := make([]wire.SearchPart, shards), make([]error, min(shards, searchedAtOnce))
+	search := func(worker uint32) {
+		for at := worker; at < shards && errs[worker] == nil; at += searchedAtOnce {
+			parts[at], errs[worker] = l.Parts.SearchAt(ctx, at, q)
+		}
+	}
+	var others sync.WaitGroup
+	for worker := uint32(1); worker < uint32(len(errs)); worker++ {
+		others.Go(func() { search(worker) })
+	}
+	search(0)
+	others.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return wire.SearchPage{}, err
+	}
+	all := mergeParts(parts, size, q.Newest)
+	return wire.SearchPage{TransactionPage: wire.TransactionPage{Transactions: all.Transactions, NextPageToken: all.Through}, History: all.History}, nil
+}
+
+// mergeParts returns the first size transactions of the range of ids that all parts cover. If two parts have the
+// same transaction, the earlier part's is used.
+func mergeParts(parts []wire.SearchPart, size int, newest bool) wire.SearchPart {
+	order := func(a, b string) int { // canonical ids sort like their bytes
+		if newest {
+			a, b = b, a
+		}
+		return cmp.Compare(a, b)
+	}
+	var all wire.SearchPart
+	var list []*wire.Transaction
+	for _, p := range parts {
+		all.History.Add(p.History)
+		if p.Through != "" && (all.Through == "" || order(p.Through, all.Through) < 0) {
+			all.Through = p.Through
+		}
+		for i := range p.Transactions {
+			list = append(list, &p.Transactions[i])
+		}
+	}
+	list = slices.DeleteFunc(list, func(t *wire.Transaction) bool { return all.Through != "" && order(t.ID, all.Through) > 0 })
+	slices.SortStableFunc(list, func(a, b *wire.Transaction) int { return order(a.ID, b.ID) })
+	if list = slices.CompactFunc(list, func(a, b *wire.Transaction) bool { return a.ID == b.ID }); len(list) > size {
+		list, all.Through = list[:size], list[size-1].ID
+	}
+	all.Transactions = make([]wire.Transaction, len(list))
+	for i, t := range list {
+		all.Transactions[i] = *t
+	}
+	limitPage(all.Transactions)
+	return all
+}
+
+// SearchAt returns one shard's part of a search. It reads memory before the archive, so a transaction that is
+// forgotten in between is found twice rather than not at all.
+func (n *Node) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error) {
+	q.PageSize = pageSize(q.PageSize)
+	f, err := history.NewFilter(q, time.Now())
+	if err != nil {
+		return wire.SearchPart{}, err
+	}
+	list := q.ListQuery
+	if q.Key != "" {
+		list.Service = "" // it then qualifies the key, and the transaction need not have a branch there
+	}
+	var live, archived wire.SearchPart
+	if live.Transactions, err = n.transactionsAt(ctx, at, list, f.After(), f); err != nil {
+		return wire.SearchPart{}, err
+	}
+	if store := n.cfg.History; store != nil {
+		if archived, err = store.Search(ctx, at, f); err != nil {
+			return wire.SearchPart{}, err
+		}
+	}
+	archived.History = n.runners[at].coverage(archived.History)
+	return mergeParts([]wire.SearchPart{live, archived}, q.PageSize, q.Newest), nil
+}
+
+// narrow removes the transactions of an index page that cannot match a search, to save the shard's loop that work.
+// beyond is true if the page has gone past the search's range of ids.
+func (x *index) narrow(found []*txn.Txn, f *history.Filter) (left []*txn.Txn, beyond bool) {
+	x.reading.Lock()
+	defer x.reading.Unlock()
+	var text []byte
+	return slices.DeleteFunc(found, func(t *txn.Txn) bool {
+		if !f.Within(t.ID) {
+			beyond = true
+			return true
+		}
+		if f.IDSuffix != "" {
+			if text = t.ID.Append(text[:0]); string(text[len(text)-len(f.IDSuffix):]) != f.IDSuffix {
+				return true
+			}
+		}
+		if len(f.Labels) > 0 && !hasLabels(t, f.Labels) {
+			return true
+		}
+		// The keys of an active transaction may be changing, and only the loop may read them.
+		return f.Key != "" && x.changing[t.ID].Status != txn.Active && !hasKey(t, f.Key)
+	}), beyond
+}
+
+func hasLabels(t *txn.Txn, labels map[string]string) bool {
+	matched := 0
+	for name, value := range t.Labels.All() {
+		if labels[name] == value {
+			matched++
+		}
+	}
+	return matched == len(labels)
+}
+
+// hasKey reports whether a transaction has a key at any service.
+func hasKey(t *txn.Txn, wanted string) bool {
+	for path := range t.Keys.All() {
+		if _, key, _ := strings.Cut(path, "/"); cmp.Or(key, wire.WholeService) == wanted {
+			return true
+		}
+	}
+	return false
+}

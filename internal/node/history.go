@@ -1,0 +1,66 @@
+package node
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/history"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// newHistory returns the node's archive, or nil if it keeps none.
+func (m *Node) newHistory(shards uint32) *history.Store {
+	c := m.cfg.History
+	if c.MaxAge <= 0 {
+		return nil
+	}
+	c.Data, c.Shards, c.Refills, c.Logger = m.cfg.Data, shards, m.Port != nil, m.cfg.Logger
+	c.MinFree, c.OpenFiles = m.cfg.Log.MinFreeBytes, m.files.history
+	return history.New(c)
+}
+
+// startHistory starts the archive, unless it is off or has been started.
+func (m *Node) startHistory(cluster string, incarnation uint64) {
+	if m.history != nil {
+		m.history.Start(cluster, incarnation)
+	}
+}
+
+var (
+	descHistoryBytes   = prometheus.NewDesc("assent_history_bytes", "Disk space used by this node's history.", nil, nil)
+	descHistoryRecords = prometheus.NewDesc("assent_history_records", "Transactions in this node's history.", nil, nil)
+	descHistoryMissing = prometheus.NewDesc("assent_history_missing_records", "Transactions in the gaps of this node's history.", nil, nil)
+	descHistoryFailed  = prometheus.NewDesc("assent_history_failed", "1 while this node cannot write its history, or keeps a damaged file of it.", nil, nil)
+	descHistoryOldest  = prometheus.NewDesc("assent_history_oldest_timestamp_seconds", "Unix time at which the oldest record was archived; 0 if there is none.", nil, nil)
+	descHistoryTrimmed = prometheus.NewDesc("assent_history_trimmed_timestamp_seconds", "Unix time at which records were last deleted for lack of space; 0 if none were since the start.", nil, nil)
+	descHistoryStored  = prometheus.NewDesc("assent_history_stored_total", "Records added to the history, from this node's log or from a peer.", []string{"source"}, nil)
+	descHistoryDropped = prometheus.NewDesc("assent_history_dropped_total", "Records of this node's log that could not be archived.", nil, nil)
+	descHistoryDamaged = prometheus.NewDesc("assent_history_damaged_files_total", "Files of the history that were found damaged or missing.", nil, nil)
+
+	historyDescs = []*prometheus.Desc{
+		descHistoryBytes, descHistoryRecords, descHistoryMissing, descHistoryFailed, descHistoryOldest, descHistoryTrimmed,
+		descHistoryStored, descHistoryDropped, descHistoryDamaged,
+	}
+)
+
+func collectHistory(ch chan<- prometheus.Metric, a *wire.Archive, counts history.Counts) {
+	var missing, failed uint64
+	for _, g := range a.Gaps {
+		missing += g.Records
+	}
+	if a.Failure != "" || a.Damaged != "" {
+		failed = 1
+	}
+	send := func(d *prometheus.Desc, kind prometheus.ValueType, v uint64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, kind, float64(v), labels...)
+	}
+	send(descHistoryBytes, prometheus.GaugeValue, a.Bytes)
+	send(descHistoryRecords, prometheus.GaugeValue, a.Records)
+	send(descHistoryMissing, prometheus.GaugeValue, missing)
+	send(descHistoryFailed, prometheus.GaugeValue, failed)
+	send(descHistoryOldest, prometheus.GaugeValue, uint64(max(a.Oldest.Unix(), 0)))
+	send(descHistoryTrimmed, prometheus.GaugeValue, uint64(max(a.Trimmed.Unix(), 0)))
+	send(descHistoryStored, prometheus.CounterValue, counts.Written, "log")
+	send(descHistoryStored, prometheus.CounterValue, counts.Fetched, "peer")
+	send(descHistoryDropped, prometheus.CounterValue, counts.Dropped)
+	send(descHistoryDamaged, prometheus.CounterValue, counts.Damaged)
+}
