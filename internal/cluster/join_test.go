@@ -247,7 +247,7 @@ func withoutLog(t *testing.T, address string, until <-chan struct{}) string {
 		case <-until:
 			return true
 		default:
-			return !bytes.Contains(greeting, []byte(`"kind":"raft"`))
+			return bytes.Contains(greeting, []byte(`"kind":"call"`))
 		}
 	}, 0)
 }

@@ -10,7 +10,10 @@ import (
 	"github.com/assent-tx/assent/internal/shard"
 )
 
-// Messages between shards are sent in batches of whatever is queued. Batches are also limited in bytes,
+// Messages between shards normally travel on the stream to the other node. They are sent as JSON in a call if
+// they are too large for it, if they need a relay, or if there is no stream, as with an older version.
+//
+// A call carries a batch of whatever is queued. Batches are also limited in bytes,
 // because a message that requests the maximum number of long keys takes several megabytes, and a call must
 // fit in peer.MaxCallBytes.
 const (
@@ -25,6 +28,12 @@ func (c *Cluster) Send(m *shard.Message) {
 	to := c.leader(m.To)
 	if to == "" || to == c.self.Member || c.cfg.Port == nil {
 		return // drop it; the shard resends it
+	}
+	if c.via(to) == "" {
+		var buf [256]byte // enough for most messages
+		if c.cfg.Port.Post(to, appendMessage(buf[:0], m)) {
+			return
+		}
 	}
 	c.mu.Lock()
 	queue := c.outboxes[to]
@@ -83,4 +92,16 @@ func (c *Cluster) handleMessages(_ context.Context, from peer.Caller, body []byt
 	return nil, nil
 }
 
-var _ driver.Peers = (*Cluster)(nil)
+// ReceiveMessage is the peer.MessageHandler for messages between shards.
+func (c *Cluster) ReceiveMessage(encoded []byte) error {
+	m, err := parseMessage(encoded)
+	if r := c.running.Load(); err == nil && r != nil {
+		r.node.Post(m)
+	}
+	return err
+}
+
+var (
+	_ driver.Peers         = (*Cluster)(nil)
+	_ replog.SharedNetwork = (*peer.Port)(nil)
+)

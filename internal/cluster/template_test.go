@@ -51,6 +51,7 @@ func TestNotReadyWhileAReplicaIsBehind(t *testing.T) {
 	w := newWorld(t, 2)
 	stays, _, late := w.add("n1"), w.add("n2"), w.add("n3")
 	var cut atomic.Bool
+	late.change = withoutStreams
 	late.listen = late.peer
 	late.peer = between(t, late.listen, func(greeting []byte) bool { return !cut.Load() || !bytes.Contains(greeting, []byte(`"shard":1`)) }, 0)
 	w.startAll()

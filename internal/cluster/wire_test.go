@@ -50,6 +50,8 @@ func wireMessages() map[string]any {
 		m["messages.request."+strings.ReplaceAll(kind.String(), " ", "-")] = []*shard.Message{&message}
 	}
 
+	m["messages.stream"] = wiretest.Binary(appendMessage(nil, new(wiretest.Fill[shard.Message]())))
+
 	// What numbers in messages stand for.
 	m["numbers"] = map[string]map[string]int{
 		"wait": {"default": int(wire.WaitDefault), "decided": int(wire.WaitDecided), "completed": int(wire.WaitCompleted), "none": int(wire.WaitNone)},

@@ -179,7 +179,7 @@ func (m *Node) setUpCluster() error {
 		delete(handlers, call)
 	}
 	m.Port.Handle(handlers)
-	return nil
+	return m.serveStreams()
 }
 
 // Stopped returns a channel that receives the error if the API stops unexpectedly.

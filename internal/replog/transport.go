@@ -21,6 +21,9 @@ const peerTimeout = 2 * time.Second
 // flight may take peerTimeout.
 const pipelineTimeout = 2*peerTimeout + time.Second
 
+// bulkBytes is the size from which entries that are sent outside a pipeline count as bulk data.
+const bulkBytes = 64 << 10
+
 // maxIdleConns is the number of idle connections pooled per peer.
 const maxIdleConns = 3
 
@@ -38,7 +41,12 @@ const (
 // id, both locally and in all incoming messages. Its listen address would not do, since that may be the same
 // string on every node (":7072").
 type transport struct {
-	raft.Transport
+	raft.Transport // receives all messages, and sends entries
+
+	// urgent sends votes and heartbeats, and bulk sends snapshots and the entries of a replica that is far behind.
+	// Each has its own connections, so that no kind of message waits behind a larger one.
+	urgent, bulk raft.Transport
+
 	self   raft.ServerAddress
 	rpcs   chan raft.RPC
 	closed chan struct{}
@@ -61,11 +69,15 @@ func (l *Log) newTransport(shard uint32) *transport {
 	}
 	if l.cfg.Peers == nil {
 		_, t.Transport = raft.NewInmemTransport(t.self)
+		t.urgent, t.bulk = t.Transport, t.Transport
 	} else {
-		t.Transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: streams{l.cfg.Peers.Listener(shard), l.cfg.Peers, shard, t}, MaxPool: maxIdleConns, Timeout: peerTimeout,
-			Logger: raftLogger(l.cfg.Logger.With("shard", shard), true),
-		})
+		listener, logger := l.cfg.Peers.Listener(shard), raftLogger(l.cfg.Logger.With("shard", shard), true)
+		open := func(listener net.Listener, class trafficClass) raft.Transport {
+			return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+				Stream: streams{listener, l.cfg.Peers, shard, class, t}, MaxPool: maxIdleConns, Timeout: peerTimeout, Logger: logger,
+			})
+		}
+		t.Transport, t.urgent, t.bulk = open(listener, classEntries), open(newIdleListener(listener), classUrgent), open(newIdleListener(listener), classBulk)
 	}
 	t.wg.Go(t.receive)
 	return t
@@ -130,16 +142,29 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return retryIfStale(func() error { return t.Transport.RequestVote(id, target, args, resp) })
+	return retryIfStale(func() error { return t.urgent.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	p, ok := t.Transport.(raft.WithPreVote)
+	p, ok := t.urgent.(raft.WithPreVote)
 	if !ok {
-		return fmt.Errorf("%T does not support pre-vote", t.Transport)
+		return fmt.Errorf("%T does not support pre-vote", t.urgent)
 	}
 	return retryIfStale(func() error { return p.RequestPreVote(id, target, args, resp) })
+}
+
+// TimeoutNow implements raft.Transport.
+func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	return t.urgent.TimeoutNow(id, target, args, resp)
+}
+
+// InstallSnapshot implements raft.Transport.
+func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if pool, ok := t.bulk.(*raft.NetworkTransport); ok {
+		pool.CloseStreams() // a pooled connection may be stale, and data cannot be read twice
+	}
+	return t.bulk.InstallSnapshot(id, target, args, resp, data)
 }
 
 // retryIfStale retries an exchange that failed because a pooled connection was already closed. Such a
@@ -160,8 +185,10 @@ func (t *transport) Close() error {
 	var err error
 	t.once.Do(func() {
 		close(t.closed)
-		if c, ok := t.Transport.(raft.WithClose); ok {
-			err = c.Close()
+		for _, each := range []raft.Transport{t.Transport, t.urgent, t.bulk} {
+			if c, ok := each.(raft.WithClose); ok {
+				err = errors.Join(err, c.Close())
+			}
 		}
 		t.wg.Wait()
 	})
@@ -218,9 +245,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 
 func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	p.sent.begin()
-	for _, e := range args.Entries {
-		p.sent[0] += len(e.Data)
-	}
+	p.sent[0] = entryBytes(args)
 	stuck := time.AfterFunc(p.transport.stuckAfter+p.pace.transmitTime(p.sent.bytes()), func() { _ = p.Close() })
 	defer stuck.Stop()
 	return p.AppendPipeline.AppendEntries(args, resp)
@@ -267,6 +292,12 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	send := func() error {
 		first, _ := splitEntries(args, t.pace(id).chunkSize())
 		*args = *first
+		switch {
+		case isHeartbeat(args):
+			return t.urgent.AppendEntries(id, target, args, resp)
+		case entryBytes(args) >= bulkBytes:
+			return t.bulk.AppendEntries(id, target, args, resp)
+		}
 		return t.Transport.AppendEntries(id, target, args, resp)
 	}
 	err := retryIfStale(send)
@@ -293,11 +324,61 @@ func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
 
+func entryBytes(a *raft.AppendEntriesRequest) int {
+	bytes := 0
+	for _, e := range a.Entries {
+		bytes += len(e.Data)
+	}
+	return bytes
+}
+
+// SharedNetwork is a Network that can carry the traffic of all groups over a few connections to each member.
+type SharedNetwork interface {
+	// DialShared is like Dial, but the result may share a connection with other groups. An urgent one never
+	// waits behind one that is not.
+	DialShared(member string, shard uint32, urgent bool, timeout time.Duration) (net.Conn, error)
+}
+
+// trafficClass selects the kind of connection for a message.
+type trafficClass uint8
+
+const (
+	classEntries trafficClass = iota
+	classUrgent
+	classBulk
+)
+
+// idleListener accepts nothing. The Raft library needs a listener even for a transport that only sends.
+type idleListener struct {
+	addr   net.Addr
+	closed chan struct{}
+}
+
+func newIdleListener(like net.Listener) idleListener {
+	return idleListener{like.Addr(), make(chan struct{})}
+}
+
+// Accept implements net.Listener.
+func (l idleListener) Accept() (net.Conn, error) {
+	<-l.closed
+	return nil, net.ErrClosed
+}
+
+// Close implements net.Listener. The library calls it once.
+func (l idleListener) Close() error {
+	close(l.closed)
+	return nil
+}
+
+// Addr implements net.Listener.
+func (l idleListener) Addr() net.Addr { return l.addr }
+
 // streams is a group's raft.StreamLayer. Addresses are member ids.
 type streams struct {
 	net.Listener
 	peers     Network
 	shard     uint32
+	class     trafficClass
 	transport *transport
 }
 
@@ -319,7 +400,13 @@ func (s streams) Dial(member raft.ServerAddress, timeout time.Duration) (net.Con
 	if !s.transport.participating.Load() {
 		return nil, errNotParticipating
 	}
-	c, err := s.peers.Dial(string(member), s.shard, timeout)
+	var c net.Conn
+	var err error
+	if shared, ok := s.peers.(SharedNetwork); ok && s.class != classBulk {
+		c, err = shared.DialShared(string(member), s.shard, s.class == classUrgent, timeout)
+	} else {
+		c, err = s.peers.Dial(string(member), s.shard, timeout)
+	}
 	if err != nil {
 		return nil, err
 	}

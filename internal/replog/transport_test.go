@@ -88,7 +88,7 @@ func TestPeerComesBack(t *testing.T) {
 	open := func(failures int32) (*transport, *away) {
 		peer := &away{}
 		peer.failures.Store(failures)
-		return &transport{Transport: peer, closed: make(chan struct{}), disconnected: make(chan struct{})}, peer
+		return &transport{Transport: peer, urgent: peer, closed: make(chan struct{}), disconnected: make(chan struct{})}, peer
 	}
 	entries := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 7, PrevLogTerm: 1}
 	l, peer := open(3)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
@@ -169,6 +170,16 @@ func (p *Port) client(member string) (*grpc.ClientConn, error) {
 		p.clients[member] = c
 	}
 	return c, err
+}
+
+// endCallBackoff makes gRPC redial a member now if it is backing off.
+func (p *Port) endCallBackoff(member string) {
+	p.mu.Lock()
+	c := p.clients[member]
+	p.mu.Unlock()
+	if c != nil && c.GetState() == connectivity.TransientFailure {
+		c.ResetConnectBackoff()
+	}
 }
 
 func (p *Port) newClient(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, error) {

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -35,7 +36,11 @@ func (p *Port) dialMember(ctx context.Context, h hello) (net.Conn, error) {
 		addresses = slices.Insert(slices.Delete(addresses, i, i+1), 0, last.at)
 	}
 	c, err := p.dialFirst(ctx, addresses, h)
+	if errors.Is(err, errNoStreams) { // the member was reached
+		return nil, err
+	}
 	if err == nil {
+		p.endBackoff(h.To)
 		last.at = c.address
 		c.watched.Store(h.Kind != kindRaft) // Raft closes its connections in normal operation
 	}

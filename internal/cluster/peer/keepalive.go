@@ -30,6 +30,7 @@ func (p *Port) watchIdleConns() {
 	for {
 		select {
 		case <-tick.C:
+			p.prepareElections()
 			for c, client := range p.silent() {
 				if !pinging[c] {
 					pinging[c] = true

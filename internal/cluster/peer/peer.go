@@ -1,9 +1,9 @@
 // Package peer implements the single TCP port between the nodes of a cluster. Each connection starts with
-// a handshake that names the sender, the recipient, the cluster and the connection's purpose: either one
-// shard's Raft messages, or calls.
+// a handshake that names the sender, the recipient, the cluster and the connection's purpose.
 //
 //	dial -> TLS, if configured -> hello {cluster, from, to, kind, shard} -> response -> raw bytes
-//	                                kind raft: passed to the shard's listener
+//	                                kind stream: frames with the Raft traffic of all shards, and messages
+//	                                kind raft: one shard's bulk transfer, or its traffic with an older version
 //	                                kind call: gRPC, one connection for all calls to a member
 //
 // Members are identified by id and dialed at the addresses that Config.Addresses returns, so a member keeps
@@ -11,6 +11,10 @@
 // member, so an address is only ever a hint.
 //
 //	call.go         requests and responses over gRPC
+//	link.go         the streams to a member: dialing, backoff, and falling back for older versions
+//	stream.go       one stream's queue, writer and reader
+//	channel.go      a shard's connection within a stream, with flow control
+//	frame.go        the format of a stream
 //	dial.go         dialing a member that may be at any of several addresses
 //	keepalive.go    detecting members whose connections are open but unresponsive
 //	watch.go        detecting members whose process has died
@@ -56,7 +60,7 @@ const (
 	maxHelloBytes    = 4 << 10
 	handshakeTimeout = 3 * time.Second
 	maxConnections   = 4096 // accepted connections open at once
-	acceptQueue      = 16   // backlog of each shard's listener, and of the one for calls
+	acceptQueue      = 64   // backlog of each shard's listener, and of the one for calls
 )
 
 // Config configures a Port.
@@ -77,6 +81,8 @@ type Config struct {
 	// Lookup resolves a host name. nil means the system's resolver.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 	Logger *slog.Logger
+	// NoStreams makes the port reject streams, as older versions do. It is for tests.
+	NoStreams bool
 }
 
 // Port accepts connections from other nodes and dials them.
@@ -87,6 +93,11 @@ type Port struct {
 	server   *grpc.Server
 	names    *discovery.Names
 	begun    time.Time
+
+	onMessage MessageHandler
+	links     sync.Map // *link by member. A link's mutex is locked before mu.
+
+	frames, writes, dropped, invalid atomic.Uint64 // see StreamStats
 
 	mu       sync.Mutex
 	shards   map[uint32]*queue
@@ -106,8 +117,9 @@ type hello struct {
 	Cluster string `json:"cluster"` // "" if the sender has no cluster yet
 	From    string `json:"from"`
 	To      string `json:"to"`   // "" means whichever node listens there
-	Kind    string `json:"kind"` // raft, call
+	Kind    string `json:"kind"` // stream, raft, call
 	Shard   uint32 `json:"shard,omitempty"`
+	Urgent  bool   `json:"urgent,omitempty"` // the stream is for votes and heartbeats
 	// Fallback means that the sender supports TLS, but is retrying without it because the recipient closed
 	// the connection during the TLS handshake.
 	Fallback bool `json:"fallback,omitempty"`
@@ -117,11 +129,13 @@ type helloResponse struct {
 	Error   string `json:"error,omitempty"`
 	Cluster string `json:"cluster"`
 	Member  string `json:"member"`
+	Streams int    `json:"streams,omitempty"` // the highest streamVersion that the member supports
 }
 
 const (
-	kindRaft = "raft"
-	kindCall = "call"
+	kindStream = "stream"
+	kindRaft   = "raft"
+	kindCall   = "call"
 )
 
 // New returns a Port on listener. Register handlers with Handle, then call Serve.
@@ -225,12 +239,22 @@ func (p *Port) serveConn(raw net.Conn, onClose func()) (err error) {
 	if err := readFrame(c, &h); err != nil {
 		return err
 	}
+	p.mu.Lock() // t is already in p.conns
 	t.member, t.cluster = h.From, h.Cluster
+	p.mu.Unlock()
 	if secured, ok := c.(*tls.Conn); ok {
 		t.authenticated = len(secured.ConnectionState().VerifiedChains) > 0
 	}
 	to, refusal := p.route(&h)
-	if err := writeFrame(c, helloResponse{Error: refusal, Cluster: p.cfg.Cluster(), Member: p.cfg.Self}); err != nil {
+	response := helloResponse{Error: refusal, Cluster: p.cfg.Cluster(), Member: p.cfg.Self}
+	if !p.cfg.NoStreams {
+		response.Streams = streamVersion
+	}
+	if refusal == "" {
+		p.endBackoff(h.From)
+		p.endCallBackoff(h.From)
+	}
+	if err := writeFrame(c, response); err != nil {
 		return err
 	}
 	if refusal != "" {
@@ -238,6 +262,10 @@ func (p *Port) serveConn(raw net.Conn, onClose func()) (err error) {
 	}
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return err
+	}
+	if h.Kind == kindStream {
+		newStream(t, false, h.Urgent).run()
+		return nil
 	}
 	select {
 	case to.conns <- t:
@@ -247,6 +275,7 @@ func (p *Port) serveConn(raw net.Conn, onClose func()) (err error) {
 	}
 }
 
+// route returns the listener for a connection, or the reason to reject it. A stream has neither.
 func (p *Port) route(h *hello) (*queue, string) {
 	stranger := p.stranger(h.Cluster)
 	switch {
@@ -258,16 +287,23 @@ func (p *Port) route(h *hello) (*queue, string) {
 		return nil, "this node also uses TLS"
 	case h.Kind == kindCall:
 		return p.calls, ""
-	case h.Kind != kindRaft:
+	case h.Kind != kindRaft && (h.Kind != kindStream || p.cfg.NoStreams):
 		return nil, fmt.Sprintf("unknown connection kind %.20q", h.Kind)
 	case stranger:
 		return nil, "a node outside the cluster cannot open a Raft connection"
+	case h.Kind == kindStream:
+		return nil, ""
 	}
+	return p.shardListener(h.Shard)
+}
+
+// shardListener returns a shard's listener, or the reason why there is none.
+func (p *Port) shardListener(shard uint32) (*queue, string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	q := p.shards[h.Shard]
+	q := p.shards[shard]
 	if q == nil {
-		return nil, fmt.Sprintf("there is no shard %d here", h.Shard)
+		return nil, fmt.Sprintf("there is no shard %d here", shard)
 	}
 	return q, ""
 }
@@ -330,8 +366,18 @@ func (p *Port) handshake(ctx context.Context, address, to string, h hello) (*con
 	if err == nil {
 		err = readFrame(c, &a)
 	}
+	if err == nil && h.To != "" && a.Member == h.To {
+		p.link(h.To).noteVersion(a.Streams)
+		if h.Kind == kindStream && a.Streams < streamVersion {
+			err = errNoStreams
+		}
+	}
 	if err == nil && a.Error != "" {
-		err = fmt.Errorf("%w: %s", ErrRefused, a.Error)
+		refusal := ErrRefused
+		if h.Kind == kindRaft && a.Member == h.To && a.Cluster == h.Cluster {
+			refusal = errShardRefused
+		}
+		err = fmt.Errorf("%w: %s", refusal, a.Error)
 	}
 	if err == nil && a.Member == p.cfg.Self {
 		err = ErrSelf
@@ -368,13 +414,6 @@ func (p *Port) Listener(shard uint32) net.Listener {
 	defer p.mu.Unlock()
 	p.shards[shard] = q
 	return q
-}
-
-// Dial opens a Raft connection to a member's replica of a shard.
-func (p *Port) Dial(member string, shard uint32, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, timeout)
-	defer cancel()
-	return p.dialMember(ctx, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, To: member, Kind: kindRaft, Shard: shard})
 }
 
 // Caller identifies the node that made a call.
