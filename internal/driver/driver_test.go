@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
@@ -37,6 +38,8 @@ type system struct {
 	log    *replog.Log
 	tune   func(*shard.Config)
 	shards uint32
+
+	keepsHistory bool
 
 	logger  *slog.Logger
 	metrics *driver.Metrics
@@ -62,8 +65,12 @@ func (s *system) open() {
 	if s.tune != nil {
 		s.tune(&cfg)
 	}
+	var archive *history.Store
+	if s.keepsHistory {
+		archive = history.New(history.Config{Data: s.dir, Shards: s.shards, MaxAge: time.Hour})
+	}
 	s.node = driver.New(driver.Config{
-		Name: "n1", Shards: s.shards, Shard: cfg, Logger: s.logger,
+		Name: "n1", Shards: s.shards, Shard: cfg, Logger: s.logger, History: archive,
 		DefaultPrepareTimeout: time.Minute, DefaultFinishTimeout: time.Minute, // no try is repeated because it took long
 	}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), s.metrics)
 	var machines []replog.Machine
@@ -78,6 +85,9 @@ func (s *system) open() {
 		s.t.Fatal(err)
 	}
 	s.log = log
+	if archive != nil {
+		archive.Start(log.ClusterID(), log.Incarnation())
+	}
 	if err := s.node.Start(log); err != nil {
 		s.t.Fatal(err)
 	}
@@ -96,6 +106,9 @@ func (s *system) close() {
 		s.t.Error(err)
 	}
 	s.node.Close()
+	if s.keepsHistory {
+		s.node.History().Close()
+	}
 	s.node = nil
 }
 

@@ -77,10 +77,10 @@ func NewFilter(q wire.SearchQuery, now time.Time) (*Filter, error) {
 	}
 	f := &Filter{SearchQuery: q, High: highestID, now: now}
 	if !q.Since.IsZero() {
-		f.Low = firstIDAt(q.Since)
+		f.Low = firstIDAt(q.Since) // ids have whole milliseconds, so both bounds are rounded outward
 	}
 	if !q.Until.IsZero() {
-		f.High = step(firstIDAt(q.Until), -1)
+		f.High = step(firstIDAt(q.Until.Add(time.Millisecond-1)), -1)
 	}
 	if q.PageToken != "" {
 		after, err := txnid.Parse(q.PageToken)
@@ -96,9 +96,9 @@ func NewFilter(q wire.SearchQuery, now time.Time) (*Filter, error) {
 	return f, nil
 }
 
-// firstIDAt returns the lowest id whose timestamp is not before t.
+// firstIDAt returns the lowest id of the millisecond of t.
 func firstIDAt(t time.Time) txnid.ID {
-	return txnid.Floor(uint64(min(max(t.Add(time.Millisecond-1).UnixMilli(), 0), 1<<48-1)))
+	return txnid.Floor(uint64(min(max(t.UnixMilli(), 0), 1<<48-1)))
 }
 
 // step adds 1 or -1 to an id. The version digit of a valid id keeps it from wrapping around.
