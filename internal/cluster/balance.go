@@ -92,7 +92,7 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 		} else if up {
 			statuses[m.ID] = s
 		}
-		v.Members = append(v.Members, placement.Member{ID: m.ID, Up: up, Draining: m.Draining || s.Closing || s.Low, Gone: m.Leaving})
+		v.Members = append(v.Members, placement.Member{ID: m.ID, Up: up && !c.dead(m.ID), Draining: m.Draining || s.Closing || s.Low, Gone: m.Leaving})
 	}
 	known := func(id string) bool {
 		return slices.ContainsFunc(v.Members, func(m placement.Member) bool { return m.ID == id })

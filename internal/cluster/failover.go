@@ -24,6 +24,8 @@ const (
 	failoverTimeout = time.Second
 	// objectionWait is how long a candidate waits for the voters that it does not need for a quorum.
 	objectionWait = 20 * time.Millisecond
+	// refusalTimeout is how long dead waits for a port to refuse a connection.
+	refusalTimeout = 200 * time.Millisecond
 	// maxDisconnects is how many broken connections may be waiting to be examined.
 	maxDisconnects = 256
 )
@@ -129,6 +131,17 @@ func (c *Cluster) attemptFailover(r *running, member string) string {
 		})
 	}
 	return outcome
+}
+
+// dead reports whether a member's process is known to have died, which is long before its last status expires.
+// It costs nothing if the member is connected to this node.
+func (c *Cluster) dead(member string) bool {
+	if member == c.self.Member || c.cfg.Port == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, refusalTimeout)
+	defer cancel()
+	return c.cfg.Port.Down(ctx, member)
 }
 
 // poll returns a voter's verdicts by shard, or none if the call fails.

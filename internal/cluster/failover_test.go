@@ -86,6 +86,10 @@ func TestDeadLeaderIsReplacedEarly(t *testing.T) {
 			for shard := range c.shards {
 				w.leader(shard)
 			}
+			// The dead node's last status is still recent. A transfer to it would stall the shard.
+			if _, err := w.leader(0).TransferShard(t.Context(), 0, dead.name); c.lacks == nil && !strings.Contains(fmt.Sprint(err), "not a live") {
+				t.Errorf("a transfer to the dead node returned %v", err)
+			}
 			if c.lacks == nil {
 				w.await("an early election is counted", func() bool { return w.earlyElections() > 0 })
 			} else if n := w.earlyElections(); n > 0 || w.other(dead).failoverChecks("declined") == 0 {
@@ -108,51 +112,64 @@ type link struct {
 	t               *testing.T
 	address, target string
 	listener        net.Listener // nil while refusing
-	stop            context.CancelFunc
 	wg              sync.WaitGroup
+
+	mu    sync.Mutex
+	state linkState
+	conns []net.Conn
 }
 
-// set closes the link's connections and changes its state.
+// set changes the link's state and closes its connections.
 func (l *link) set(state linkState) {
 	l.t.Helper()
-	if l.listener != nil {
+	if state == linkRefusing && l.listener != nil {
 		_ = l.listener.Close()
-		l.stop()
-		l.wg.Wait()
 		l.listener = nil
 	}
-	if state == linkRefusing {
-		return
+	l.mu.Lock()
+	for _, c := range l.conns {
+		_ = c.Close()
 	}
+	l.state, l.conns = state, nil
+	l.mu.Unlock()
+	if state == linkRefusing {
+		l.wg.Wait()
+	} else if l.listener == nil {
+		l.listen()
+	}
+}
+
+func (l *link) listen() {
 	listener, err := net.Listen("tcp", l.address)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	l.listener, l.stop = listener, stop
+	l.listener = listener
 	l.wg.Go(func() {
 		for {
 			in, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			if state == linkResetting {
+			l.mu.Lock()
+			if l.state == linkUp {
+				l.conns = append(l.conns, in)
+				l.wg.Go(func() { l.carry(in) })
+			} else {
 				_ = in.Close()
-				continue
 			}
-			l.wg.Go(func() { l.carry(ctx, in) })
+			l.mu.Unlock()
 		}
 	})
 }
 
-func (l *link) carry(ctx context.Context, in net.Conn) {
+func (l *link) carry(in net.Conn) {
 	defer in.Close()
 	out, err := net.Dial("tcp", l.target)
 	if err != nil {
 		return
 	}
 	closeBoth := func() { _, _ = in.Close(), out.Close() }
-	defer context.AfterFunc(ctx, closeBoth)()
 	l.wg.Go(func() {
 		_, _ = io.Copy(out, in)
 		closeBoth()

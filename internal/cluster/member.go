@@ -263,7 +263,7 @@ func (c *Cluster) transferTargets(r *running, of uint32) []string {
 	var list []string
 	for _, m := range g.Members() {
 		s, up := c.statusOf(m.Member)
-		if !m.Voter || m.Member == c.self.Member || !up || s.Closing {
+		if !m.Voter || m.Member == c.self.Member || !up || s.Closing || c.dead(m.Member) {
 			continue
 		}
 		i := slices.IndexFunc(s.Shards, func(o shardStatus) bool { return o.Shard == of })
