@@ -55,7 +55,7 @@ func newCluster(c *Cluster, binary, dir string, nodes int, extra []string) (*Clu
 		if err != nil {
 			return nil, err
 		}
-		p.Name = name
+		p.Name, p.links = name, c.Links
 		c.Nodes = append(c.Nodes, p)
 	}
 	return c, nil

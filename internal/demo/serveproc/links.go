@@ -21,7 +21,7 @@ type Links struct {
 	mu           sync.Mutex
 	changed      chan struct{} // closed and replaced when a link changes
 	links        map[[2]string]Link
-	listeners    []net.Listener
+	ports        map[string]*proxyPort // by node
 	conns        map[*proxiedConn]struct{}
 	closed       bool
 	tlsConfigFor func(node string) (*tls.Config, error) // nil if the nodes do not use TLS
@@ -54,29 +54,66 @@ func (p *proxiedConn) close() {
 
 // NewLinks makes a network without faults.
 func NewLinks() *Links {
-	return &Links{changed: make(chan struct{}), links: map[[2]string]Link{}, conns: map[*proxiedConn]struct{}{}}
+	return &Links{changed: make(chan struct{}), links: map[[2]string]Link{}, ports: map[string]*proxyPort{}, conns: map[*proxiedConn]struct{}{}}
 }
 
 // Listen starts a proxy for the node that listens at address, and returns the address that other nodes
 // should dial.
 func (l *Links) Listen(node, address string) (string, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	proxy, err := FreeAddress() // it must stay free while the proxy refuses connections
 	if err != nil {
 		return "", err
 	}
 	l.mu.Lock()
-	l.listeners = append(l.listeners, listener)
+	l.ports[node] = &proxyPort{address: proxy, target: address}
 	l.mu.Unlock()
+	return proxy, l.accept(node)
+}
+
+// proxyPort is the listening side of a node's proxy.
+type proxyPort struct {
+	address, target string
+	listener        net.Listener // nil while the proxy refuses connections
+}
+
+// accept makes a node's proxy accept connections, unless it already does.
+func (l *Links) accept(node string) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	port := l.ports[node]
+	if port.listener != nil || l.closed {
+		return nil
+	}
+	listener, err := net.Listen("tcp", port.address)
+	if err != nil {
+		return err
+	}
+	port.listener = listener
 	l.wg.Go(func() {
 		for {
 			c, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			l.wg.Go(func() { l.proxy(c, node, address) })
+			l.wg.Go(func() { l.proxy(c, node, port.target) })
 		}
 	})
-	return listener.Addr().String(), nil
+	return nil
+}
+
+// refuse makes a node's proxy refuse connections, as the port of a dead process does. Otherwise the other nodes
+// would never start an early election.
+func (l *Links) refuse(node string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ports[node].close()
+}
+
+func (p *proxyPort) close() {
+	if p.listener != nil {
+		_ = p.listener.Close()
+		p.listener = nil
+	}
 }
 
 // useTLS makes the proxies terminate TLS, so that they can read the handshake. A proxy presents to each
@@ -136,8 +173,8 @@ func (l *Links) wakeLocked() {
 func (l *Links) Close() {
 	l.mu.Lock()
 	l.closed = true
-	for _, listener := range l.listeners {
-		_ = listener.Close()
+	for _, port := range l.ports {
+		port.close()
 	}
 	for p := range l.conns {
 		p.close()

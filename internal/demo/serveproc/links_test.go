@@ -2,9 +2,11 @@ package serveproc
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"syscall"
 	"testing"
 	"time"
 
@@ -103,5 +105,12 @@ func TestLinks(t *testing.T) {
 	links.Heal()
 	if !says(t, dial(t, address, "a"), soon) {
 		t.Fatal("no connection after the cut")
+	}
+	links.refuse("b")
+	if _, err := net.Dial("tcp", address); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Fatalf("a dial to a dead node returned %v", err)
+	}
+	if err := links.accept("b"); err != nil || !says(t, dial(t, address, "a"), soon) {
+		t.Fatal("no connection after the restart: ", err)
 	}
 }

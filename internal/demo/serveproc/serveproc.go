@@ -33,6 +33,7 @@ type Process struct {
 	grpc    string
 	extra   []string
 	config  string // configuration file, set by Protect
+	links   *Links // the network that has a proxy for this node, or nil
 	cmd     *exec.Cmd
 	ended   bool          // whether Kill or Terminate was called
 	exited  chan struct{} // closed when the process has exited
@@ -160,12 +161,20 @@ func (p *Process) Launch(env ...string) error {
 	inherited := slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "ASSENT_SECURE=") })
 	cmd.Env = append(inherited, env...)
 	cmd.SysProcAttr = attributes()
+	if p.links != nil {
+		if err := p.links.accept(p.Name); err != nil {
+			return err
+		}
+	}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
 	exited := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // usually killed; tests can check ExitCode
+		if p.links != nil {
+			p.links.refuse(p.Name)
+		}
 		close(exited)
 	}()
 	p.cmd, p.exited, p.ended = cmd, exited, false
