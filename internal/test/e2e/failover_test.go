@@ -3,9 +3,13 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -358,7 +362,7 @@ func (c *cluster) apart(ctx context.Context, cut serveproc.Link) (taken bool) {
 }
 
 // TestFailoverGap measures how long commits stop when a leader is killed. The gap is that of the worst shard,
-// as Go clients see it. The test asserts only that work continues and that the books balance.
+// as Go clients see it. The test asserts only that every transaction commits at both of its participants.
 func TestFailoverGap(t *testing.T) {
 	for _, shards := range []int{1, 6} {
 		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) { measureFailover(t, shards) })
@@ -368,11 +372,9 @@ func TestFailoverGap(t *testing.T) {
 func measureFailover(t *testing.T, shards int) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(*failoverKills)*time.Minute+time.Minute)
 	defer cancel()
-	c := clusterOf(t, serveproc.NewPlainCluster, shards) // a proxy would accept connections for a dead node
+	c := clusterOf(t, serveproc.NewPlainCluster, shards)
 	c.start(ctx)
-	c.bank.covered = true
-	c.behindGate(ctx, "bank-a")
-	c.behindGate(ctx, "bank-b")
+	commits := c.registerInstantServices(ctx)
 	l, working := c.newLoad(ctx)
 	homes := c.loadEachShard(working, l, shards)
 	gap := func(from time.Time) (longest time.Duration) {
@@ -414,9 +416,17 @@ func measureFailover(t *testing.T, shards int) {
 		}
 	}
 	l.stop()
-	if c.quiet(ctx) {
-		c.bank.audit(ctx, t)
+	submitted, early := 0, 0
+	for _, home := range homes {
+		submitted += len(home.told)
 	}
+	if c.quiet(ctx) && commits() != submitted*len(instantServices) {
+		t.Errorf("%d transactions committed, but %d branches", submitted, commits())
+	}
+	for _, n := range c.Nodes {
+		early += strings.Count(n.LogText(), "the leader's process is gone")
+	}
+	t.Logf("%d transactions, %d early elections", submitted, early)
 	for _, d := range []struct {
 		what string
 		list []time.Duration
@@ -429,8 +439,57 @@ func measureFailover(t *testing.T, shards int) {
 	}
 }
 
-// loadEachShard starts one client for each shard, and at least four. Each has its own accounts, and submits
-// transfers with that shard as their home. The returned banks record only the commits of each shard.
+var instantServices = []string{"left", "right"}
+
+// registerInstantServices registers services that respond at once, so that their latency does not hide the
+// failover's. The returned function counts the branches that have committed.
+func (c *cluster) registerInstantServices(ctx context.Context) (commits func() int) {
+	c.t.Helper()
+	var mu sync.Mutex
+	committed := map[string]bool{}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		response := `{}`
+		switch r.URL.Path {
+		case "/prepare":
+			response = `{"vote":"yes"}`
+		case "/commit":
+			mu.Lock()
+			committed[r.Header.Get("Idempotency-Key")] = true
+			mu.Unlock()
+		default:
+			c.t.Errorf("unexpected call to %s", r.URL)
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, response) // the caller may have been killed
+	}))
+	c.t.Cleanup(server.Close)
+	spec := fmt.Sprintf(`{"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, server.URL)
+	for _, name := range instantServices {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPut, c.Nodes[0].URL+"/v1/services/"+name, strings.NewReader(spec))
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		request.Header.Set("Content-Type", "application/json")
+		request.Close = true
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		text, err := io.ReadAll(response.Body)
+		if err := errors.Join(err, response.Body.Close()); err != nil || response.StatusCode >= 300 {
+			c.t.Fatalf("register %s: %s, %v", name, text, err)
+		}
+	}
+	return func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(committed)
+	}
+}
+
+// loadEachShard starts one client for each shard, and at least four. Each submits transactions with that shard
+// as their home, at most one every 10 ms, so that the load leaves CPU time for the election. The returned banks
+// record the commits of each shard.
 func (c *cluster) loadEachShard(ctx context.Context, l *load, shards int) []*bank {
 	homes := make([]*bank, shards)
 	for i := range homes {
@@ -438,19 +497,22 @@ func (c *cluster) loadEachShard(ctx context.Context, l *load, shards int) []*ban
 	}
 	for i := range max(shards, 4) {
 		l.all.Go(func() {
-			for home := i % shards; ctx.Err() == nil; {
+			pace := time.NewTicker(10 * time.Millisecond)
+			defer pace.Stop()
+			for home := i % shards; ctx.Err() == nil; <-pace.C {
 				id := assent.NewID()
-				id = fmt.Sprintf("%s%03x%s", id[:15], home, id[18:])
-				ops := c.bank.transfer(id, c.bank.places[0], c.bank.places[1], 1+i)
+				s := assent.Submission{ID: fmt.Sprintf("%s%03x%s", id[:15], home, id[18:]), Timeout: coveredTimeout}
+				for _, name := range instantServices {
+					s.Operations = append(s.Operations, assent.Operation{Service: name, Payload: 1, Locks: []assent.Lock{assent.Exclusive(s.ID)}})
+				}
 				hard, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
-				_, err := c.client.Submit(hard, assent.Submission{ID: id, Operations: ops, Timeout: coveredTimeout})
+				_, err := c.client.Submit(hard, s)
 				cancel()
 				if err != nil {
-					c.t.Errorf("transaction %s: %v", id, err)
+					c.t.Errorf("transaction %s: %v", s.ID, err)
 					return
 				}
-				c.bank.tell(id, "committed", "")
-				homes[home].tell(id, "committed", "")
+				homes[home].tell(s.ID, "committed", "")
 			}
 		})
 	}
