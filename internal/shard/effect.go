@@ -5,6 +5,7 @@ import (
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
+	"slices"
 )
 
 // effect handles one change that an applied record made. Only a leader acts on most of them, since a
@@ -555,9 +556,20 @@ func (s *Shard) acknowledged(r *run, i int, ev *CallDone) {
 		s.respondToWaiters(r)
 	}
 	v := s.st.Service(service)
-	if last && len(r.waiters) > 0 || len(r.t.Foreign) > 0 || ack.Fate.Hazard() || s.st.Contended(r.t.ID, service) || v != nil && v.Draining || r.acts {
+	if last && len(r.waiters) > 0 || releasesForeign(r.t, service, last) || ack.Fate.Hazard() || s.st.Contended(r.t.ID, service) || v != nil && v.Draining || r.acts {
 		s.proposals.flushLazy()
 	}
+}
+
+// releasesForeign reports whether an ACK of service releases locks at another shard. This shard cannot see
+// whether anything waits for those.
+func releasesForeign(t *txn.Txn, service string, last bool) bool {
+	for i := range t.Foreign {
+		if last || slices.Contains(t.Foreign[i].Services, service) {
+			return true
+		}
+	}
+	return false
 }
 
 // allAcked reports whether every branch that must acknowledge the decision has done so. r.owing is not
