@@ -64,6 +64,7 @@ type endpoint struct {
 	name      string // key without a password, for logs
 	client    *http.Client
 	transport *transport // its own transport, or nil
+	batcher   batcher    // has its own lock
 
 	seed     bool
 	failures int       // consecutive failures

@@ -34,6 +34,9 @@ type Request struct {
 	Reason string
 	// TraceParent and TraceState are the W3C Trace Context headers. They may be empty.
 	TraceParent, TraceState string
+	// Batchable lets a submission (POST /v1/transactions) share one HTTP request with others that are sent at
+	// the same moment. It has no effect with Config.HTTPClient.
+	Batchable bool
 
 	anonymous  bool // send the request without the token
 	maybeTaken bool
@@ -219,7 +222,7 @@ func (n *Nodes) attempt(ctx context.Context, e *endpoint, r *Request, cluster st
 		begun = stopWatching // the stream may saturate the link and make probes fail
 	}
 	token, certified := n.login.token.Get(), n.login.tls.Get()
-	response, err := n.send(ctx, e, r, cluster, begun)
+	response, err := n.exchange(ctx, e, r, cluster, begun)
 	if err == nil && response.Status == http.StatusUnauthorized && response.from(cluster) && (n.login.token.Fresh() != token || n.login.tls.Fresh() != certified) {
 		response, err = n.send(ctx, e, r, cluster, begun) // the credentials were just renewed
 	}
@@ -256,14 +259,35 @@ func (n *Nodes) watch(ctx context.Context, e *endpoint, abandon context.CancelCa
 	}
 }
 
-// send performs one HTTP request, addressed to cluster if that is not empty. All traffic to a
-// coordinator goes through it. begun is called when the response headers arrive.
-func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, cluster string, begun func()) (*Answer, error) {
+// wait returns how long the node may take to respond.
+func (r *Request) wait(ctx context.Context) time.Duration {
+	wait := r.Wait
+	if wait <= 0 {
+		wait = defaultWait
+	}
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end))
+	}
+	return wait
+}
+
+func (r *Request) maxBytes() int64 {
+	if r.MaxBytes <= 0 {
+		return defaultMaxBytes
+	}
+	return r.MaxBytes
+}
+
+// roundTrip starts one HTTP request, addressed to cluster if that is not empty. All traffic to a
+// coordinator goes through it.
+func (n *Nodes) roundTrip(ctx context.Context, e *endpoint, r *Request, cluster string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, r.Method, e.base+r.Path, bytes.NewReader(r.Body))
 	if err != nil {
 		return nil, err
 	}
-	if r.Body != nil {
+	if r.Path == batchPath {
+		req.Header.Set("Content-Type", linesContentType)
+	} else if r.Body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
 	if r.Reason != "" {
@@ -281,17 +305,15 @@ func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, cluster strin
 	if cluster != "" {
 		req.Header.Set(clusterHeader, cluster)
 	}
-	wait := r.Wait
-	if wait <= 0 {
-		wait = defaultWait
-	}
-	if end, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(end))
-	}
-	if wait >= minWait {
+	if wait := r.wait(ctx); wait >= minWait {
 		req.Header.Set("Assent-Timeout", wait.Round(time.Millisecond).String())
 	}
-	resp, err := e.client.Do(req)
+	return e.client.Do(req)
+}
+
+// send performs one HTTP request and reads its response. begun is called when the response headers arrive.
+func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, cluster string, begun func()) (*Answer, error) {
+	resp, err := n.roundTrip(ctx, e, r, cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -307,10 +329,7 @@ func (n *Nodes) send(ctx context.Context, e *endpoint, r *Request, cluster strin
 		}
 		return response, nil
 	}
-	limit := r.MaxBytes
-	if limit <= 0 {
-		limit = defaultMaxBytes
-	}
+	limit := r.maxBytes()
 	response.Body, err = io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	switch {
 	case err != nil:
