@@ -18,8 +18,8 @@ import (
 )
 
 // Everything that a node puts into spans is in this file. Readers of traces are not authenticated by
-// Assent, so spans contain only ids, registered names and our own codes. They never contain payloads,
-// results, keys, tokens or text from a participant.
+// Assent, so spans contain only ids, registered names, labels and our own codes. They never contain
+// payloads, results, keys, tokens or text from a participant.
 
 // lateCall is how long after the decision a call still belongs to the transaction's trace. Collectors
 // do not wait indefinitely for the rest of a trace.
@@ -65,6 +65,9 @@ func (r *runner) traceRecord(span *telemetry.Span, t *txn.Txn) {
 		attribute.String("assent.transaction", t.ID.String()), attribute.String("assent.outcome", t.Status.String()),
 		attribute.Int("assent.branches", len(t.Branches)), attribute.Int("assent.shard", int(r.idx)),
 	}}
+	for name, value := range t.Labels.All() {
+		f.Attributes = append(f.Attributes, attribute.String("assent.label."+name, value))
+	}
 	if t.Abort != nil {
 		f.Failure = string(t.Abort.Reason)
 		f.Attributes = append(f.Attributes, attribute.String("assent.abort.reason", f.Failure))

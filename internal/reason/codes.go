@@ -30,6 +30,7 @@ const (
 	IDFromFuture         Code = "ID_FROM_FUTURE"         // timestamp more than 60 s ahead of the coordinator
 	IDExpired            Code = "ID_EXPIRED"             // too old to have a record; it ran once or never
 	IDConflict           Code = "ID_CONFLICT"            // same id, different body
+	DuplicateLine        Code = "DUPLICATE_LINE"         // an earlier line of the same batch has this id
 	EmptyOperations      Code = "EMPTY_OPERATIONS"       // a transaction without operations
 	TooManyOperations    Code = "TOO_MANY_OPERATIONS"    // more operations than the limit
 	TooManyKeys          Code = "TOO_MANY_KEYS"          // more lock keys than the limit

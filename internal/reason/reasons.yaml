@@ -169,6 +169,11 @@ rejections:
       client: true
       summary: same id, different body
       doc: The id was already used for the operations in the details. Use a new id only for different work, or the work runs twice.
+    - code: DUPLICATE_LINE
+      http: 409
+      grpc: ALREADY_EXISTS
+      summary: an earlier line of the same batch has this id
+      doc: Send each transaction once in a batch. The response to line `metadata.line` has its outcome.
     - code: EMPTY_OPERATIONS
       http: 400
       grpc: INVALID_ARGUMENT

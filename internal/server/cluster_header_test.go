@@ -105,3 +105,5 @@ func TestNoClusterToName(t *testing.T) {
 		t.Errorf("%v, of cluster %q", err, header.Get(rest.ClusterHeader))
 	}
 }
+
+func (submits) LockPartitions(string) uint32 { return 1 }

@@ -13,6 +13,8 @@
 // their routes and roles, handlers, guard methods and converters.
 //
 //   - transactions.go: submit, get, list, roll back
+//   - batch.go: several submissions in one request
+//   - history.go: searches that include archived transactions, their export, and the state of the archives
 //   - steps.go: interactive transactions
 //   - settle.go: manual repair by an operator
 //   - locks.go: locks, waiters, deadlocks

@@ -383,3 +383,44 @@ func (f *fake) Audit(context.Context, wire.AuditQuery) (wire.AuditPage, error) {
 	e := wire.AuditEntry{At: someTime, Action: "rollback", Subject: someID, Detail: "begun by shop", By: "ops", Reason: "stuck"}
 	return wire.AuditPage{Entries: []wire.AuditEntry{e}, NextPageToken: e.Token()}, nil
 }
+
+func (f *fake) LockPartitions(service string) uint32 {
+	if service == "partitioned" {
+		return 8
+	}
+	return 1
+}
+
+// archivedTransaction has every field that only labeled or archived transactions have.
+func archivedTransaction() wire.Transaction {
+	return wire.Transaction{
+		ID: someID, State: "committed", Began: someTime, Age: someTime, Archived: true, Labels: wire.Labels{"order": "4711", "shop": "<b>"}, KeysOmitted: true,
+		Keys:     []wire.ServiceLock{{Service: "ledger-a", DeclaredLock: wire.DeclaredLock{Key: "accounts/1"}}, {Service: "ledger-b", DeclaredLock: wire.DeclaredLock{Key: "/", Mode: wire.Shared}}},
+		Branches: []wire.Branch{{ID: "1", Service: "ledger-a", State: "committed", Own: true}},
+	}
+}
+
+var someGaps = []wire.Gap{{Shard: 1, First: 5, Last: 9, Records: 4, From: someTime, Until: someTime.Add(time.Hour), Refilling: true}}
+
+func (f *fake) Search(context.Context, wire.SearchQuery) (wire.SearchPage, error) {
+	return wire.SearchPage{
+		TransactionPage: wire.TransactionPage{Transactions: []wire.Transaction{archivedTransaction()}, NextPageToken: someID},
+		History:         wire.Coverage{CompleteSince: someTime, Gaps: someGaps, Off: true},
+	}, nil
+}
+
+func (f *fake) ExportHistory(context.Context, wire.ExportQuery) (wire.ExportPage, error) {
+	return wire.ExportPage{Records: []wire.Transaction{archivedTransaction()}, Cursor: "next", More: true, Skipped: []wire.Gap{{First: 1, Last: 2, Records: 2, Until: someTime, Expired: true}}}, nil
+}
+
+func (f *fake) HistoryStatus(context.Context) ([]wire.NodeHistory, error) {
+	return []wire.NodeHistory{
+		{Member: "n1@1", Name: "n1", Answered: true, Archive: &wire.Archive{
+			MaxAge: time.Hour, MaxBytes: 2 << 30, Bytes: 4096, Records: 7, Oldest: someTime, CompleteSince: someTime, Gaps: someGaps, Trimmed: someTime, Damaged: "/data/history.damaged",
+		}},
+		{Member: "n2@2", Name: "n2", Answered: true, Archive: &wire.Archive{Failure: "the disk is full"}},
+		{Member: "n3@3", Name: "n3", Answered: true, Archive: &wire.Archive{Off: true}},
+		{Member: "n4@4", Name: "n4", Answered: true},
+		{Member: "n5@5", Name: "n5"},
+	}, nil
+}

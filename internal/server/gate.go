@@ -85,7 +85,7 @@ func (s *Server) gate(ctx context.Context, m *method, v sender) (context.Context
 		}
 		err = m.rule.check(identity, m.name)
 	}
-	if err == nil && m.work == submission {
+	if err == nil && m.work == submission && !m.batch {
 		err = s.rates.take(identity.Name, time.Now())
 	}
 	if err != nil {

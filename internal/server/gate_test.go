@@ -36,13 +36,13 @@ var roleOf = map[string]string{
 
 // letIn says, apart from the table of methods, who may make which request beside admin.
 var letIn = map[string]string{
-	"submit":                                 "SubmitTransaction BeginTransaction EnlistOperations AcquireLocks CommitTransaction HeartbeatTransaction",
+	"submit":                                 "SubmitTransaction SubmitBatch BeginTransaction EnlistOperations AcquireLocks CommitTransaction HeartbeatTransaction",
 	"submit register read read-data operate": "GetTransaction",
 	"submit register operate":                "RollbackTransaction",
 	"register":                               "PutService DeleteService RenewInstance",
 	"register read read-data operate":        "GetService",
 	"register operate":                       "WakeService RemoveInstance",
-	"read read-data operate":                 "ListTransactions ListLocks ListDeadlocks ListServices ListAuditEntries ListFindings Metrics ServerReflectionInfo",
+	"read read-data operate":                 "ListTransactions ExportHistory GetHistoryStatus ListLocks ListDeadlocks ListServices ListAuditEntries ListFindings Metrics ServerReflectionInfo",
 	"operate":                                "ResolveTransaction SettleBranch RetryBranch DrainNode UndrainNode TransferShard ReleaseCluster",
 	"":                                       "RemoveNode SetReplicas Backup",
 

@@ -360,3 +360,18 @@ func (r *recorder) Audit(ctx context.Context, q wire.AuditQuery) (wire.AuditPage
 	page, _ := r.fake.Audit(ctx, q)
 	return page, r.record("Audit", q)
 }
+
+func (r *recorder) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage, error) {
+	page, _ := r.fake.Search(ctx, q)
+	return page, r.record("Search", q)
+}
+
+func (r *recorder) ExportHistory(ctx context.Context, q wire.ExportQuery) (wire.ExportPage, error) {
+	page, _ := r.fake.ExportHistory(ctx, q)
+	return page, r.record("ExportHistory", q)
+}
+
+func (r *recorder) HistoryStatus(ctx context.Context) ([]wire.NodeHistory, error) {
+	nodes, _ := r.fake.HistoryStatus(ctx)
+	return nodes, r.record("HistoryStatus")
+}

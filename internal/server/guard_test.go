@@ -41,7 +41,7 @@ func TestEveryServiceNamedIsChecked(t *testing.T) {
 func TestGuardWithoutTheGate(t *testing.T) {
 	g := reflect.ValueOf(newGuard(unreachable{}, newAuditLog(nil)))
 	for m := range reflect.TypeFor[Coordinator]().Methods() {
-		if m.Name == "Health" || m.Name == "Cluster" {
+		if m.Name == "Health" || m.Name == "Cluster" || m.Name == "LockPartitions" {
 			continue
 		}
 		args := []reflect.Value{reflect.ValueOf(t.Context())}
@@ -107,6 +107,14 @@ func (c *indiscreet) Transactions(context.Context, wire.ListQuery) (wire.Transac
 	return wire.TransactionPage{Transactions: []wire.Transaction{c.t}}, nil
 }
 
+func (c *indiscreet) Search(context.Context, wire.SearchQuery) (wire.SearchPage, error) {
+	return wire.SearchPage{TransactionPage: wire.TransactionPage{Transactions: []wire.Transaction{c.t}}}, nil
+}
+
+func (c *indiscreet) ExportHistory(context.Context, wire.ExportQuery) (wire.ExportPage, error) {
+	return wire.ExportPage{Records: []wire.Transaction{c.t}}, nil
+}
+
 func (c *indiscreet) Service(context.Context, string) (wire.Service, error) { return c.s, nil }
 
 func (c *indiscreet) Services(context.Context) ([]wire.Service, error) {
@@ -124,6 +132,8 @@ func TestWhoSeesData(t *testing.T) {
 	for _, c := range []struct{ blind, seeing, request, body, left string }{
 		{"read operate register", "shop read-data", "GET " + someTransaction, "", `"results_omitted":true`},
 		{"read operate", "read-data", "GET /v1/transactions", "", "status 500"},
+		{"read operate", "read-data", "GET /v1/transactions?label=order:1", "", "status 500"},
+		{"read operate", "read-data", "GET /v1/history", "", "status 500"},
 		{"operate", "shop", "POST " + someTransaction + "/rollback", "", "VOTED_NO"},
 		{"operate", "admin", "POST " + someTransaction + "/resolve", `{"note":"n"}`, ""},
 		{"operate", "admin", "POST " + someTransaction + "/branches/1:settle", `{"outcome":"committed","reason":"r"}`, ""},
@@ -169,6 +179,33 @@ func TestAServiceSeesItsOwnBranches(t *testing.T) {
 	}
 	if got := s.expect(t, 200, "read", "GET "+someTransaction, ""); strings.Count(got, "elsewhere") != 2 {
 		t.Errorf("a reader: %s", got)
+	}
+}
+
+func TestWhoSeesLabelsAndKeys(t *testing.T) {
+	f := newIndiscreet()
+	f.t.Labels, f.t.Keys = wire.Labels{"order": "order-4711"}, []wire.ServiceLock{{Service: "ledger-b", DeclaredLock: wire.DeclaredLock{Key: "key-4711"}}}
+	s := newWithLogins(t, f, Logins{})
+	for _, f.t.Archived = range []bool{false, true} {
+		for _, c := range []struct {
+			who, request, body string
+			sees               bool
+		}{
+			{"shop", "GET " + someTransaction, "", true},
+			{"read", "GET " + someTransaction, "", true},
+			{"read", "GET /v1/transactions?key=key-4711", "", true},
+			{"register", "GET " + someTransaction, "", false},
+			{"payments", "GET " + someTransaction, "", false},
+			{"register", "POST " + someTransaction + "/rollback", "", false},
+			{"submit", "POST " + someTransaction + "/locks", `{"step_key":"k","locks":[{"service":"ledger-a","key":"k"}]}`, false},
+		} {
+			got := s.expect(t, 200, c.who, c.request, c.body)
+			if strings.Contains(got, "order-4711") != c.sees || strings.Contains(got, "key-4711") != c.sees {
+				t.Errorf("%s: %s: %s", c.who, c.request, got)
+			}
+		}
+		s.expect(t, 403, "submit", "GET "+someTransaction, "")
+		s.expect(t, 403, "shop", "GET /v1/transactions?label=order:order-4711", "")
 	}
 }
 

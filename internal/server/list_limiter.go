@@ -41,6 +41,26 @@ func (p *listLimiter) Transactions(ctx context.Context, q wire.ListQuery) (wire.
 	return p.Coordinator.Transactions(ctx, q)
 }
 
+// Search implements Coordinator.
+func (p *listLimiter) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage, error) {
+	leave, err := p.acquire(ctx)
+	if err != nil {
+		return wire.SearchPage{}, err
+	}
+	defer leave()
+	return p.Coordinator.Search(ctx, q)
+}
+
+// ExportHistory implements Coordinator.
+func (p *listLimiter) ExportHistory(ctx context.Context, q wire.ExportQuery) (wire.ExportPage, error) {
+	leave, err := p.acquire(ctx)
+	if err != nil {
+		return wire.ExportPage{}, err
+	}
+	defer leave()
+	return p.Coordinator.ExportHistory(ctx, q)
+}
+
 // Locks implements Coordinator.
 func (p *listLimiter) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error) {
 	leave, err := p.acquire(ctx)

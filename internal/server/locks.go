@@ -51,6 +51,14 @@ func (s *Server) listLocks(ctx context.Context, _ params, q wire.LockQuery) (wir
 	return s.coordinator.Locks(ctx, q)
 }
 
+// checkKeyFilter validates the key by which a list is filtered.
+func checkKeyFilter(key string) error {
+	if err := lock.CheckKey(key); err != nil && key != wire.WholeService {
+		return reason.InField(reason.New(reason.InvalidKey, "specify the key as it was declared; '/' is the whole service", "%v", err), "key")
+	}
+	return nil
+}
+
 func (l *Limits) checkLockQuery(q *wire.LockQuery) error {
 	if q.Service != "" {
 		if err := wire.CheckServiceName(q.Service); err != nil {
@@ -61,8 +69,8 @@ func (l *Limits) checkLockQuery(q *wire.LockQuery) error {
 		if q.Service == "" {
 			return reason.InField(reason.New(reason.InvalidField, "also specify the service", "a key requires a service"), "key")
 		}
-		if err := lock.CheckKey(q.Key); err != nil && q.Key != wire.WholeService {
-			return reason.InField(reason.New(reason.InvalidKey, "specify the key as it was declared; '/' is the whole service", "%v", err), "key")
+		if err := checkKeyFilter(q.Key); err != nil {
+			return err
 		}
 	}
 	if err := l.checkPageSize(q.PageSize); err != nil {
@@ -218,6 +226,8 @@ func declaredLock(b rest.LockBody, at string) (wire.DeclaredLock, error) {
 	}
 	return wire.DeclaredLock{Key: b.Key, Mode: mode}, nil
 }
+
+var lockModeNames = map[wire.LockMode]string{wire.Exclusive: "exclusive", wire.Shared: "shared", wire.Update: "update"}
 
 func parseLockMode(name string) (wire.LockMode, error) {
 	switch name {

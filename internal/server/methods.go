@@ -14,8 +14,9 @@ import (
 //
 // Canceling a context stops the wait, not the transaction. Submit then returns the current state if the
 // transaction is known to be durable, and otherwise reason.OutcomeUnknown with the transaction's id.
-type Coordinator interface {
+type Coordinator interface { //nolint:interfacebloat // one interface for each subject
 	transactionCoordinator
+	historyCoordinator
 	stepCoordinator
 	settleCoordinator
 	lockCoordinator
@@ -36,6 +37,7 @@ type method struct {
 	pattern string
 	query   []string // accepted query parameters
 	work    workClass
+	batch   bool // the rate limit applies to each line of the body, not to the request
 	serve   handler
 
 	// page replaces serve if the response is not JSON, or must be available even under overload. It
@@ -48,7 +50,7 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 
 // methods lists all requests. It drives the REST routes, the gRPC services and the tests.
 var methods = slices.Concat(
-	transactionMethods, stepMethods, settleMethods, lockMethods, serviceMethods, instanceMethods,
+	transactionMethods, batchMethods, historyMethods, stepMethods, settleMethods, lockMethods, serviceMethods, instanceMethods,
 	clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
 )
 

@@ -12,9 +12,10 @@ import (
 // meters counts requests by protocol (rest or grpc), method (the RPC name for both protocols) and code (OK
 // or a reason).
 type meters struct {
-	requests *prometheus.CounterVec
-	seconds  *prometheus.HistogramVec
-	onReject func(reason.Code)
+	requests   *prometheus.CounterVec
+	seconds    *prometheus.HistogramVec
+	batchLines prometheus.Histogram
+	onReject   func(reason.Code)
 }
 
 func newMeters(reg prometheus.Registerer, onReject func(reason.Code), s *Server) (*meters, error) {
@@ -27,6 +28,9 @@ func newMeters(reg prometheus.Registerer, onReject func(reason.Code), s *Server)
 			Name: "assent_api_request_seconds", Help: "Time from handling a request's first byte to its response.",
 			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 18), // 0.25 ms to 33 s
 		}, []string{"protocol", "method"}),
+		batchLines: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "assent_api_batch_lines", Help: "Submissions in each batch.", Buckets: prometheus.ExponentialBuckets(1, 4, 6),
+		}),
 	}
 	inFlight := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_api_requests_in_flight", Help: "Requests in progress.",
@@ -44,7 +48,7 @@ func newMeters(reg prometheus.Registerer, onReject func(reason.Code), s *Server)
 		Name: "assent_api_connections_limit", Help: "Maximum number of client connections.",
 	}, func() float64 { return float64(s.connections.Max()) })
 	var errs []error
-	for _, c := range []prometheus.Collector{m.requests, m.seconds, inFlight, held, unread, connections, connectionLimit} {
+	for _, c := range []prometheus.Collector{m.requests, m.seconds, m.batchLines, inFlight, held, unread, connections, connectionLimit} {
 		errs = append(errs, reg.Register(c))
 	}
 	return m, errors.Join(errs...)

@@ -61,6 +61,12 @@ func operation(b *rest.OperationBody, i int, names *operationNames, op *wire.Ope
 		return reason.InField(err, at(".service"))
 	}
 	op.Service = b.Service
+	own := b.When == "own"
+	if own {
+		if err := checkOwn(b, i); err != nil {
+			return err
+		}
+	}
 	if err := action(b, i, op); err != nil {
 		return err
 	}
@@ -68,8 +74,10 @@ func operation(b *rest.OperationBody, i int, names *operationNames, op *wire.Ope
 		return err
 	}
 	var err error
-	if op.Payload, err = compactPayload(b.Payload, at(".payload")); err != nil {
-		return err
+	if !own {
+		if op.Payload, err = compactPayload(b.Payload, at(".payload")); err != nil {
+			return err
+		}
 	}
 	if len(b.Locks) == 0 {
 		return nil
@@ -82,6 +90,25 @@ func operation(b *rest.OperationBody, i int, names *operationNames, op *wire.Ope
 		}
 	}
 	return nil
+}
+
+// checkOwn rejects the fields that do not apply to an own branch. A payload of null counts as absent, because
+// some clients cannot omit it.
+func checkOwn(b *rest.OperationBody, i int) error {
+	var field string
+	switch {
+	case len(b.Payload) > 0 && string(b.Payload) != "null":
+		field = "payload"
+	case b.Action != "":
+		field = "action"
+	case len(b.After) > 0:
+		field = "after"
+	case b.Name != "":
+		field = "name"
+	default:
+		return nil
+	}
+	return reason.InField(reason.New(reason.InvalidField, "omit it: the client does the work itself", "an own branch has only a service and locks"), operationField(i, field))
 }
 
 // compactPayload removes whitespace between JSON tokens in place, so that equal requests have equal bytes.

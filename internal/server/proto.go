@@ -48,6 +48,7 @@ var (
 	whens             = newRESTEnum[assentv1.When]("When", assentv1.When_name)
 	afterCommits      = newRESTEnum[assentv1.AfterCommit]("AfterCommit", assentv1.AfterCommit_name)
 	serviceStates     = newRESTEnum[assentv1.ServiceState]("ServiceState", assentv1.ServiceState_name)
+	historyStates     = newRESTEnum[assentv1.HistoryState]("HistoryState", assentv1.HistoryState_name)
 	nodeStates        = newRESTEnum[assentv1.NodeState]("NodeState", assentv1.NodeState_name)
 )
 

@@ -29,6 +29,9 @@ var coordinatorAborts = []reason.Code{reason.LockTimeout, reason.ClientRollback,
 func (c *caller) redacted(t wire.Transaction) wire.Transaction {
 	if !c.Has(access.Read) {
 		t = withoutOtherIDs(t)
+		if !c.owns(&t) { // any service can join a transaction, and must not learn what else it is about
+			t.Labels, t.Keys, t.KeysOmitted = nil, nil, false
+		}
 	}
 	if c.seesData(&t) {
 		return t

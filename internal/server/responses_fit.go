@@ -26,10 +26,11 @@ func fit(response any) {
 	case *assentv1.RetryBranchResponse:
 		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes-len(m.GetError()))
 	case *assentv1.ListTransactionsResponse:
+		history := proto.Size(m.GetHistory())
 		for _, t := range m.GetTransactions() {
-			fitTransaction(t, maxMessageBytes-2*maxFrameBytes)
+			fitTransaction(t, maxMessageBytes-2*maxFrameBytes-history)
 		}
-		if n := fitting(m.GetTransactions(), 0); n < len(m.GetTransactions()) {
+		if n := max(fitting(m.GetTransactions(), history), 1); n < len(m.GetTransactions()) {
 			m.Transactions = m.GetTransactions()[:n]
 			m.NextPageToken = m.GetTransactions()[n-1].GetId()
 		}

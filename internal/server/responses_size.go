@@ -19,7 +19,11 @@ func sizeOf(response any) int64 {
 	case *rest.Retried:
 		return int64(sizeOfTransaction(a.Transaction))
 	case *rest.TransactionList:
-		return int64(sizeOfTransactions(a))
+		return int64(sizeOfTransactions(a.Transactions) + sizeOfCoverage(a.History))
+	case *rest.HistoryPage:
+		return int64(sizeOfTransactions(a.Transactions) + sizeOfCoverage(a.History) + gapBytes*len(a.Skipped) + len(a.Cursor))
+	case *rest.HistoryStatus:
+		return int64(sizeOfHistoryStatus(a))
 	case *rest.Service:
 		return int64(sizeOfService(a))
 	case *rest.ServiceList:
@@ -44,6 +48,8 @@ const (
 	lockBytes        = 100
 	ownerBytes       = 150
 	memberBytes      = 200
+	keyBytes         = 45
+	gapBytes         = 150
 )
 
 func sizeOfTransaction(t *rest.Transaction) int {
@@ -53,12 +59,32 @@ func sizeOfTransaction(t *rest.Transaction) int {
 		n += branchBytes + len(b.Service) + len(b.LastError) + len(b.Resolution)
 		n += len(b.Action) + len(b.Order) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
 	}
+	for name, value := range t.Labels {
+		n += len(name) + len(value) + 6
+	}
+	for _, k := range t.Keys {
+		n += keyBytes + len(k.Service) + len(k.Key)
+	}
 	return n + sizeOfNames(t.Releases)
 }
 
-func sizeOfTransactions(l *rest.TransactionList) (n int) {
-	for i := range l.Transactions {
-		n += sizeOfTransaction(&l.Transactions[i])
+func sizeOfTransactions(list []rest.Transaction) (n int) {
+	for i := range list {
+		n += sizeOfTransaction(&list[i])
+	}
+	return n
+}
+
+func sizeOfCoverage(c *rest.HistoryCoverage) int {
+	if c == nil {
+		return 0
+	}
+	return gapBytes * len(c.Gaps)
+}
+
+func sizeOfHistoryStatus(s *rest.HistoryStatus) (n int) {
+	for i := range s.Nodes {
+		n += memberBytes + gapBytes*len(s.Nodes[i].Gaps)
 	}
 	return n
 }
@@ -72,7 +98,7 @@ func sizeOfServices(l *rest.ServiceList) (n int) {
 
 func sizeOfService(s *rest.Service) int {
 	n := serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) + len(s.HTTP.Status) + len(s.HTTP.Execute)
-	n += len(s.HTTP.InDoubt) + len(s.Health.LastError) + len(s.Health.MessageError) + sizeOfNames(s.Resources)
+	n += len(s.HTTP.InDoubt) + len(s.HTTP.Vote) + len(s.HTTP.Batch) + len(s.Health.LastError) + len(s.Health.MessageError) + sizeOfNames(s.Resources)
 	for name, a := range s.Actions {
 		n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) + 4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
 		n += sizeOfDeclaration(rest.Declaration{Params: a.Params, Locks: a.Locks})

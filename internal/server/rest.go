@@ -141,7 +141,8 @@ func (s *Server) requestedTimeout(r *http.Request) (time.Duration, error) {
 	return within(d, rest.TimeoutHeader, s.limits.MinTimeout, s.limits.MaxTimeout)
 }
 
-// readQuery parses a query string. It rejects repeated parameters and those not listed in takes.
+// readQuery parses a query string. It rejects parameters that are not listed in takes, and repeated ones other
+// than label.
 func readQuery(raw string, takes []string) (url.Values, error) {
 	if raw == "" {
 		return nil, nil
@@ -158,7 +159,7 @@ func readQuery(raw string, takes []string) (url.Values, error) {
 				hint = "use: " + strings.Join(takes, ", ")
 			}
 			return nil, reason.New(reason.UnknownField, hint, "unknown parameter %.60q", name).About(fieldName(name))
-		case len(v) > 1:
+		case len(v) > 1 && name != "label":
 			return nil, reason.New(reason.InvalidField, "specify it once", "parameter %q appears %d times", name, len(v)).About(name)
 		}
 	}
@@ -167,20 +168,28 @@ func readQuery(raw string, takes []string) (url.Values, error) {
 
 func fieldName(name string) string { return name[:min(len(name), 60)] }
 
-func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	if r.ContentLength == 0 {
-		return nil, nil
-	}
+// checkContent rejects a body that is compressed, or is none of the media types. The first type is the preferred one.
+func checkContent(r *http.Request, types ...string) error {
 	if ct := r.Header.Get("Content-Type"); ct != "" {
 		// Accept the form type because curl -d sends it for any body. The decoder rejects a body that is not
 		// JSON, and the cross-origin check rejects a form from another site.
-		if media, _, err := mime.ParseMediaType(ct); err != nil || media != "application/json" && media != "application/x-www-form-urlencoded" {
-			return nil, reason.New(reason.UnsupportedContent, "send the header Content-Type: application/json (curl: --json, or -H)",
+		if media, _, err := mime.ParseMediaType(ct); err != nil || !slices.Contains(types, media) && media != "application/x-www-form-urlencoded" {
+			return reason.New(reason.UnsupportedContent, "send the header Content-Type: "+types[0]+" (curl: --json, or -H)",
 				"the body's Content-Type is %.80q", ct)
 		}
 	}
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && enc != "identity" {
-		return nil, reason.New(reason.UnsupportedContent, "send the body uncompressed", "the body's Content-Encoding is %.80q", enc)
+		return reason.New(reason.UnsupportedContent, "send the body uncompressed", "the body's Content-Encoding is %.80q", enc)
+	}
+	return nil
+}
+
+func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	if r.ContentLength == 0 {
+		return nil, nil
+	}
+	if err := checkContent(r, "application/json"); err != nil {
+		return nil, err
 	}
 	limit := s.limits.MaxRequestBytes
 	tooLarge := func() error {
@@ -228,19 +237,24 @@ func (s *Server) rejectUpload(w http.ResponseWriter, r *http.Request, p *problem
 
 // writeError writes an error response.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, p *problem) {
-	if p.err.Code == reason.Internal {
-		s.log.Error("internal error", "method", r.Method, "path", r.URL.Path, "error", p.err.Message)
-	}
 	defer s.responses.reserveDetail(p)()
-	body, err := p.statusJSON()
-	if err != nil {
-		s.log.Error("response cannot be encoded", "path", r.URL.Path, "error", err)
-		body = &rest.Status{Code: int32(p.code.grpc), Message: p.err.Message}
-	}
 	if after := p.retryAfter(); after != "" {
 		w.Header().Set("Retry-After", after)
 	}
-	s.write(w, r, p.code.http, body)
+	s.write(w, r, p.code.http, s.errorBody(p, r.Method, r.URL.Path))
+}
+
+// errorBody returns the body of an error response, and logs the error if it is internal.
+func (s *Server) errorBody(p *problem, verb, path string) *rest.Status {
+	if p.err.Code == reason.Internal {
+		s.log.Error("internal error", "method", verb, "path", path, "error", p.err.Message)
+	}
+	body, err := p.statusJSON()
+	if err != nil {
+		s.log.Error("response cannot be encoded", "path", path, "error", err)
+		return &rest.Status{Code: int32(p.code.grpc), Message: p.err.Message}
+	}
+	return body
 }
 
 func (s *Server) write(w http.ResponseWriter, r *http.Request, code int, response any) {

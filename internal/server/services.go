@@ -53,7 +53,7 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 		return nil, err
 	}
 	b := &rest.PutServiceBody{
-		HTTP:      rest.HTTPEndpoints{Prepare: h.GetPrepare(), Commit: h.GetCommit(), Rollback: h.GetRollback(), Status: h.GetStatus(), Execute: h.GetExecute(), InDoubt: h.GetInDoubt()},
+		HTTP:      rest.HTTPEndpoints{Prepare: h.GetPrepare(), Commit: h.GetCommit(), Rollback: h.GetRollback(), Status: h.GetStatus(), Execute: h.GetExecute(), InDoubt: h.GetInDoubt(), Vote: h.GetVote(), Batch: h.GetBatch()},
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
 		Instance: m.GetInstance(), Exclusive: m.GetExclusive(),
 	}
@@ -99,7 +99,7 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 		Name: name, PrepareURL: b.HTTP.Prepare, CommitURL: b.HTTP.Commit, RollbackURL: b.HTTP.Rollback, StatusURL: b.HTTP.Status, ExecuteURL: b.HTTP.Execute,
 		Resources: b.Resources, Capabilities: b.Capabilities, Isolation: b.Isolation, RequireKeys: b.RequireKeys, LockPartitions: b.LockPartitions, Identity: b.Identity,
 		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration, Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
-		Instance: b.Instance, Exclusive: b.Exclusive,
+		Instance: b.Instance, Exclusive: b.Exclusive, VoteURL: b.HTTP.Vote, BatchURL: b.HTTP.Batch,
 	}
 	if err := addDeclarations(&s, b); err != nil {
 		return s, err
@@ -244,7 +244,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 	inFlight := uint32(s.MaxInFlight)
 	return &rest.Service{
 		Name:      s.Name,
-		HTTP:      rest.HTTPEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL},
+		HTTP:      rest.HTTPEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL, Vote: s.VoteURL, Batch: s.BatchURL},
 		Resources: s.Resources, Capabilities: s.Capabilities, Isolation: s.Isolation, RequireKeys: s.RequireKeys,
 		Limits: rest.ServiceLimits{
 			MaxInFlight:    &inFlight,
@@ -267,7 +267,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 func serviceProto(s *wire.Service) *assentv1.Service {
 	out := &assentv1.Service{
 		Name:      s.Name,
-		Http:      &assentv1.HttpEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL},
+		Http:      &assentv1.HttpEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL, Vote: s.VoteURL, Batch: s.BatchURL},
 		Resources: s.Resources, Isolation: isolations.values[s.Isolation], RequireKeys: s.RequireKeys,
 		Limits: &assentv1.ServiceLimits{
 			MaxInFlight: uint32(s.MaxInFlight), PrepareTimeout: durationpb.New(s.PrepareTimeout), FinishTimeout: durationpb.New(s.FinishTimeout),

@@ -44,7 +44,7 @@ var stepMethods = []method{
 }
 
 func beginBody(m *assentv1.BeginTransactionRequest) (b *rest.BeginBody, err error) {
-	b = &rest.BeginBody{ID: optional(m.GetId()), RetryOf: optional(m.GetRetryOf())}
+	b = &rest.BeginBody{ID: optional(m.GetId()), RetryOf: optional(m.GetRetryOf()), Labels: m.GetLabels()}
 	if b.Timeout, err = duration(m.GetTimeout(), "timeout"); err != nil {
 		return nil, err
 	}
@@ -75,7 +75,10 @@ func (s *Server) beginTransaction(ctx context.Context, p params, b *rest.BeginBo
 }
 
 func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginning, error) {
-	begin := wire.Beginning{TraceParent: traceParent}
+	begin := wire.Beginning{TraceParent: traceParent, Labels: b.Labels}
+	if err := wire.CheckLabels(begin.Labels); err != nil {
+		return begin, err
+	}
 	if b.ID != nil {
 		if err := checkID(*b.ID); err != nil {
 			return begin, err
@@ -156,8 +159,10 @@ func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 		case "", "prepare", "after_commit":
 		case "now":
 			s.Operations[i].Now = true
+		case "own":
+			s.Operations[i].Own = true
 		default:
-			return s, reason.InField(reason.NotOneOf(op.When, "now", "prepare", "after_commit"), operationField(i, "when"))
+			return s, reason.InField(reason.NotOneOf(op.When, "now", "prepare", "own", "after_commit"), operationField(i, "when"))
 		}
 	}
 	if n := len(b.Operations); n > l.MaxOperations {

@@ -21,12 +21,13 @@ type transactionCoordinator interface {
 	Transaction(ctx context.Context, id string) (wire.Transaction, error)
 	Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
 	Rollback(ctx context.Context, id string) (wire.Transaction, error)
+	LockPartitions(service string) uint32
 }
 
 var transactionMethods = []method{
 	{
 		name: "SubmitTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions", work: submission,
-		serve: bind(requiredBody, submitBody, (*Server).submitTransaction, oneTransactionJSON, transactionProto),
+		serve: bind(requiredBody, submitBody, (*Server).submitTransaction, submittedJSON, submittedProto),
 	},
 	{
 		name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/transactions/{id}",
@@ -34,8 +35,8 @@ var transactionMethods = []method{
 	},
 	{
 		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions",
-		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason"},
-		serve: bind(listQueryOfURL, listQueryOfMessage, (*Server).listTransactions, transactionsJSON, transactionsProto),
+		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason", "label", "key", "since", "until", "id_suffix"},
+		serve: bind(listRequestOfURL, listRequestOfMessage, (*Server).listTransactions, transactionsJSON, transactionsProto),
 	},
 	{
 		name: "RollbackTransaction", rule: needs(access.Submit | access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback",
@@ -45,7 +46,7 @@ var transactionMethods = []method{
 
 // submitBody converts a gRPC message to a REST body, which shares the message's slices.
 func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) {
-	b := &rest.SubmitBody{Operations: make([]rest.OperationBody, len(m.GetOperations()))}
+	b := &rest.SubmitBody{Operations: make([]rest.OperationBody, len(m.GetOperations())), Labels: m.GetLabels()}
 	if m.GetId() != "" {
 		b.ID = &m.Id
 	}
@@ -64,17 +65,59 @@ func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) 
 	return b, nil
 }
 
-func (s *Server) submitTransaction(ctx context.Context, p params, b *rest.SubmitBody) (wire.Transaction, error) {
+func (s *Server) submitTransaction(ctx context.Context, p params, b *rest.SubmitBody) (submitted, error) {
 	sub, err := s.limits.submission(b, p.traceParent)
 	if err != nil {
-		return wire.Transaction{}, err
+		return submitted{}, err
 	}
-	return s.coordinator.Submit(ctx, sub)
+	return s.submit(ctx, &sub)
+}
+
+// submitted is the response to a submission.
+type submitted struct {
+	wire.Transaction
+	partitions map[string]uint32 // of the submission's services that have several
+}
+
+func (s *Server) submit(ctx context.Context, sub *wire.Submission) (submitted, error) {
+	t, err := s.coordinator.Submit(ctx, *sub)
+	if err != nil {
+		return submitted{}, withTransaction(&t, err)
+	}
+	out := submitted{Transaction: t}
+	for i := range sub.Operations {
+		service := sub.Operations[i].Service
+		if n := s.coordinator.LockPartitions(service); n > 1 {
+			if out.partitions == nil {
+				out.partitions = map[string]uint32{}
+			}
+			out.partitions[service] = n
+		}
+	}
+	return out, nil
+}
+
+// LockPartitions has no check of its own: call it only for a service that the caller has been allowed to use.
+func (g *guard) LockPartitions(service string) uint32 { return g.next.LockPartitions(service) }
+
+func submittedJSON(s *submitted) *rest.Transaction {
+	out := oneTransactionJSON(&s.Transaction)
+	out.LockPartitions = s.partitions
+	return out
+}
+
+func submittedProto(s *submitted) *assentv1.Transaction {
+	out := transactionProto(&s.Transaction)
+	out.LockPartitions = s.partitions
+	return out
 }
 
 // submission validates a request and converts it to the coordinator's type. Payloads are compacted in place.
 func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submission, error) {
-	s := wire.Submission{TraceParent: traceParent}
+	s := wire.Submission{TraceParent: traceParent, Labels: b.Labels}
+	if err := wire.CheckLabels(s.Labels); err != nil {
+		return s, err
+	}
 	if b.ID != nil {
 		if err := checkID(*b.ID); err != nil {
 			return s, err
@@ -112,7 +155,7 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 	var names operationNames
 	for i := range b.Operations {
 		if when := b.Operations[i].When; when != "" && when != "after_commit" {
-			return s, reason.InField(reason.New(reason.InvalidField, `use "after_commit" for an action, or omit it; "now" is for steps`, "%.60q is not valid in a submission", when), operationField(i, "when"))
+			return s, reason.InField(reason.New(reason.InvalidField, `use "after_commit" for an action, or omit it; "now" and "own" are for steps`, "%.60q is not valid in a submission", when), operationField(i, "when"))
 		}
 		if err := operation(&b.Operations[i], i, &names, &s.Operations[i]); err != nil {
 			return s, err
@@ -160,24 +203,32 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 	case slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return c.Covers(access.Register, b.Service) }):
 		// Show only the service's own branches, because a step lets it join any transaction.
 		t.Branches = slices.DeleteFunc(slices.Clone(t.Branches), func(b wire.Branch) bool { return !c.Covers(access.Register, b.Service) })
-		t.WaitsFor = nil
+		t.WaitsFor, t.Labels, t.Keys, t.KeysOmitted = nil, nil, nil, false
 	case c.Has(access.Register) && t.State == "aborted": // an orphan's branch may be missing from the record
-		t = wire.Transaction{ID: t.ID, State: t.State}
+		t = wire.Transaction{ID: t.ID, State: t.State, Archived: t.Archived}
 	default:
 		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
 	}
 	return g.redact(c, t, err)
 }
 
-func listQueryOfURL(r *request) (q wire.ListQuery, err error) {
-	q = wire.ListQuery{State: r.query.Get("state"), Service: r.query.Get("service"), PageToken: r.query.Get("page_token"), Reason: r.query.Get("reason")}
+// listRequest is a list's query, with the search filters still as text.
+type listRequest struct {
+	wire.ListQuery
+	search searchFilters
+}
+
+func listRequestOfURL(r *request) (q listRequest, err error) {
+	get := r.query.Get
+	q.ListQuery = wire.ListQuery{State: get("state"), Service: get("service"), PageToken: get("page_token"), Reason: get("reason")}
+	q.search = searchFilters{labels: r.query["label"], key: get("key"), since: get("since"), until: get("until"), idSuffix: get("id_suffix")}
 	if q.PageSize, err = r.pageSize(); err != nil {
 		return q, err
 	}
 	if q.Newest, err = r.flag("newest_first"); err != nil {
 		return q, err
 	}
-	if text := r.query.Get("older_than"); text != "" {
+	if text := get("older_than"); text != "" {
 		age, err := rest.ParseDuration(text)
 		q.OlderThan = age.Duration
 		return q, reason.InField(err, "older_than")
@@ -185,19 +236,37 @@ func listQueryOfURL(r *request) (q wire.ListQuery, err error) {
 	return q, nil
 }
 
-func listQueryOfMessage(m *assentv1.ListTransactionsRequest) (wire.ListQuery, error) {
+func listRequestOfMessage(m *assentv1.ListTransactionsRequest) (listRequest, error) {
 	age, err := duration(m.GetOlderThan(), "older_than")
-	return wire.ListQuery{
-		State: m.GetState(), Service: m.GetService(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken(), Newest: m.GetNewestFirst(),
-		OlderThan: age.Duration, Reason: m.GetReason(),
+	return listRequest{
+		wire.ListQuery{
+			State: m.GetState(), Service: m.GetService(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken(), Newest: m.GetNewestFirst(),
+			OlderThan: age.Duration, Reason: m.GetReason(),
+		},
+		searchFilters{labels: m.GetLabel(), key: m.GetKey(), since: m.GetSince(), until: m.GetUntil(), idSuffix: m.GetIdSuffix()},
 	}, err
 }
 
-func (s *Server) listTransactions(ctx context.Context, _ params, q wire.ListQuery) (wire.TransactionPage, error) {
-	if err := s.limits.checkListQuery(&q); err != nil {
-		return wire.TransactionPage{}, err
+// transactionList is a page of transactions. history is nil unless the page includes archived ones.
+type transactionList struct {
+	wire.TransactionPage
+	history *wire.Coverage
+}
+
+func (s *Server) listTransactions(ctx context.Context, _ params, r listRequest) (transactionList, error) {
+	q, err := r.search.query(r.ListQuery, time.Now())
+	if err == nil {
+		err = s.limits.checkSearchQuery(&q)
 	}
-	return s.coordinator.Transactions(ctx, q)
+	if err != nil {
+		return transactionList{}, err
+	}
+	if q.Searches() {
+		page, err := s.coordinator.Search(ctx, q)
+		return transactionList{page.TransactionPage, &page.History}, err
+	}
+	page, err := s.coordinator.Transactions(ctx, q.ListQuery)
+	return transactionList{TransactionPage: page}, err
 }
 
 // checkListQuery validates the filters and page size of a list request.
@@ -245,18 +314,25 @@ func (g *guard) Rollback(ctx context.Context, id string) (wire.Transaction, erro
 	return g.redact(c, t, err)
 }
 
-func transactionsJSON(p *wire.TransactionPage) *rest.TransactionList {
-	out := &rest.TransactionList{Transactions: make([]rest.Transaction, len(p.Transactions)), NextPageToken: p.NextPageToken}
-	for i := range p.Transactions {
-		out.Transactions[i] = transactionJSON(&p.Transactions[i], maxListDepth)
+func transactionsJSON(p *transactionList) *rest.TransactionList {
+	return &rest.TransactionList{Transactions: listedJSON(p.Transactions), NextPageToken: p.NextPageToken, History: coverageJSON(p.history)}
+}
+
+func transactionsProto(p *transactionList) *assentv1.ListTransactionsResponse {
+	return &assentv1.ListTransactionsResponse{Transactions: listedProto(p.Transactions), NextPageToken: p.NextPageToken, History: coverageProto(p.history)}
+}
+
+func listedJSON(list []wire.Transaction) []rest.Transaction {
+	out := make([]rest.Transaction, len(list))
+	for i := range list {
+		out[i] = transactionJSON(&list[i], maxListDepth)
 	}
 	return out
 }
 
-func transactionsProto(p *wire.TransactionPage) *assentv1.ListTransactionsResponse {
-	out := &assentv1.ListTransactionsResponse{NextPageToken: p.NextPageToken}
-	for i := range p.Transactions {
-		out.Transactions = append(out.Transactions, transactionProto(&p.Transactions[i]))
+func listedProto(list []wire.Transaction) (out []*assentv1.Transaction) {
+	for i := range list {
+		out = append(out, transactionProto(&list[i]))
 	}
 	return out
 }
@@ -273,6 +349,13 @@ func transactionJSON(t *wire.Transaction, depth int) rest.Transaction {
 		BeganAt: rest.TimeOf(t.Began), GrantedAt: rest.TimeOf(t.Granted), DecidedAt: rest.TimeOf(t.Decided), EndedAt: rest.TimeOf(t.Ended),
 		Branches:    make([]rest.Branch, len(t.Branches)),
 		Interactive: t.Interactive, Owner: t.Owner, IdleTimeout: rest.NonZero(t.IdleTimeout), Age: rest.TimeOf(retriedAge(t)), Releases: t.Releases,
+		Labels: t.Labels, KeysOmitted: t.KeysOmitted, Archived: t.Archived,
+	}
+	if len(t.Keys) > 0 {
+		out.Keys = make([]rest.ServiceLockBody, len(t.Keys))
+	}
+	for i, k := range t.Keys {
+		out.Keys[i] = rest.ServiceLockBody{Service: k.Service, Key: k.Key, Mode: lockModeNames[k.Mode]}
 	}
 	if t.Abort != nil {
 		out.Abort = &rest.Abort{Reason: string(t.Abort.Reason), Message: t.Abort.Message, Service: t.Abort.Service, Retry: t.Abort.Retry}
@@ -294,7 +377,7 @@ func branchJSON(b *wire.Branch, depth int) rest.Branch {
 		ID: b.ID, Service: b.Service, State: b.State, Vote: b.Vote, Operations: b.Operations, Attempts: b.Attempts,
 		LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt), Action: b.Action, When: b.When, FailingSince: rest.TimeOf(b.FailingSince),
 		Results: results, Payloads: payloads, Result: result, ResultsOmitted: b.Withheld || b.Omitted || !resultsOK || !payloadsOK || !resultOK,
-		Order: b.Order, Queued: b.Queued,
+		Order: b.Order, Queued: b.Queued, Own: b.Own,
 	}
 	if s := b.Settlement; s != nil {
 		out.Settlement = &rest.Settlement{Outcome: s.Outcome, Reason: s.Reason, At: rest.TimeOf(s.At)}
@@ -307,7 +390,10 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 		Id: t.ID, State: transactionStates.values[t.State], OnePhase: t.OnePhase, Hazard: t.Hazard, Restored: t.Restored, Replayed: t.Replayed,
 		BeganAt: timestamp(t.Began), GrantedAt: timestamp(t.Granted), DecidedAt: timestamp(t.Decided), EndedAt: timestamp(t.Ended),
 		Branches: make([]*assentv1.Branch, len(t.Branches)), Interactive: t.Interactive, Owner: t.Owner, Age: timestamp(retriedAge(t)),
-		Releases: t.Releases,
+		Releases: t.Releases, Labels: t.Labels, KeysOmitted: t.KeysOmitted, Archived: t.Archived,
+	}
+	for _, k := range t.Keys {
+		out.Keys = append(out.Keys, &assentv1.ServiceLock{Service: k.Service, Key: k.Key, Mode: lockModes.values[lockModeNames[k.Mode]]})
 	}
 	if t.IdleTimeout != 0 {
 		out.IdleTimeout = durationpb.New(t.IdleTimeout)
@@ -328,7 +414,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 			Operations: b.Operations, Attempts: b.Attempts, LastError: utf8Only(b.LastError),
 			Hazard: outcomes.values[b.Hazard], Resolution: utf8Only(b.Resolution), RetryAt: timestamp(b.RetryAt), Payloads: b.Payloads,
 			Action: b.Action, When: whens.values[b.When], Result: b.Result, ResultsOmitted: b.Withheld || b.Omitted, FailingSince: timestamp(b.FailingSince),
-			Order: b.Order, Queued: b.Queued,
+			Order: b.Order, Queued: b.Queued, Own: b.Own,
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &assentv1.Settlement{Outcome: outcomes.values[s.Outcome], Reason: utf8Only(s.Reason), At: timestamp(s.At)}

@@ -40,6 +40,7 @@ var wireCodes = map[reason.Code]wireCode{
 	reason.IDFromFuture:         {codes.InvalidArgument, 400},
 	reason.IDExpired:            {codes.FailedPrecondition, 410},
 	reason.IDConflict:           {codes.AlreadyExists, 409},
+	reason.DuplicateLine:        {codes.AlreadyExists, 409},
 	reason.EmptyOperations:      {codes.InvalidArgument, 400},
 	reason.TooManyOperations:    {codes.InvalidArgument, 400},
 	reason.TooManyKeys:          {codes.InvalidArgument, 400},

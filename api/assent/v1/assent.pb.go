@@ -50,6 +50,9 @@ const (
 	When_WHEN_BEFORE_COMMIT When = 4
 	// Only in responses: the action that is called when the client goes silent.
 	When_WHEN_CHECK When = 5
+	// Only in steps: the client does the work in the service's database, and prepares it. The
+	// operation has only a service and locks, and its result is a ticket.
+	When_WHEN_OWN When = 6
 )
 
 // Enum value maps for When.
@@ -61,6 +64,7 @@ var (
 		3: "WHEN_AFTER_COMMIT",
 		4: "WHEN_BEFORE_COMMIT",
 		5: "WHEN_CHECK",
+		6: "WHEN_OWN",
 	}
 	When_value = map[string]int32{
 		"WHEN_UNSPECIFIED":   0,
@@ -69,6 +73,7 @@ var (
 		"WHEN_AFTER_COMMIT":  3,
 		"WHEN_BEFORE_COMMIT": 4,
 		"WHEN_CHECK":         5,
+		"WHEN_OWN":           6,
 	}
 )
 
@@ -214,6 +219,71 @@ func (WaitMode) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
 }
 
+// The states of a node's archive.
+type HistoryState int32
+
+const (
+	// Never returned.
+	HistoryState_HISTORY_STATE_UNSPECIFIED HistoryState = 0
+	// It accepts records.
+	HistoryState_HISTORY_STATE_OK HistoryState = 1
+	// It accepts no records at present.
+	HistoryState_HISTORY_STATE_FAILED HistoryState = 2
+	// The node runs with history turned off.
+	HistoryState_HISTORY_STATE_OFF HistoryState = 3
+	// The node's version has no history.
+	HistoryState_HISTORY_STATE_UNSUPPORTED HistoryState = 4
+	// The node did not respond.
+	HistoryState_HISTORY_STATE_UNREACHABLE HistoryState = 5
+)
+
+// Enum value maps for HistoryState.
+var (
+	HistoryState_name = map[int32]string{
+		0: "HISTORY_STATE_UNSPECIFIED",
+		1: "HISTORY_STATE_OK",
+		2: "HISTORY_STATE_FAILED",
+		3: "HISTORY_STATE_OFF",
+		4: "HISTORY_STATE_UNSUPPORTED",
+		5: "HISTORY_STATE_UNREACHABLE",
+	}
+	HistoryState_value = map[string]int32{
+		"HISTORY_STATE_UNSPECIFIED": 0,
+		"HISTORY_STATE_OK":          1,
+		"HISTORY_STATE_FAILED":      2,
+		"HISTORY_STATE_OFF":         3,
+		"HISTORY_STATE_UNSUPPORTED": 4,
+		"HISTORY_STATE_UNREACHABLE": 5,
+	}
+)
+
+func (x HistoryState) Enum() *HistoryState {
+	p := new(HistoryState)
+	*p = x
+	return p
+}
+
+func (x HistoryState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HistoryState) Descriptor() protoreflect.EnumDescriptor {
+	return file_assent_v1_assent_proto_enumTypes[3].Descriptor()
+}
+
+func (HistoryState) Type() protoreflect.EnumType {
+	return &file_assent_v1_assent_proto_enumTypes[3]
+}
+
+func (x HistoryState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HistoryState.Descriptor instead.
+func (HistoryState) EnumDescriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+}
+
 // What to do with the actions that a hazard holds back.
 type AfterCommit int32
 
@@ -251,11 +321,11 @@ func (x AfterCommit) String() string {
 }
 
 func (AfterCommit) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[3].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[4].Descriptor()
 }
 
 func (AfterCommit) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[3]
+	return &file_assent_v1_assent_proto_enumTypes[4]
 }
 
 func (x AfterCommit) Number() protoreflect.EnumNumber {
@@ -264,7 +334,7 @@ func (x AfterCommit) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterCommit.Descriptor instead.
 func (AfterCommit) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
 }
 
 // The states of a transaction.
@@ -320,11 +390,11 @@ func (x TransactionState) String() string {
 }
 
 func (TransactionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[4].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[5].Descriptor()
 }
 
 func (TransactionState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[4]
+	return &file_assent_v1_assent_proto_enumTypes[5]
 }
 
 func (x TransactionState) Number() protoreflect.EnumNumber {
@@ -333,7 +403,7 @@ func (x TransactionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TransactionState.Descriptor instead.
 func (TransactionState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
 }
 
 // The states of a branch.
@@ -446,11 +516,11 @@ func (x BranchState) String() string {
 }
 
 func (BranchState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[5].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[6].Descriptor()
 }
 
 func (BranchState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[5]
+	return &file_assent_v1_assent_proto_enumTypes[6]
 }
 
 func (x BranchState) Number() protoreflect.EnumNumber {
@@ -459,7 +529,7 @@ func (x BranchState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BranchState.Descriptor instead.
 func (BranchState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
 }
 
 // A participant's response to prepare.
@@ -503,11 +573,11 @@ func (x Vote) String() string {
 }
 
 func (Vote) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[6].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[7].Descriptor()
 }
 
 func (Vote) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[6]
+	return &file_assent_v1_assent_proto_enumTypes[7]
 }
 
 func (x Vote) Number() protoreflect.EnumNumber {
@@ -516,7 +586,7 @@ func (x Vote) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Vote.Descriptor instead.
 func (Vote) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
 }
 
 // The outcome of a branch, according to its participant.
@@ -568,11 +638,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[7].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[8].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[7]
+	return &file_assent_v1_assent_proto_enumTypes[8]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -581,7 +651,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
 }
 
 // What a participant can do beyond prepare, commit and rollback.
@@ -630,11 +700,11 @@ func (x Capability) String() string {
 }
 
 func (Capability) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[8].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[9].Descriptor()
 }
 
 func (Capability) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[8]
+	return &file_assent_v1_assent_proto_enumTypes[9]
 }
 
 func (x Capability) Number() protoreflect.EnumNumber {
@@ -643,7 +713,7 @@ func (x Capability) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Capability.Descriptor instead.
 func (Capability) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
 }
 
 // Which side isolates the transactions at a service.
@@ -683,11 +753,11 @@ func (x Isolation) String() string {
 }
 
 func (Isolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[9].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[10].Descriptor()
 }
 
 func (Isolation) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[9]
+	return &file_assent_v1_assent_proto_enumTypes[10]
 }
 
 func (x Isolation) Number() protoreflect.EnumNumber {
@@ -696,7 +766,7 @@ func (x Isolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Isolation.Descriptor instead.
 func (Isolation) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
 }
 
 // Whether a service accepts new transactions.
@@ -740,11 +810,11 @@ func (x ServiceState) String() string {
 }
 
 func (ServiceState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[10].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[11].Descriptor()
 }
 
 func (ServiceState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[10]
+	return &file_assent_v1_assent_proto_enumTypes[11]
 }
 
 func (x ServiceState) Number() protoreflect.EnumNumber {
@@ -753,7 +823,7 @@ func (x ServiceState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServiceState.Descriptor instead.
 func (ServiceState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
 }
 
 // The states of a node.
@@ -797,11 +867,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[11].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[12].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[11]
+	return &file_assent_v1_assent_proto_enumTypes[12]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -810,7 +880,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
 }
 
 // A one-shot transaction.
@@ -827,7 +897,10 @@ type SubmitTransactionRequest struct {
 	Timeout *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// When to respond. Absent: decided, or completed if a service is registered with isolation
 	// "participant".
-	Wait          WaitMode `protobuf:"varint,4,opt,name=wait,proto3,enum=assent.v1.WaitMode" json:"wait,omitempty"`
+	Wait WaitMode `protobuf:"varint,4,opt,name=wait,proto3,enum=assent.v1.WaitMode" json:"wait,omitempty"`
+	// Names and values by which the transaction can be found: at most 8, and 512 bytes in all. They
+	// are not unique, and a retry keeps those of the first request.
+	Labels        map[string]string `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -890,6 +963,13 @@ func (x *SubmitTransactionRequest) GetWait() WaitMode {
 	return WaitMode_WAIT_MODE_UNSPECIFIED
 }
 
+func (x *SubmitTransactionRequest) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 // Begins an interactive transaction.
 type BeginTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -906,7 +986,10 @@ type BeginTransactionRequest struct {
 	RetryOf string `protobuf:"bytes,4,opt,name=retry_of,proto3" json:"retry_of,omitempty"`
 	// Decides the outcome if the client goes silent. The transaction can then contain only
 	// after-commit actions. Absent: an idle transaction aborts.
-	Check         *Check `protobuf:"bytes,5,opt,name=check,proto3" json:"check,omitempty"`
+	Check *Check `protobuf:"bytes,5,opt,name=check,proto3" json:"check,omitempty"`
+	// Names and values by which the transaction can be found: at most 8, and 512 bytes in all. They
+	// are not unique, and a retry keeps those of the first request.
+	Labels        map[string]string `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,6 +1055,13 @@ func (x *BeginTransactionRequest) GetRetryOf() string {
 func (x *BeginTransactionRequest) GetCheck() *Check {
 	if x != nil {
 		return x.Check
+	}
+	return nil
+}
+
+func (x *BeginTransactionRequest) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
 	}
 	return nil
 }
@@ -1128,13 +1218,14 @@ type StepOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of a registered service.
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// Any JSON value. In gRPC: its text, UTF-8, no duplicate names in an object.
+	// Any JSON value; absent for an own branch. In gRPC: its text, UTF-8, no duplicate names in an
+	// object.
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
 	// Keys that the operation uses. If it has none, and the step's locks include none for its
 	// service, it locks the whole service exclusively.
 	Locks []*Lock `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
-	// now, prepare, or after_commit for an action. Absent: it runs when the commit is requested, or
-	// after the commit if it is an action without an undo.
+	// now, prepare, own, or after_commit for an action. Absent: it runs when the commit is requested,
+	// or after the commit if it is an action without an undo.
 	When When `protobuf:"varint,4,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
 	// An action of the service. It locks only the keys that it declares. An action with an undo (a
 	// compensation) runs before the decision, and one without runs after the commit. Absent: the
@@ -1327,8 +1418,8 @@ type EnlistOperationsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The transaction's current state.
 	Transaction *Transaction `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// One JSON value for each operation; null for those that do not run now. Absent if the
-	// transaction has aborted.
+	// One JSON value for each operation: its result if it ran now, the ticket for an own branch, and
+	// otherwise null. Absent if the transaction has aborted.
 	Results [][]byte `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
 	// The results were left out: over gRPC because a response has at most 4 MiB, over REST
 	// because one is nested too deeply. The same step over the other protocol returns them.
@@ -2364,7 +2455,18 @@ type ListTransactionsRequest struct {
 	// Only transactions that began at least this long ago. Absent: all.
 	OlderThan *durationpb.Duration `protobuf:"bytes,6,opt,name=older_than,proto3" json:"older_than,omitempty"`
 	// Only transactions that were aborted for this reason, such as LOCK_TIMEOUT. Absent: all.
-	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Only transactions that have all of these labels, each written as name:value.
+	Label []string `protobuf:"bytes,8,rep,name=label,proto3" json:"label,omitempty"`
+	// Only transactions that have exactly this key among their keys; with service, at that service.
+	Key string `protobuf:"bytes,9,opt,name=key,proto3" json:"key,omitempty"`
+	// Only transactions whose id has this time or a later one: a time in RFC 3339, a date in UTC, or an
+	// age such as "48h".
+	Since string `protobuf:"bytes,10,opt,name=since,proto3" json:"since,omitempty"`
+	// Only transactions whose id has an earlier time, written like since.
+	Until string `protobuf:"bytes,11,opt,name=until,proto3" json:"until,omitempty"`
+	// Only transactions whose id ends with these 8 to 12 hexadecimal digits.
+	IdSuffix      string `protobuf:"bytes,12,opt,name=id_suffix,proto3" json:"id_suffix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2448,13 +2550,51 @@ func (x *ListTransactionsRequest) GetReason() string {
 	return ""
 }
 
+func (x *ListTransactionsRequest) GetLabel() []string {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *ListTransactionsRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ListTransactionsRequest) GetSince() string {
+	if x != nil {
+		return x.Since
+	}
+	return ""
+}
+
+func (x *ListTransactionsRequest) GetUntil() string {
+	if x != nil {
+		return x.Until
+	}
+	return ""
+}
+
+func (x *ListTransactionsRequest) GetIdSuffix() string {
+	if x != nil {
+		return x.IdSuffix
+	}
+	return ""
+}
+
 // One page of transactions.
 type ListTransactionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by id.
 	Transactions []*Transaction `protobuf:"bytes,1,rep,name=transactions,proto3" json:"transactions,omitempty"`
-	// Absent: this was the last page.
+	// Absent: this was the last page. A page that searched the history may be short or empty and still
+	// have a token.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
+	// What the search can have missed. Absent: the list does not include archived transactions.
+	History       *HistoryCoverage `protobuf:"bytes,3,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2503,6 +2643,561 @@ func (x *ListTransactionsResponse) GetNextPageToken() string {
 	return ""
 }
 
+func (x *ListTransactionsResponse) GetHistory() *HistoryCoverage {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// Which transactions the history lacks.
+type HistoryCoverage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Every transaction whose id has a later time is known, except for the gaps. Absent: nothing has
+	// expired.
+	CompleteSince *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=complete_since,proto3" json:"complete_since,omitempty"`
+	// At most 16 for each shard.
+	Gaps []*HistoryGap `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// A node that served the request keeps no history.
+	Off           bool `protobuf:"varint,3,opt,name=off,proto3" json:"off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryCoverage) Reset() {
+	*x = HistoryCoverage{}
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryCoverage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryCoverage) ProtoMessage() {}
+
+func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryCoverage.ProtoReflect.Descriptor instead.
+func (*HistoryCoverage) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *HistoryCoverage) GetCompleteSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CompleteSince
+	}
+	return nil
+}
+
+func (x *HistoryCoverage) GetGaps() []*HistoryGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *HistoryCoverage) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+// A range of one shard's records that an archive lacks. Each shard numbers its records from 1.
+type HistoryGap struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shard.
+	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// The number of the first missing record.
+	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	// The number of the last missing record.
+	Last uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	// How many records are missing. It is less than the range if several gaps are reported as one.
+	Records uint64 `protobuf:"varint,4,opt,name=records,proto3" json:"records,omitempty"`
+	// An estimate of the earliest time in a missing id; a long saga may be older. Absent: unknown.
+	From *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=from,proto3" json:"from,omitempty"`
+	// No missing id has a later time.
+	Until *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
+	// The records may still be fetched from another node.
+	Refilling bool `protobuf:"varint,7,opt,name=refilling,proto3" json:"refilling,omitempty"`
+	// Only in an export: the records were deleted for age or space before the cursor reached them.
+	Expired       bool `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryGap) Reset() {
+	*x = HistoryGap{}
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryGap) ProtoMessage() {}
+
+func (x *HistoryGap) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
+func (*HistoryGap) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *HistoryGap) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *HistoryGap) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *HistoryGap) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *HistoryGap) GetRecords() uint64 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *HistoryGap) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *HistoryGap) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *HistoryGap) GetRefilling() bool {
+	if x != nil {
+		return x.Refilling
+	}
+	return false
+}
+
+func (x *HistoryGap) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+// Requests archived transactions.
+type ExportHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cursor of the previous response. Absent: start at the oldest record.
+	Cursor string `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// 1 to 1000. Absent: 100.
+	PageSize      int32 `protobuf:"varint,2,opt,name=page_size,proto3" json:"page_size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportHistoryRequest) Reset() {
+	*x = ExportHistoryRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportHistoryRequest) ProtoMessage() {}
+
+func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportHistoryRequest.ProtoReflect.Descriptor instead.
+func (*ExportHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ExportHistoryRequest) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *ExportHistoryRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+// One page of archived transactions.
+type ExportHistoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The records of each shard are in the order in which they were archived.
+	Transactions []*Transaction `protobuf:"bytes,1,rep,name=transactions,proto3" json:"transactions,omitempty"`
+	// The position after this page. It also serves for records that are archived later.
+	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Further records can be requested right away.
+	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	// The missing records that the cursor has passed in this page.
+	Skipped []*HistoryGap `protobuf:"bytes,4,rep,name=skipped,proto3" json:"skipped,omitempty"`
+	// Which transactions the history lacks.
+	History       *HistoryCoverage `protobuf:"bytes,5,opt,name=history,proto3" json:"history,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportHistoryResponse) Reset() {
+	*x = ExportHistoryResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportHistoryResponse) ProtoMessage() {}
+
+func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportHistoryResponse.ProtoReflect.Descriptor instead.
+func (*ExportHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ExportHistoryResponse) GetTransactions() []*Transaction {
+	if x != nil {
+		return x.Transactions
+	}
+	return nil
+}
+
+func (x *ExportHistoryResponse) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *ExportHistoryResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+func (x *ExportHistoryResponse) GetSkipped() []*HistoryGap {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *ExportHistoryResponse) GetHistory() *HistoryCoverage {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// Requests the state of the archives.
+type GetHistoryStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistoryStatusRequest) Reset() {
+	*x = GetHistoryStatusRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistoryStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistoryStatusRequest) ProtoMessage() {}
+
+func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistoryStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetHistoryStatusRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
+}
+
+// The state of the archives.
+type HistoryStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each node of the cluster.
+	Nodes         []*NodeHistory `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryStatus) Reset() {
+	*x = HistoryStatus{}
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryStatus) ProtoMessage() {}
+
+func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
+func (*HistoryStatus) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *HistoryStatus) GetNodes() []*NodeHistory {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// The archive of one node.
+type NodeHistory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's id.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The node's name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The fields below are meaningful only in the states ok and failed.
+	State HistoryState `protobuf:"varint,3,opt,name=state,proto3,enum=assent.v1.HistoryState" json:"state,omitempty"`
+	// Why the archive accepts no records, in the state failed.
+	Failure string `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`
+	// How many records it holds.
+	Records uint64 `protobuf:"varint,5,opt,name=records,proto3" json:"records,omitempty"`
+	// Its size on disk.
+	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The node's --history-bytes.
+	MaxBytes uint64 `protobuf:"varint,7,opt,name=max_bytes,proto3" json:"max_bytes,omitempty"`
+	// The node's --history.
+	MaxAge *durationpb.Duration `protobuf:"bytes,8,opt,name=max_age,proto3" json:"max_age,omitempty"`
+	// When its oldest record was archived. Absent: it has none.
+	OldestAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=oldest_at,proto3" json:"oldest_at,omitempty"`
+	// When records were last deleted before max_age, for lack of space.
+	TrimmedAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=trimmed_at,proto3" json:"trimmed_at,omitempty"`
+	// As in HistoryCoverage, for the shards of which the node has a replica.
+	CompleteSince *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=complete_since,proto3" json:"complete_since,omitempty"`
+	// Likewise.
+	Gaps []*HistoryGap `protobuf:"bytes,12,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// The directory to which a damaged archive was moved, for as long as it exists.
+	Damaged       string `protobuf:"bytes,13,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeHistory) Reset() {
+	*x = NodeHistory{}
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeHistory) ProtoMessage() {}
+
+func (x *NodeHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeHistory.ProtoReflect.Descriptor instead.
+func (*NodeHistory) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *NodeHistory) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *NodeHistory) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NodeHistory) GetState() HistoryState {
+	if x != nil {
+		return x.State
+	}
+	return HistoryState_HISTORY_STATE_UNSPECIFIED
+}
+
+func (x *NodeHistory) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *NodeHistory) GetRecords() uint64 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *NodeHistory) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *NodeHistory) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *NodeHistory) GetMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.MaxAge
+	}
+	return nil
+}
+
+func (x *NodeHistory) GetOldestAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OldestAt
+	}
+	return nil
+}
+
+func (x *NodeHistory) GetTrimmedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TrimmedAt
+	}
+	return nil
+}
+
+func (x *NodeHistory) GetCompleteSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CompleteSince
+	}
+	return nil
+}
+
+func (x *NodeHistory) GetGaps() []*HistoryGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *NodeHistory) GetDamaged() string {
+	if x != nil {
+		return x.Damaged
+	}
+	return ""
+}
+
 // Names the transaction to abort.
 type RollbackTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2514,7 +3209,7 @@ type RollbackTransactionRequest struct {
 
 func (x *RollbackTransactionRequest) Reset() {
 	*x = RollbackTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +3221,7 @@ func (x *RollbackTransactionRequest) String() string {
 func (*RollbackTransactionRequest) ProtoMessage() {}
 
 func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +3234,7 @@ func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackTransactionRequest.ProtoReflect.Descriptor instead.
 func (*RollbackTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RollbackTransactionRequest) GetId() string {
@@ -2564,7 +3259,7 @@ type ResolveTransactionRequest struct {
 
 func (x *ResolveTransactionRequest) Reset() {
 	*x = ResolveTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2576,7 +3271,7 @@ func (x *ResolveTransactionRequest) String() string {
 func (*ResolveTransactionRequest) ProtoMessage() {}
 
 func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2589,7 +3284,7 @@ func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveTransactionRequest.ProtoReflect.Descriptor instead.
 func (*ResolveTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ResolveTransactionRequest) GetId() string {
@@ -2635,7 +3330,7 @@ type SettleBranchRequest struct {
 
 func (x *SettleBranchRequest) Reset() {
 	*x = SettleBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +3342,7 @@ func (x *SettleBranchRequest) String() string {
 func (*SettleBranchRequest) ProtoMessage() {}
 
 func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +3355,7 @@ func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBranchRequest.ProtoReflect.Descriptor instead.
 func (*SettleBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SettleBranchRequest) GetId() string {
@@ -2718,7 +3413,7 @@ type RetryBranchRequest struct {
 
 func (x *RetryBranchRequest) Reset() {
 	*x = RetryBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +3425,7 @@ func (x *RetryBranchRequest) String() string {
 func (*RetryBranchRequest) ProtoMessage() {}
 
 func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +3438,7 @@ func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchRequest.ProtoReflect.Descriptor instead.
 func (*RetryBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RetryBranchRequest) GetId() string {
@@ -2777,7 +3472,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2789,7 +3484,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2802,7 +3497,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -2877,14 +3572,26 @@ type Transaction struct {
 	// It was undecided, with an undoable action, in the backup that the cluster was restored
 	// from. The old cluster may have ended it differently, so it is a hazard however it ends,
 	// and its after-commit actions wait until it is resolved.
-	Restored      bool `protobuf:"varint,19,opt,name=restored,proto3" json:"restored,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restored bool `protobuf:"varint,19,opt,name=restored,proto3" json:"restored,omitempty"`
+	// The labels of its first request. Only its owner and the role read see them.
+	Labels map[string]string `protobuf:"bytes,20,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The keys that it has locked or waits for, up to 512 bytes. Only its owner and the role read see
+	// them.
+	Keys []*ServiceLock `protobuf:"bytes,21,rep,name=keys,proto3" json:"keys,omitempty"`
+	// It has more keys than are listed.
+	KeysOmitted bool `protobuf:"varint,22,opt,name=keys_omitted,proto3" json:"keys_omitted,omitempty"`
+	// It was read from the history, which keeps no payloads or results.
+	Archived bool `protobuf:"varint,23,opt,name=archived,proto3" json:"archived,omitempty"`
+	// Only in the response to a submission to a cluster with several shards: those of its services that
+	// have more than one lock partition. Clients use it to choose the home shard of later ids.
+	LockPartitions map[string]uint32 `protobuf:"bytes,24,rep,name=lock_partitions,proto3" json:"lock_partitions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2896,7 +3603,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2909,7 +3616,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Transaction) GetId() string {
@@ -3045,6 +3752,41 @@ func (x *Transaction) GetRestored() bool {
 	return false
 }
 
+func (x *Transaction) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Transaction) GetKeys() []*ServiceLock {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Transaction) GetKeysOmitted() bool {
+	if x != nil {
+		return x.KeysOmitted
+	}
+	return false
+}
+
+func (x *Transaction) GetArchived() bool {
+	if x != nil {
+		return x.Archived
+	}
+	return false
+}
+
+func (x *Transaction) GetLockPartitions() map[string]uint32 {
+	if x != nil {
+		return x.LockPartitions
+	}
+	return nil
+}
+
 // Why a transaction aborted.
 type Abort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3064,7 +3806,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3818,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3831,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Abort) GetReason() string {
@@ -3168,14 +3910,16 @@ type Branch struct {
 	// The order key of an after-commit action.
 	Order string `protobuf:"bytes,19,opt,name=order,proto3" json:"order,omitempty"`
 	// The action waits for an earlier one with the same order key.
-	Queued        bool `protobuf:"varint,20,opt,name=queued,proto3" json:"queued,omitempty"`
+	Queued bool `protobuf:"varint,20,opt,name=queued,proto3" json:"queued,omitempty"`
+	// The client prepares this branch itself.
+	Own           bool `protobuf:"varint,21,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3931,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3944,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Branch) GetId() string {
@@ -3343,6 +4087,13 @@ func (x *Branch) GetQueued() bool {
 	return false
 }
 
+func (x *Branch) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
+}
+
 // How an operator ended a branch.
 type Settlement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3358,7 +4109,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +4121,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +4134,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -3422,7 +4173,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3434,7 +4185,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3447,7 +4198,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LockWait) GetKey() string {
@@ -3513,7 +4264,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3525,7 +4276,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3538,7 +4289,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -3647,7 +4398,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +4410,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +4423,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -3728,7 +4479,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +4491,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +4504,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Action) GetDo() string {
@@ -3862,14 +4613,18 @@ type HttpEndpoints struct {
 	// Executes operations before prepare; optional.
 	Execute string `protobuf:"bytes,5,opt,name=execute,proto3" json:"execute,omitempty"`
 	// Lists the branches that are prepared, for the coordinator's sweep; optional.
-	InDoubt       string `protobuf:"bytes,6,opt,name=in_doubt,proto3" json:"in_doubt,omitempty"`
+	InDoubt string `protobuf:"bytes,6,opt,name=in_doubt,proto3" json:"in_doubt,omitempty"`
+	// Reports whether a client has prepared its own branch; required for own branches.
+	Vote string `protobuf:"bytes,7,opt,name=vote,proto3" json:"vote,omitempty"`
+	// Accepts several calls in one request; optional.
+	Batch         string `protobuf:"bytes,8,opt,name=batch,proto3" json:"batch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3881,7 +4636,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3894,7 +4649,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -3939,6 +4694,20 @@ func (x *HttpEndpoints) GetInDoubt() string {
 	return ""
 }
 
+func (x *HttpEndpoints) GetVote() string {
+	if x != nil {
+		return x.Vote
+	}
+	return ""
+}
+
+func (x *HttpEndpoints) GetBatch() string {
+	if x != nil {
+		return x.Batch
+	}
+	return ""
+}
+
 // Limits on the calls to a service.
 type ServiceLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3954,7 +4723,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3966,7 +4735,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3979,7 +4748,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -4055,7 +4824,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4067,7 +4836,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4080,7 +4849,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Service) GetName() string {
@@ -4253,7 +5022,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4265,7 +5034,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4278,7 +5047,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Instance) GetName() string {
@@ -4343,7 +5112,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4355,7 +5124,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4368,7 +5137,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -4398,7 +5167,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +5179,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +5192,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -4451,7 +5220,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4463,7 +5232,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4476,7 +5245,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -4499,7 +5268,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +5280,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +5293,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -4581,7 +5350,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +5362,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +5375,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -4718,7 +5487,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4730,7 +5499,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4743,7 +5512,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -4764,7 +5533,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4776,7 +5545,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4789,7 +5558,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -4812,7 +5581,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +5593,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +5606,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -4865,7 +5634,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4877,7 +5646,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4890,7 +5659,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -4917,7 +5686,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4929,7 +5698,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4942,7 +5711,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -4984,7 +5753,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5765,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5778,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -5028,7 +5797,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +5809,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +5822,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 // Names the node to drain.
@@ -5067,7 +5836,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5079,7 +5848,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5092,7 +5861,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -5113,7 +5882,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5125,7 +5894,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5138,7 +5907,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -5159,7 +5928,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5171,7 +5940,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5184,7 +5953,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -5205,7 +5974,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5217,7 +5986,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5230,7 +5999,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -5253,7 +6022,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5265,7 +6034,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5278,7 +6047,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -5304,7 +6073,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5316,7 +6085,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5329,7 +6098,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 // The nodes that form one coordinator.
@@ -5357,7 +6126,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5369,7 +6138,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5382,7 +6151,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -5472,7 +6241,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5484,7 +6253,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5497,7 +6266,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -5589,7 +6358,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5601,7 +6370,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5614,7 +6383,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -5665,7 +6434,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5677,7 +6446,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5690,7 +6459,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -5720,7 +6489,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +6501,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +6514,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -5784,7 +6553,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5796,7 +6565,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5809,7 +6578,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -5863,7 +6632,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5875,7 +6644,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5888,7 +6657,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 // The cluster's problems, as one node sees them.
@@ -5911,7 +6680,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +6692,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6705,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -6007,7 +6776,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6019,7 +6788,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6032,7 +6801,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Finding) GetKind() string {
@@ -6134,7 +6903,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6915,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6928,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -6204,7 +6973,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6216,7 +6985,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6229,7 +6998,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *WayOut) GetCase() string {
@@ -6271,20 +7040,28 @@ var File_assent_v1_assent_proto protoreflect.FileDescriptor
 
 const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
-	"\x16assent/v1/assent.proto\x12\tassent.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbe\x01\n" +
+	"\x16assent/v1/assent.proto\x12\tassent.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x02\n" +
 	"\x18SubmitTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\v2\x14.assent.v1.OperationR\n" +
 	"operations\x123\n" +
 	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12'\n" +
-	"\x04wait\x18\x04 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\"\xe1\x01\n" +
+	"\x04wait\x18\x04 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\x12G\n" +
+	"\x06labels\x18\x05 \x03(\v2/.assent.v1.SubmitTransactionRequest.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe4\x02\n" +
 	"\x17BeginTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12=\n" +
 	"\fidle_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fidle_timeout\x12\x1a\n" +
 	"\bretry_of\x18\x04 \x01(\tR\bretry_of\x12&\n" +
-	"\x05check\x18\x05 \x01(\v2\x10.assent.v1.CheckR\x05check\"S\n" +
+	"\x05check\x18\x05 \x01(\v2\x10.assent.v1.CheckR\x05check\x12F\n" +
+	"\x06labels\x18\x06 \x03(\v2..assent.v1.BeginTransactionRequest.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
 	"\x05Check\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x18\n" +
@@ -6380,7 +7157,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x13.assent.v1.LockModeR\x04mode\"'\n" +
 	"\x15GetTransactionRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xfe\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xf0\x02\n" +
 	"\x17ListTransactionsRequest\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1c\n" +
@@ -6392,10 +7169,60 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"older_than\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"older_than\x12\x16\n" +
-	"\x06reason\x18\a \x01(\tR\x06reason\"\x80\x01\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x14\n" +
+	"\x05label\x18\b \x03(\tR\x05label\x12\x10\n" +
+	"\x03key\x18\t \x01(\tR\x03key\x12\x14\n" +
+	"\x05since\x18\n" +
+	" \x01(\tR\x05since\x12\x14\n" +
+	"\x05until\x18\v \x01(\tR\x05until\x12\x1c\n" +
+	"\tid_suffix\x18\f \x01(\tR\tid_suffix\"\xb6\x01\n" +
 	"\x18ListTransactionsResponse\x12:\n" +
 	"\ftransactions\x18\x01 \x03(\v2\x16.assent.v1.TransactionR\ftransactions\x12(\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\",\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\x124\n" +
+	"\ahistory\x18\x03 \x01(\v2\x1a.assent.v1.HistoryCoverageR\ahistory\"\x92\x01\n" +
+	"\x0fHistoryCoverage\x12B\n" +
+	"\x0ecomplete_since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x0ecomplete_since\x12)\n" +
+	"\x04gaps\x18\x02 \x03(\v2\x15.assent.v1.HistoryGapR\x04gaps\x12\x10\n" +
+	"\x03off\x18\x03 \x01(\bR\x03off\"\x80\x02\n" +
+	"\n" +
+	"HistoryGap\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\x12\x18\n" +
+	"\arecords\x18\x04 \x01(\x04R\arecords\x12.\n" +
+	"\x04from\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x120\n" +
+	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1c\n" +
+	"\trefilling\x18\a \x01(\bR\trefilling\x12\x18\n" +
+	"\aexpired\x18\b \x01(\bR\aexpired\"L\n" +
+	"\x14ExportHistoryRequest\x12\x16\n" +
+	"\x06cursor\x18\x01 \x01(\tR\x06cursor\x12\x1c\n" +
+	"\tpage_size\x18\x02 \x01(\x05R\tpage_size\"\xe6\x01\n" +
+	"\x15ExportHistoryResponse\x12:\n" +
+	"\ftransactions\x18\x01 \x03(\v2\x16.assent.v1.TransactionR\ftransactions\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\x12/\n" +
+	"\askipped\x18\x04 \x03(\v2\x15.assent.v1.HistoryGapR\askipped\x124\n" +
+	"\ahistory\x18\x05 \x01(\v2\x1a.assent.v1.HistoryCoverageR\ahistory\"\x19\n" +
+	"\x17GetHistoryStatusRequest\"=\n" +
+	"\rHistoryStatus\x12,\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x16.assent.v1.NodeHistoryR\x05nodes\"\xfc\x03\n" +
+	"\vNodeHistory\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x17.assent.v1.HistoryStateR\x05state\x12\x18\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\x12\x18\n" +
+	"\arecords\x18\x05 \x01(\x04R\arecords\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1c\n" +
+	"\tmax_bytes\x18\a \x01(\x04R\tmax_bytes\x123\n" +
+	"\amax_age\x18\b \x01(\v2\x19.google.protobuf.DurationR\amax_age\x128\n" +
+	"\toldest_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\toldest_at\x12:\n" +
+	"\n" +
+	"trimmed_at\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"trimmed_at\x12B\n" +
+	"\x0ecomplete_since\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x0ecomplete_since\x12)\n" +
+	"\x04gaps\x18\f \x03(\v2\x15.assent.v1.HistoryGapR\x04gaps\x12\x18\n" +
+	"\adamaged\x18\r \x01(\tR\adamaged\",\n" +
 	"\x1aRollbackTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"{\n" +
 	"\x19ResolveTransactionRequest\x12\x0e\n" +
@@ -6416,7 +7243,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xa6\x06\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xa2\t\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -6441,12 +7268,23 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x03age\x18\x10 \x01(\v2\x1a.google.protobuf.TimestampR\x03age\x12\x1a\n" +
 	"\breleases\x18\x11 \x03(\tR\breleases\x12\x14\n" +
 	"\x05owner\x18\x12 \x01(\tR\x05owner\x12\x1a\n" +
-	"\brestored\x18\x13 \x01(\bR\brestored\"i\n" +
+	"\brestored\x18\x13 \x01(\bR\brestored\x12:\n" +
+	"\x06labels\x18\x14 \x03(\v2\".assent.v1.Transaction.LabelsEntryR\x06labels\x12*\n" +
+	"\x04keys\x18\x15 \x03(\v2\x16.assent.v1.ServiceLockR\x04keys\x12\"\n" +
+	"\fkeys_omitted\x18\x16 \x01(\bR\fkeys_omitted\x12\x1a\n" +
+	"\barchived\x18\x17 \x01(\bR\barchived\x12T\n" +
+	"\x0flock_partitions\x18\x18 \x03(\v2*.assent.v1.Transaction.LockPartitionsEntryR\x0flock_partitions\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
+	"\x13LockPartitionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"i\n" +
 	"\x05Abort\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x14\n" +
-	"\x05retry\x18\x04 \x01(\bR\x05retry\"\xc1\x05\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\"\xd3\x05\n" +
 	"\x06Branch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12,\n" +
@@ -6476,7 +7314,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06result\x18\x11 \x01(\fR\x06result\x12@\n" +
 	"\rfailing_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x14\n" +
 	"\x05order\x18\x13 \x01(\tR\x05order\x12\x16\n" +
-	"\x06queued\x18\x14 \x01(\bR\x06queued\"~\n" +
+	"\x06queued\x18\x14 \x01(\bR\x06queued\x12\x10\n" +
+	"\x03own\x18\x15 \x01(\bR\x03own\"~\n" +
 	"\n" +
 	"Settlement\x12,\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x12.assent.v1.OutcomeR\aoutcome\x12\x16\n" +
@@ -6534,14 +7373,16 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05locks\x18\r \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
 	"\vParamsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x01\n" +
 	"\rHttpEndpoints\x12\x18\n" +
 	"\aprepare\x18\x01 \x01(\tR\aprepare\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12\x1a\n" +
 	"\brollback\x18\x03 \x01(\tR\brollback\x12\x16\n" +
 	"\x06status\x18\x04 \x01(\tR\x06status\x12\x18\n" +
 	"\aexecute\x18\x05 \x01(\tR\aexecute\x12\x1a\n" +
-	"\bin_doubt\x18\x06 \x01(\tR\bin_doubt\"\xbd\x01\n" +
+	"\bin_doubt\x18\x06 \x01(\tR\bin_doubt\x12\x12\n" +
+	"\x04vote\x18\a \x01(\tR\x04vote\x12\x14\n" +
+	"\x05batch\x18\b \x01(\tR\x05batch\"\xbd\x01\n" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
@@ -6732,7 +7573,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06advice\x18\x02 \x01(\tR\x06advice\x12\x18\n" +
 	"\acommand\x18\x03 \x01(\tR\acommand\x12\x16\n" +
 	"\x06action\x18\x04 \x01(\tR\x06action\x12\x16\n" +
-	"\x06target\x18\x05 \x01(\tR\x06target*{\n" +
+	"\x06target\x18\x05 \x01(\tR\x06target*\x89\x01\n" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fWHEN_PREPARE\x10\x01\x12\f\n" +
@@ -6740,7 +7581,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x11WHEN_AFTER_COMMIT\x10\x03\x12\x16\n" +
 	"\x12WHEN_BEFORE_COMMIT\x10\x04\x12\x0e\n" +
 	"\n" +
-	"WHEN_CHECK\x10\x05*j\n" +
+	"WHEN_CHECK\x10\x05\x12\f\n" +
+	"\bWHEN_OWN\x10\x06*j\n" +
 	"\bLockMode\x12\x19\n" +
 	"\x15LOCK_MODE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13LOCK_MODE_EXCLUSIVE\x10\x01\x12\x14\n" +
@@ -6750,7 +7592,14 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x15WAIT_MODE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11WAIT_MODE_DECIDED\x10\x01\x12\x17\n" +
 	"\x13WAIT_MODE_COMPLETED\x10\x02\x12\x12\n" +
-	"\x0eWAIT_MODE_NONE\x10\x03*X\n" +
+	"\x0eWAIT_MODE_NONE\x10\x03*\xb2\x01\n" +
+	"\fHistoryState\x12\x1d\n" +
+	"\x19HISTORY_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10HISTORY_STATE_OK\x10\x01\x12\x18\n" +
+	"\x14HISTORY_STATE_FAILED\x10\x02\x12\x15\n" +
+	"\x11HISTORY_STATE_OFF\x10\x03\x12\x1d\n" +
+	"\x19HISTORY_STATE_UNSUPPORTED\x10\x04\x12\x1d\n" +
+	"\x19HISTORY_STATE_UNREACHABLE\x10\x05*X\n" +
 	"\vAfterCommit\x12\x1c\n" +
 	"\x18AFTER_COMMIT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10AFTER_COMMIT_RUN\x10\x01\x12\x15\n" +
@@ -6818,7 +7667,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x16\n" +
-	"\x12NODE_STATE_LEAVING\x10\x032\x9b\r\n" +
+	"\x12NODE_STATE_LEAVING\x10\x032\xf2\x0e\n" +
 	"\x12TransactionService\x12m\n" +
 	"\x11SubmitTransaction\x12#.assent.v1.SubmitTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/transactions\x12q\n" +
 	"\x10BeginTransaction\x12\".assent.v1.BeginTransactionRequest\x1a\x16.assent.v1.Transaction\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/transactions:begin\x12\x88\x01\n" +
@@ -6829,7 +7678,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\tListLocks\x12\x1b.assent.v1.ListLocksRequest\x1a\x1c.assent.v1.ListLocksResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/locks\x12i\n" +
 	"\rListDeadlocks\x12\x1f.assent.v1.ListDeadlocksRequest\x1a .assent.v1.ListDeadlocksResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/deadlocks\x12i\n" +
 	"\x0eGetTransaction\x12 .assent.v1.GetTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/transactions/{id}\x12u\n" +
-	"\x10ListTransactions\x12\".assent.v1.ListTransactionsRequest\x1a#.assent.v1.ListTransactionsResponse\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/transactions\x12|\n" +
+	"\x10ListTransactions\x12\".assent.v1.ListTransactionsRequest\x1a#.assent.v1.ListTransactionsResponse\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/transactions\x12g\n" +
+	"\rExportHistory\x12\x1f.assent.v1.ExportHistoryRequest\x1a .assent.v1.ExportHistoryResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/history\x12l\n" +
+	"\x10GetHistoryStatus\x12\".assent.v1.GetHistoryStatusRequest\x1a\x18.assent.v1.HistoryStatus\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/history/status\x12|\n" +
 	"\x13RollbackTransaction\x12%.assent.v1.RollbackTransactionRequest\x1a\x16.assent.v1.Transaction\"&\x82\xd3\xe4\x93\x02 \"\x1e/v1/transactions/{id}/rollback\x12|\n" +
 	"\x12ResolveTransaction\x12$.assent.v1.ResolveTransactionRequest\x1a\x16.assent.v1.Transaction\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/transactions/{id}/resolve\x12\x81\x01\n" +
 	"\fSettleBranch\x12\x1e.assent.v1.SettleBranchRequest\x1a\x16.assent.v1.Transaction\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:settle\x12\x83\x01\n" +
@@ -6869,270 +7720,306 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 	return file_assent_v1_assent_proto_rawDescData
 }
 
-var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
 	(WaitMode)(0),                       // 2: assent.v1.WaitMode
-	(AfterCommit)(0),                    // 3: assent.v1.AfterCommit
-	(TransactionState)(0),               // 4: assent.v1.TransactionState
-	(BranchState)(0),                    // 5: assent.v1.BranchState
-	(Vote)(0),                           // 6: assent.v1.Vote
-	(Outcome)(0),                        // 7: assent.v1.Outcome
-	(Capability)(0),                     // 8: assent.v1.Capability
-	(Isolation)(0),                      // 9: assent.v1.Isolation
-	(ServiceState)(0),                   // 10: assent.v1.ServiceState
-	(NodeState)(0),                      // 11: assent.v1.NodeState
-	(*SubmitTransactionRequest)(nil),    // 12: assent.v1.SubmitTransactionRequest
-	(*BeginTransactionRequest)(nil),     // 13: assent.v1.BeginTransactionRequest
-	(*Check)(nil),                       // 14: assent.v1.Check
-	(*EnlistOperationsRequest)(nil),     // 15: assent.v1.EnlistOperationsRequest
-	(*StepOperation)(nil),               // 16: assent.v1.StepOperation
-	(*ServiceLock)(nil),                 // 17: assent.v1.ServiceLock
-	(*EnlistOperationsResponse)(nil),    // 18: assent.v1.EnlistOperationsResponse
-	(*AcquireLocksRequest)(nil),         // 19: assent.v1.AcquireLocksRequest
-	(*CommitTransactionRequest)(nil),    // 20: assent.v1.CommitTransactionRequest
-	(*HeartbeatTransactionRequest)(nil), // 21: assent.v1.HeartbeatTransactionRequest
-	(*ListLocksRequest)(nil),            // 22: assent.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),           // 23: assent.v1.ListLocksResponse
-	(*LockInfo)(nil),                    // 24: assent.v1.LockInfo
-	(*LockOwner)(nil),                   // 25: assent.v1.LockOwner
-	(*ListDeadlocksRequest)(nil),        // 26: assent.v1.ListDeadlocksRequest
-	(*ListDeadlocksResponse)(nil),       // 27: assent.v1.ListDeadlocksResponse
-	(*Deadlock)(nil),                    // 28: assent.v1.Deadlock
-	(*DeadlockWait)(nil),                // 29: assent.v1.DeadlockWait
-	(*Operation)(nil),                   // 30: assent.v1.Operation
-	(*Lock)(nil),                        // 31: assent.v1.Lock
-	(*GetTransactionRequest)(nil),       // 32: assent.v1.GetTransactionRequest
-	(*ListTransactionsRequest)(nil),     // 33: assent.v1.ListTransactionsRequest
-	(*ListTransactionsResponse)(nil),    // 34: assent.v1.ListTransactionsResponse
-	(*RollbackTransactionRequest)(nil),  // 35: assent.v1.RollbackTransactionRequest
-	(*ResolveTransactionRequest)(nil),   // 36: assent.v1.ResolveTransactionRequest
-	(*SettleBranchRequest)(nil),         // 37: assent.v1.SettleBranchRequest
-	(*RetryBranchRequest)(nil),          // 38: assent.v1.RetryBranchRequest
-	(*RetryBranchResponse)(nil),         // 39: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 40: assent.v1.Transaction
-	(*Abort)(nil),                       // 41: assent.v1.Abort
-	(*Branch)(nil),                      // 42: assent.v1.Branch
-	(*Settlement)(nil),                  // 43: assent.v1.Settlement
-	(*LockWait)(nil),                    // 44: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 45: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 46: assent.v1.Declaration
-	(*Action)(nil),                      // 47: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 48: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 49: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 50: assent.v1.Service
-	(*Instance)(nil),                    // 51: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 52: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 53: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 54: assent.v1.RenewInstanceResponse
-	(*RemoveInstanceRequest)(nil),       // 55: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 56: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 57: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 58: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 59: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 60: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 61: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 62: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 63: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 64: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 65: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 66: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 67: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 68: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 69: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 70: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 71: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 72: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 73: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 74: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 75: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 76: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 77: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 78: assent.v1.Finding
-	(*Affected)(nil),                    // 79: assent.v1.Affected
-	(*WayOut)(nil),                      // 80: assent.v1.WayOut
-	nil,                                 // 81: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 82: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 83: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 84: assent.v1.Action.ParamsEntry
-	nil,                                 // 85: assent.v1.Service.ActionsEntry
-	nil,                                 // 86: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 87: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 88: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 89: google.protobuf.Timestamp
+	(HistoryState)(0),                   // 3: assent.v1.HistoryState
+	(AfterCommit)(0),                    // 4: assent.v1.AfterCommit
+	(TransactionState)(0),               // 5: assent.v1.TransactionState
+	(BranchState)(0),                    // 6: assent.v1.BranchState
+	(Vote)(0),                           // 7: assent.v1.Vote
+	(Outcome)(0),                        // 8: assent.v1.Outcome
+	(Capability)(0),                     // 9: assent.v1.Capability
+	(Isolation)(0),                      // 10: assent.v1.Isolation
+	(ServiceState)(0),                   // 11: assent.v1.ServiceState
+	(NodeState)(0),                      // 12: assent.v1.NodeState
+	(*SubmitTransactionRequest)(nil),    // 13: assent.v1.SubmitTransactionRequest
+	(*BeginTransactionRequest)(nil),     // 14: assent.v1.BeginTransactionRequest
+	(*Check)(nil),                       // 15: assent.v1.Check
+	(*EnlistOperationsRequest)(nil),     // 16: assent.v1.EnlistOperationsRequest
+	(*StepOperation)(nil),               // 17: assent.v1.StepOperation
+	(*ServiceLock)(nil),                 // 18: assent.v1.ServiceLock
+	(*EnlistOperationsResponse)(nil),    // 19: assent.v1.EnlistOperationsResponse
+	(*AcquireLocksRequest)(nil),         // 20: assent.v1.AcquireLocksRequest
+	(*CommitTransactionRequest)(nil),    // 21: assent.v1.CommitTransactionRequest
+	(*HeartbeatTransactionRequest)(nil), // 22: assent.v1.HeartbeatTransactionRequest
+	(*ListLocksRequest)(nil),            // 23: assent.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),           // 24: assent.v1.ListLocksResponse
+	(*LockInfo)(nil),                    // 25: assent.v1.LockInfo
+	(*LockOwner)(nil),                   // 26: assent.v1.LockOwner
+	(*ListDeadlocksRequest)(nil),        // 27: assent.v1.ListDeadlocksRequest
+	(*ListDeadlocksResponse)(nil),       // 28: assent.v1.ListDeadlocksResponse
+	(*Deadlock)(nil),                    // 29: assent.v1.Deadlock
+	(*DeadlockWait)(nil),                // 30: assent.v1.DeadlockWait
+	(*Operation)(nil),                   // 31: assent.v1.Operation
+	(*Lock)(nil),                        // 32: assent.v1.Lock
+	(*GetTransactionRequest)(nil),       // 33: assent.v1.GetTransactionRequest
+	(*ListTransactionsRequest)(nil),     // 34: assent.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil),    // 35: assent.v1.ListTransactionsResponse
+	(*HistoryCoverage)(nil),             // 36: assent.v1.HistoryCoverage
+	(*HistoryGap)(nil),                  // 37: assent.v1.HistoryGap
+	(*ExportHistoryRequest)(nil),        // 38: assent.v1.ExportHistoryRequest
+	(*ExportHistoryResponse)(nil),       // 39: assent.v1.ExportHistoryResponse
+	(*GetHistoryStatusRequest)(nil),     // 40: assent.v1.GetHistoryStatusRequest
+	(*HistoryStatus)(nil),               // 41: assent.v1.HistoryStatus
+	(*NodeHistory)(nil),                 // 42: assent.v1.NodeHistory
+	(*RollbackTransactionRequest)(nil),  // 43: assent.v1.RollbackTransactionRequest
+	(*ResolveTransactionRequest)(nil),   // 44: assent.v1.ResolveTransactionRequest
+	(*SettleBranchRequest)(nil),         // 45: assent.v1.SettleBranchRequest
+	(*RetryBranchRequest)(nil),          // 46: assent.v1.RetryBranchRequest
+	(*RetryBranchResponse)(nil),         // 47: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 48: assent.v1.Transaction
+	(*Abort)(nil),                       // 49: assent.v1.Abort
+	(*Branch)(nil),                      // 50: assent.v1.Branch
+	(*Settlement)(nil),                  // 51: assent.v1.Settlement
+	(*LockWait)(nil),                    // 52: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 53: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 54: assent.v1.Declaration
+	(*Action)(nil),                      // 55: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 56: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 57: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 58: assent.v1.Service
+	(*Instance)(nil),                    // 59: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 60: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 61: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 62: assent.v1.RenewInstanceResponse
+	(*RemoveInstanceRequest)(nil),       // 63: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 64: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 65: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 66: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 67: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 68: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 69: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 70: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 71: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 72: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 73: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 74: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 75: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 76: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 77: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 78: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 79: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 80: assent.v1.ShardPlacement
+	(*ListAuditEntriesRequest)(nil),     // 81: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 82: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 83: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 84: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 85: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 86: assent.v1.Finding
+	(*Affected)(nil),                    // 87: assent.v1.Affected
+	(*WayOut)(nil),                      // 88: assent.v1.WayOut
+	nil,                                 // 89: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 90: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 91: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 92: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 93: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 94: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 95: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 96: assent.v1.Action.ParamsEntry
+	nil,                                 // 97: assent.v1.Service.ActionsEntry
+	nil,                                 // 98: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 99: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 100: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 101: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
-	30,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	87,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	31,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
+	99,  // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	87,  // 3: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	87,  // 4: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
-	14,  // 5: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	16,  // 6: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
-	17,  // 7: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
-	31,  // 8: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
-	0,   // 9: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	88,  // 10: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	87,  // 11: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
-	1,   // 12: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	40,  // 13: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
-	17,  // 14: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
-	2,   // 15: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	24,  // 16: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
-	25,  // 17: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
-	25,  // 18: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	89,  // 19: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	89,  // 20: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
-	28,  // 21: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	89,  // 22: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
-	29,  // 23: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
-	31,  // 24: assent.v1.Operation.locks:type_name -> assent.v1.Lock
-	0,   // 25: assent.v1.Operation.when:type_name -> assent.v1.When
-	88,  // 26: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	87,  // 27: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
-	1,   // 28: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	87,  // 29: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	40,  // 30: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	3,   // 31: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
-	7,   // 32: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	40,  // 33: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
-	4,   // 34: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	41,  // 35: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	42,  // 36: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	87,  // 37: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	44,  // 38: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	89,  // 39: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	89,  // 40: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	89,  // 41: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	89,  // 42: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	87,  // 43: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	89,  // 44: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	5,   // 45: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	6,   // 46: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	7,   // 47: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	89,  // 48: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	43,  // 49: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 50: assent.v1.Branch.when:type_name -> assent.v1.When
-	89,  // 51: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
-	7,   // 52: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	89,  // 53: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	48,  // 54: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	8,   // 55: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	9,   // 56: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	49,  // 57: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	81,  // 58: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	82,  // 59: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	83,  // 60: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	31,  // 61: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	87,  // 62: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	84,  // 63: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	31,  // 64: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	87,  // 65: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	87,  // 66: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	48,  // 67: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	8,   // 68: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	9,   // 69: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	49,  // 70: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	10,  // 71: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	89,  // 72: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	89,  // 73: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	56,  // 74: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	85,  // 75: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	51,  // 76: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	86,  // 77: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	89,  // 78: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	89,  // 79: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	52,  // 80: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	89,  // 81: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	87,  // 82: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	89,  // 83: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	89,  // 84: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	89,  // 85: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	89,  // 86: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	50,  // 87: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	50,  // 88: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	71,  // 89: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	72,  // 90: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	11,  // 91: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	75,  // 92: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	89,  // 93: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	89,  // 94: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	78,  // 95: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	89,  // 96: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	79,  // 97: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	89,  // 98: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	80,  // 99: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	47,  // 100: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	46,  // 101: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	47,  // 102: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	46,  // 103: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	12,  // 104: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	13,  // 105: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	15,  // 106: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	19,  // 107: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	20,  // 108: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	21,  // 109: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	22,  // 110: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	26,  // 111: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	32,  // 112: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	33,  // 113: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	35,  // 114: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	36,  // 115: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	37,  // 116: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	38,  // 117: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	45,  // 118: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	57,  // 119: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	58,  // 120: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	62,  // 121: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	60,  // 122: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	53,  // 123: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	55,  // 124: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	63,  // 125: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	64,  // 126: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	65,  // 127: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	66,  // 128: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	67,  // 129: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	68,  // 130: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	69,  // 131: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	73,  // 132: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	76,  // 133: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	40,  // 134: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	40,  // 135: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	18,  // 136: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	40,  // 137: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	40,  // 138: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	40,  // 139: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	23,  // 140: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	27,  // 141: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	40,  // 142: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	34,  // 143: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	40,  // 144: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	40,  // 145: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	40,  // 146: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	39,  // 147: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	50,  // 148: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	50,  // 149: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	59,  // 150: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	50,  // 151: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	61,  // 152: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	54,  // 153: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	50,  // 154: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	70,  // 155: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	70,  // 156: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	70,  // 157: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	70,  // 158: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	70,  // 159: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	70,  // 160: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	70,  // 161: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	74,  // 162: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	77,  // 163: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	134, // [134:164] is the sub-list for method output_type
-	104, // [104:134] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	89,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	99,  // 4: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	99,  // 5: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	15,  // 6: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
+	90,  // 7: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	17,  // 8: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
+	18,  // 9: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
+	32,  // 10: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
+	0,   // 11: assent.v1.StepOperation.when:type_name -> assent.v1.When
+	100, // 12: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	99,  // 13: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	1,   // 14: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
+	48,  // 15: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	18,  // 16: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
+	2,   // 17: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
+	25,  // 18: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
+	26,  // 19: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
+	26,  // 20: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
+	101, // 21: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	101, // 22: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	29,  // 23: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
+	101, // 24: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	30,  // 25: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
+	32,  // 26: assent.v1.Operation.locks:type_name -> assent.v1.Lock
+	0,   // 27: assent.v1.Operation.when:type_name -> assent.v1.When
+	100, // 28: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	99,  // 29: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	1,   // 30: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
+	99,  // 31: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	48,  // 32: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	36,  // 33: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
+	101, // 34: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	37,  // 35: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
+	101, // 36: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	101, // 37: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	48,  // 38: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	37,  // 39: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
+	36,  // 40: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
+	42,  // 41: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
+	3,   // 42: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
+	99,  // 43: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	101, // 44: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	101, // 45: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	101, // 46: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	37,  // 47: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
+	4,   // 48: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
+	8,   // 49: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
+	48,  // 50: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	5,   // 51: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	49,  // 52: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	50,  // 53: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	99,  // 54: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	52,  // 55: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	101, // 56: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	101, // 57: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	101, // 58: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	101, // 59: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	99,  // 60: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	101, // 61: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	91,  // 62: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	18,  // 63: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
+	92,  // 64: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	6,   // 65: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	7,   // 66: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	8,   // 67: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	101, // 68: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	51,  // 69: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 70: assent.v1.Branch.when:type_name -> assent.v1.When
+	101, // 71: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	8,   // 72: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	101, // 73: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	56,  // 74: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	9,   // 75: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	10,  // 76: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	57,  // 77: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	93,  // 78: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	94,  // 79: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	95,  // 80: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	32,  // 81: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	99,  // 82: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	96,  // 83: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	32,  // 84: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	99,  // 85: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	99,  // 86: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	56,  // 87: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	9,   // 88: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	10,  // 89: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	57,  // 90: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	11,  // 91: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	101, // 92: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	101, // 93: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	64,  // 94: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	97,  // 95: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	59,  // 96: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	98,  // 97: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	101, // 98: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	101, // 99: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	60,  // 100: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	101, // 101: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	99,  // 102: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	101, // 103: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	101, // 104: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	101, // 105: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	101, // 106: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	58,  // 107: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	58,  // 108: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	79,  // 109: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	80,  // 110: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	12,  // 111: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	83,  // 112: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	101, // 113: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	101, // 114: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	86,  // 115: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	101, // 116: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	87,  // 117: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	101, // 118: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	88,  // 119: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	55,  // 120: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	54,  // 121: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	55,  // 122: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	54,  // 123: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	13,  // 124: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	14,  // 125: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	16,  // 126: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	20,  // 127: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	21,  // 128: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	22,  // 129: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	23,  // 130: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	27,  // 131: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	33,  // 132: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	34,  // 133: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	38,  // 134: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	40,  // 135: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	43,  // 136: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	44,  // 137: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	45,  // 138: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	46,  // 139: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	53,  // 140: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	65,  // 141: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	66,  // 142: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	70,  // 143: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	68,  // 144: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	61,  // 145: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	63,  // 146: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	71,  // 147: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	72,  // 148: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	73,  // 149: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	74,  // 150: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	75,  // 151: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	76,  // 152: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	77,  // 153: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	81,  // 154: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	84,  // 155: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	48,  // 156: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	48,  // 157: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	19,  // 158: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	48,  // 159: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	48,  // 160: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	48,  // 161: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	24,  // 162: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	28,  // 163: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	48,  // 164: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	35,  // 165: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	39,  // 166: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	41,  // 167: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	48,  // 168: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	48,  // 169: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	48,  // 170: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	47,  // 171: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	58,  // 172: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	58,  // 173: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	67,  // 174: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	58,  // 175: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	69,  // 176: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	62,  // 177: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	58,  // 178: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	78,  // 179: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	78,  // 180: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	78,  // 181: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	78,  // 182: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	78,  // 183: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	78,  // 184: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	78,  // 185: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	82,  // 186: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	85,  // 187: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	156, // [156:188] is the sub-list for method output_type
+	124, // [124:156] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -7145,8 +8032,8 @@ func file_assent_v1_assent_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
-			NumEnums:      12,
-			NumMessages:   75,
+			NumEnums:      13,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

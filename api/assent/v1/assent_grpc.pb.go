@@ -37,6 +37,8 @@ const (
 	TransactionService_ListDeadlocks_FullMethodName        = "/assent.v1.TransactionService/ListDeadlocks"
 	TransactionService_GetTransaction_FullMethodName       = "/assent.v1.TransactionService/GetTransaction"
 	TransactionService_ListTransactions_FullMethodName     = "/assent.v1.TransactionService/ListTransactions"
+	TransactionService_ExportHistory_FullMethodName        = "/assent.v1.TransactionService/ExportHistory"
+	TransactionService_GetHistoryStatus_FullMethodName     = "/assent.v1.TransactionService/GetHistoryStatus"
 	TransactionService_RollbackTransaction_FullMethodName  = "/assent.v1.TransactionService/RollbackTransaction"
 	TransactionService_ResolveTransaction_FullMethodName   = "/assent.v1.TransactionService/ResolveTransaction"
 	TransactionService_SettleBranch_FullMethodName         = "/assent.v1.TransactionService/SettleBranch"
@@ -77,10 +79,16 @@ type TransactionServiceClient interface {
 	ListLocks(ctx context.Context, in *ListLocksRequest, opts ...grpc.CallOption) (*ListLocksResponse, error)
 	// List the deadlocks that were broken most recently, newest first.
 	ListDeadlocks(ctx context.Context, in *ListDeadlocksRequest, opts ...grpc.CallOption) (*ListDeadlocksResponse, error)
-	// Get the state of a transaction.
+	// Get the state of a transaction, which may be archived.
 	GetTransaction(ctx context.Context, in *GetTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
-	// List open and retained transactions, sorted by id.
+	// List open and retained transactions, sorted by id. With a filter on labels, key, time or the end
+	// of the id, the list includes archived transactions.
 	ListTransactions(ctx context.Context, in *ListTransactionsRequest, opts ...grpc.CallOption) (*ListTransactionsResponse, error)
+	// Read the archived transactions that follow a cursor, in the order in which each shard archived
+	// them.
+	ExportHistory(ctx context.Context, in *ExportHistoryRequest, opts ...grpc.CallOption) (*ExportHistoryResponse, error)
+	// Get the size, age and gaps of each node's archive.
+	GetHistoryStatus(ctx context.Context, in *GetHistoryStatusRequest, opts ...grpc.CallOption) (*HistoryStatus, error)
 	// Abort a transaction that is not decided yet.
 	//
 	// An unknown id is recorded as aborted, so that a late submission with that id cannot commit. If
@@ -213,6 +221,26 @@ func (c *transactionServiceClient) ListTransactions(ctx context.Context, in *Lis
 	return out, nil
 }
 
+func (c *transactionServiceClient) ExportHistory(ctx context.Context, in *ExportHistoryRequest, opts ...grpc.CallOption) (*ExportHistoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExportHistoryResponse)
+	err := c.cc.Invoke(ctx, TransactionService_ExportHistory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *transactionServiceClient) GetHistoryStatus(ctx context.Context, in *GetHistoryStatusRequest, opts ...grpc.CallOption) (*HistoryStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HistoryStatus)
+	err := c.cc.Invoke(ctx, TransactionService_GetHistoryStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *transactionServiceClient) RollbackTransaction(ctx context.Context, in *RollbackTransactionRequest, opts ...grpc.CallOption) (*Transaction, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Transaction)
@@ -287,10 +315,16 @@ type TransactionServiceServer interface {
 	ListLocks(context.Context, *ListLocksRequest) (*ListLocksResponse, error)
 	// List the deadlocks that were broken most recently, newest first.
 	ListDeadlocks(context.Context, *ListDeadlocksRequest) (*ListDeadlocksResponse, error)
-	// Get the state of a transaction.
+	// Get the state of a transaction, which may be archived.
 	GetTransaction(context.Context, *GetTransactionRequest) (*Transaction, error)
-	// List open and retained transactions, sorted by id.
+	// List open and retained transactions, sorted by id. With a filter on labels, key, time or the end
+	// of the id, the list includes archived transactions.
 	ListTransactions(context.Context, *ListTransactionsRequest) (*ListTransactionsResponse, error)
+	// Read the archived transactions that follow a cursor, in the order in which each shard archived
+	// them.
+	ExportHistory(context.Context, *ExportHistoryRequest) (*ExportHistoryResponse, error)
+	// Get the size, age and gaps of each node's archive.
+	GetHistoryStatus(context.Context, *GetHistoryStatusRequest) (*HistoryStatus, error)
 	// Abort a transaction that is not decided yet.
 	//
 	// An unknown id is recorded as aborted, so that a late submission with that id cannot commit. If
@@ -352,6 +386,12 @@ func (UnimplementedTransactionServiceServer) GetTransaction(context.Context, *Ge
 }
 func (UnimplementedTransactionServiceServer) ListTransactions(context.Context, *ListTransactionsRequest) (*ListTransactionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTransactions not implemented")
+}
+func (UnimplementedTransactionServiceServer) ExportHistory(context.Context, *ExportHistoryRequest) (*ExportHistoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ExportHistory not implemented")
+}
+func (UnimplementedTransactionServiceServer) GetHistoryStatus(context.Context, *GetHistoryStatusRequest) (*HistoryStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetHistoryStatus not implemented")
 }
 func (UnimplementedTransactionServiceServer) RollbackTransaction(context.Context, *RollbackTransactionRequest) (*Transaction, error) {
 	return nil, status.Error(codes.Unimplemented, "method RollbackTransaction not implemented")
@@ -566,6 +606,42 @@ func _TransactionService_ListTransactions_Handler(srv interface{}, ctx context.C
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransactionService_ExportHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExportHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).ExportHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_ExportHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).ExportHistory(ctx, req.(*ExportHistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _TransactionService_GetHistoryStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetHistoryStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).GetHistoryStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_GetHistoryStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).GetHistoryStatus(ctx, req.(*GetHistoryStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _TransactionService_RollbackTransaction_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RollbackTransactionRequest)
 	if err := dec(in); err != nil {
@@ -684,6 +760,14 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListTransactions",
 			Handler:    _TransactionService_ListTransactions_Handler,
+		},
+		{
+			MethodName: "ExportHistory",
+			Handler:    _TransactionService_ExportHistory_Handler,
+		},
+		{
+			MethodName: "GetHistoryStatus",
+			Handler:    _TransactionService_GetHistoryStatus_Handler,
 		},
 		{
 			MethodName: "RollbackTransaction",

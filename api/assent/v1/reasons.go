@@ -37,6 +37,7 @@ const (
 	ReasonIDFromFuture         Reason = "ID_FROM_FUTURE"         // timestamp more than 60 s ahead of the coordinator
 	ReasonIDExpired            Reason = "ID_EXPIRED"             // too old to have a record; it ran once or never
 	ReasonIDConflict           Reason = "ID_CONFLICT"            // same id, different body
+	ReasonDuplicateLine        Reason = "DUPLICATE_LINE"         // an earlier line of the same batch has this id
 	ReasonEmptyOperations      Reason = "EMPTY_OPERATIONS"       // a transaction without operations
 	ReasonTooManyOperations    Reason = "TOO_MANY_OPERATIONS"    // more operations than the limit
 	ReasonTooManyKeys          Reason = "TOO_MANY_KEYS"          // more lock keys than the limit

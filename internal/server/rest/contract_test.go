@@ -106,6 +106,22 @@ var bodies = map[string]struct {
 		Newest    bool   `json:"newest_first"`
 		OlderThan string `json:"older_than"`
 		Reason    string `json:"reason"`
+		Label     string `json:"label"`
+		Key       string `json:"key"`
+		Since     string `json:"since"`
+		Until     string `json:"until"`
+		IDSuffix  string `json:"id_suffix"`
+	}{}, nil},
+
+	"HistoryCoverage":         {HistoryCoverage{}, nil},
+	"HistoryGap":              {HistoryGap{}, nil},
+	"ExportHistoryResponse":   {HistoryPage{}, nil},
+	"GetHistoryStatusRequest": {struct{}{}, nil},
+	"HistoryStatus":           {HistoryStatus{}, nil},
+	"NodeHistory":             {NodeHistory{}, nil},
+	"ExportHistoryRequest": {struct {
+		Cursor   string `json:"cursor"`
+		PageSize int    `json:"page_size"`
 	}{}, nil},
 }
 

@@ -53,7 +53,9 @@ func semanticError(err *json.SemanticError) error {
 	}
 	want := wantedKind(err.GoType)
 	code := reason.InvalidField
-	if c, ok := codeOfField[err.JSONPointer.LastToken()]; ok {
+	if labels := jsontext.Pointer("/labels"); labels.Contains(err.JSONPointer) { // a label may be named like a field
+		code = reason.InvalidLabel
+	} else if c, ok := codeOfField[err.JSONPointer.LastToken()]; ok {
 		code = c
 	}
 	return reason.New(code, "write "+want, "field %q is %s where %s is expected", field, kindName(err.JSONKind), want).About(field)
@@ -64,6 +66,7 @@ var codeOfField = map[string]reason.Code{
 	"id": reason.InvalidID, "key": reason.InvalidKey,
 	"prepare": reason.InvalidURL, "commit": reason.InvalidURL, "rollback": reason.InvalidURL, "status": reason.InvalidURL,
 	"do": reason.InvalidURL, "undo": reason.InvalidURL, "validate": reason.InvalidURL, "execute": reason.InvalidURL, "in_doubt": reason.InvalidURL,
+	"vote": reason.InvalidURL, "batch": reason.InvalidURL,
 }
 
 // byteOrderMark is what some editors prepend to UTF-8. RFC 8259 allows a parser to ignore it.

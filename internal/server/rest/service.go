@@ -27,6 +27,8 @@ type HTTPEndpoints struct {
 	Status   string `json:"status,omitzero"`
 	Execute  string `json:"execute,omitzero"`
 	InDoubt  string `json:"in_doubt,omitzero"`
+	Vote     string `json:"vote,omitzero"`
+	Batch    string `json:"batch,omitzero"`
 }
 
 // Action describes how to call a service for work that it cannot prepare.

@@ -9,6 +9,8 @@ type BeginBody struct {
 	IdleTimeout Duration   `json:"idle_timeout,omitzero"`
 	RetryOf     *string    `json:"retry_of,omitzero"`
 	Check       *CheckBody `json:"check,omitzero"`
+
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // CheckBody is the action that is called to decide whether to commit when the client is silent.

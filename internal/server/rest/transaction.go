@@ -8,6 +8,8 @@ type SubmitBody struct {
 	Operations []OperationBody `json:"operations"`
 	Timeout    Duration        `json:"timeout,omitzero"`
 	Wait       string          `json:"wait,omitzero"`
+
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // OperationBody is one operation.
@@ -61,6 +63,13 @@ type Transaction struct {
 	Releases    []string `json:"releases,omitempty"` // only in the response to :settle
 	Owner       string   `json:"owner,omitzero"`
 	Restored    bool     `json:"restored,omitzero"`
+
+	Labels      map[string]string `json:"labels,omitempty"`
+	Keys        []ServiceLockBody `json:"keys,omitempty"`
+	KeysOmitted bool              `json:"keys_omitted,omitzero"`
+	Archived    bool              `json:"archived,omitzero"`
+
+	LockPartitions map[string]uint32 `json:"lock_partitions,omitempty"` // only in the response to a submission
 }
 
 // Abort says why a transaction aborted.
@@ -97,6 +106,7 @@ type Branch struct {
 	FailingSince Time   `json:"failing_since,omitzero"`
 	Order        string `json:"order,omitzero"`
 	Queued       bool   `json:"queued,omitzero"` // it waits for an earlier action with the same order key
+	Own          bool   `json:"own,omitzero"`
 }
 
 // Retried is the response to POST /v1/transactions/{id}/branches/{branch}:retry.
@@ -116,6 +126,7 @@ type Settlement struct {
 
 // TransactionList is one page of transactions.
 type TransactionList struct {
-	Transactions  []Transaction `json:"transactions"`
-	NextPageToken string        `json:"next_page_token,omitzero"`
+	Transactions  []Transaction    `json:"transactions"`
+	NextPageToken string           `json:"next_page_token,omitzero"`
+	History       *HistoryCoverage `json:"history,omitzero"` // nil if the list has no archived transactions
 }

@@ -19,15 +19,17 @@ import (
 
 // goDiffers are the deliberate differences from any release, with their reasons.
 var goDiffers = map[string]string{
-	"assentv1.ClusterServiceClient.ListAuditEntries: added": newRPC,
-	"assentv1.ClusterServiceClient.ListFindings: added":     newRPC,
-	"assentv1.ClusterServiceClient.ReleaseCluster: added":   newRPC,
-	"assentv1.ClusterServiceClient.SetReplicas: added":      newRPC,
-	"assentv1.RegistryServiceClient.RemoveInstance: added":  newRPC,
-	"assentv1.RegistryServiceClient.RenewInstance: added":   newRPC,
-	"assentv1.RegistryServiceClient.WakeService: added":     newRPC,
-	"assentv1.TransactionServiceClient.RetryBranch: added":  newRPC,
-	"assentv1.TransactionServiceClient.SettleBranch: added": newRPC,
+	"assentv1.ClusterServiceClient.ListAuditEntries: added":     newRPC,
+	"assentv1.ClusterServiceClient.ListFindings: added":         newRPC,
+	"assentv1.ClusterServiceClient.ReleaseCluster: added":       newRPC,
+	"assentv1.ClusterServiceClient.SetReplicas: added":          newRPC,
+	"assentv1.RegistryServiceClient.RemoveInstance: added":      newRPC,
+	"assentv1.RegistryServiceClient.RenewInstance: added":       newRPC,
+	"assentv1.RegistryServiceClient.WakeService: added":         newRPC,
+	"assentv1.TransactionServiceClient.ExportHistory: added":    newRPC,
+	"assentv1.TransactionServiceClient.GetHistoryStatus: added": newRPC,
+	"assentv1.TransactionServiceClient.RetryBranch: added":      newRPC,
+	"assentv1.TransactionServiceClient.SettleBranch: added":     newRPC,
 }
 
 const newRPC = "gRPC's generator gives each new method to the interface of the clients. Who has an implementation of it for tests embeds the interface"
