@@ -23,6 +23,7 @@ type cli struct {
 	Status    statusCmd    `cmd:"" help:"Show current problems and how to fix them."`
 	Service   serviceCmd   `cmd:"" help:"Register and inspect services."`
 	Txn       txnCmd       `cmd:"" help:"Submit and inspect transactions."`
+	History   historyCmd   `cmd:"" help:"Inspect and export the archive of past transactions."`
 	Locks     locksCmd     `cmd:"" help:"Show lock holders and waiters."`
 	Deadlocks deadlocksCmd `cmd:"" help:"Show recent deadlocks and their victims."`
 	Cluster   clusterCmd   `cmd:"" help:"Inspect and manage the cluster's nodes and shards."`
@@ -34,6 +35,7 @@ type cli struct {
 	Demo      demoCmd      `cmd:"" help:"Run a self-contained demo: transfers, node kills and an audit."`
 	Ledger    ledgerCmd    `cmd:"" help:"Run an example service."`
 	Agent     agentCmd     `cmd:"" help:"Run an agent that makes a database a participant."`
+	Schema    schemaCmd    `cmd:"" help:"Print the SQL that the SDKs install in a database."`
 	Bench     benchCmd     `cmd:"" help:"Measure transaction throughput and latency against a baseline."`
 	Version   versionCmd   `cmd:"" help:"Print the version."`
 

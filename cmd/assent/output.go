@@ -109,6 +109,9 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row(w, "TRANSACTION", t.ID)
 	row(w, "STATE", t.State)
+	for _, label := range labelTexts(t) {
+		row(w, "LABEL", label)
+	}
 	if t.Abort != nil {
 		row(w, "REASON", abortText(t.Abort))
 		if t.Abort.Retry {
@@ -133,6 +136,15 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		if !at.time.IsZero() {
 			row(w, at.name, at.time.Format(time.RFC3339Nano))
 		}
+	}
+	for _, k := range t.Keys {
+		row(w, "KEY", fmt.Sprintf("%s=%s (%s)", k.Service, quoteIfNeeded(k.Key), k.Mode))
+	}
+	if t.KeysOmitted {
+		row(w, "KEY", "and others that are not recorded")
+	}
+	if t.Archived {
+		row(w, "ARCHIVED", "it comes from the history, which keeps no payloads or results")
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if len(t.Branches) == 0 {
@@ -167,6 +179,9 @@ func branchNote(b *rest.Branch) string {
 		notes = append(notes, "after the commit")
 	case "check":
 		notes = append(notes, "decides if the client is silent")
+	}
+	if b.Own {
+		notes = append(notes, "prepared by the client")
 	}
 	if b.Order != "" {
 		notes = append(notes, "order key "+quoteIfNeeded(b.Order))

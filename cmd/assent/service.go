@@ -38,6 +38,8 @@ type servicePutCmd struct {
 	Status   string `placeholder:"URL" help:"Endpoint that reports the state of a branch; optional."`
 	Execute  string `placeholder:"URL" help:"Endpoint that executes operations before prepare, for steps that need results immediately; optional, and not part of --base."`
 	InDoubt  string `placeholder:"URL" help:"Endpoint that lists prepared branches, so that the coordinator can find orphans; optional, and not part of --base."`
+	Vote     string `placeholder:"URL" help:"Endpoint that reports whether a client has prepared its own branch; optional, and not part of --base."`
+	Batch    string `placeholder:"URL" help:"Endpoint that accepts several calls in one request; optional, and not part of --base."`
 
 	Capability     []string      `placeholder:"NAME" help:"one_phase, read_only, list_in_doubt, tombstone; repeatable (default: tombstone)."`
 	Resource       []string      `placeholder:"NAME" help:"Resource that the service offers; repeatable."`
@@ -83,7 +85,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 	}
 	body := rest.PutServiceBody{
 		Actions:      actions,
-		HTTP:         rest.HTTPEndpoints{Prepare: c.Prepare, Commit: c.Commit, Rollback: c.Rollback, Status: c.Status, Execute: c.Execute, InDoubt: c.InDoubt},
+		HTTP:         rest.HTTPEndpoints{Prepare: c.Prepare, Commit: c.Commit, Rollback: c.Rollback, Status: c.Status, Execute: c.Execute, InDoubt: c.InDoubt, Vote: c.Vote, Batch: c.Batch},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys, LockPartitions: c.LockPartitions,
 		Instance: c.Instance, Exclusive: c.Exclusive,
 		Limits: rest.ServiceLimits{
@@ -229,6 +231,8 @@ func serviceText(out io.Writer, s *rest.Service) {
 		optional(w, "STATUS", s.HTTP.Status)
 		row(w, "EXECUTE", cmp.Or(s.HTTP.Execute, "none: its operations run at the commit (service put --execute URL)"))
 		optional(w, "IN DOUBT", s.HTTP.InDoubt)
+		optional(w, "VOTE", s.HTTP.Vote)
+		optional(w, "BATCH", s.HTTP.Batch)
 	}
 	optional(w, "RESOURCES", strings.Join(s.Resources, ", "))
 	row(w, "CAPABILITIES", strings.Join(s.Capabilities, ", "))

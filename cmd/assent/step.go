@@ -23,6 +23,7 @@ type txnBeginCmd struct {
 	IdleTimeout time.Duration `placeholder:"D" help:"How long the client may be idle (default: 10s)."`
 	RetryOf     string        `placeholder:"ID" help:"Aborted transaction that this one retries; the new transaction inherits its age."`
 	Check       string        `placeholder:"SERVICE/ACTION=JSON" help:"Action that decides the outcome if the client goes silent: done commits, refused aborts. The transaction then accepts only after-commit actions."`
+	labelFlag
 }
 
 // Help is shown by --help.
@@ -44,6 +45,10 @@ Prints only the ID; --output json shows the transaction.`
 // Run begins an interactive transaction.
 func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 	b := rest.BeginBody{ID: &c.ID}
+	var err error
+	if b.Labels, err = c.labels(nil); err != nil {
+		return &exitError{exitUsage, err}
+	}
 	if c.RetryOf != "" {
 		b.RetryOf = &c.RetryOf
 	}

@@ -44,6 +44,7 @@ type txnSubmitCmd struct {
 	Shared  []string      `sep:"none" placeholder:"SERVICE=KEY" help:"Like --lock, but shared."`
 	Timeout time.Duration `placeholder:"D" help:"Time limit for reaching a decision."`
 	WaitFor string        `name:"wait" placeholder:"UNTIL" help:"When to return: decided, completed or none."`
+	labelFlag
 
 	generatedID bool // whether this command, not the user, generated the ID
 }
@@ -140,6 +141,9 @@ func (c *txnSubmitCmd) body(in io.Reader) (*rest.SubmitBody, error) {
 			return nil, err
 		}
 	}
+	if b.Labels, err = c.labels(b.Labels); err != nil {
+		return nil, err
+	}
 	if c.Timeout != 0 {
 		b.Timeout = rest.DurationOf(c.Timeout)
 	}
@@ -220,6 +224,11 @@ type txnListCmd struct {
 	Service     string        `placeholder:"NAME" help:"Only transactions with a branch at this service."`
 	OlderThan   time.Duration `placeholder:"AGE" help:"Only transactions that began at least this long ago, such as 5m."`
 	Reason      string        `placeholder:"REASON" help:"Only transactions aborted for this reason, such as LOCK_TIMEOUT."`
+	Label       []string      `sep:"none" placeholder:"NAME=VALUE" help:"Only transactions with this label; repeatable, and all must match."`
+	Key         string        `placeholder:"KEY" help:"Only transactions that locked exactly this key; with --service, at that service."`
+	Since       string        `placeholder:"WHEN" help:"Only transactions from this time on: an age such as 48h, a date, or a time such as 2026-03-01T14:00:00+01:00. Without a zone it is UTC."`
+	Until       string        `placeholder:"WHEN" help:"Only transactions before this time, written like --since."`
+	IDSuffix    string        `name:"id-suffix" placeholder:"DIGITS" help:"Only transactions whose ID ends with these 8 to 12 digits, like the console's short IDs."`
 	OldestFirst bool          `help:"List the oldest first instead of the newest."`
 	PageSize    int           `default:"100" help:"Transactions per page, at most 1000."`
 	PageToken   string        `placeholder:"TOKEN" help:"Continue from the previous page."`
@@ -227,27 +236,36 @@ type txnListCmd struct {
 
 // Help is shown by --help.
 func (*txnListCmd) Help() string {
-	return `Lists transactions by the time in their IDs, newest first. Transactions beyond the
-coordinator's retention limits are no longer listed, except for hazards.`
+	return `  assent txn list --state hazard
+  assent txn list --label order=4711 --since 48h
+  assent txn list --service bank-a --key accounts/1 --since 2026-03-01 --until 2026-03-02
+
+Lists transactions by the time in their IDs, newest first. With --label, --key, --since,
+--until or --id-suffix, the list includes the history, and ends with what the history lacks.
+Otherwise it has only open transactions, hazards, and those that have just ended.`
 }
 
 // Run lists one page.
 func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	q := url.Values{"page_size": {strconv.Itoa(c.PageSize)}}
 	state := strings.NewReplacer("-", "_", " ", "_").Replace(strings.ToLower(c.State))
-	for name, value := range map[string]string{"state": state, "service": c.Service, "reason": strings.ToUpper(c.Reason), "page_token": c.PageToken} {
+	for name, value := range map[string]string{"state": state, "service": c.Service, "reason": strings.ToUpper(c.Reason), "page_token": c.PageToken, "key": c.Key, "since": c.Since, "until": c.Until, "id_suffix": c.IDSuffix} {
 		if value != "" {
 			q.Set(name, value)
 		}
 	}
+	q["label"] = c.Label
 	if c.OlderThan != 0 {
 		q.Set("older_than", c.OlderThan.String())
 	}
 	if !c.OldestFirst {
 		q.Set("newest_first", "true")
 	}
-	response, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+q.Encode(), nil)
+	response, err := c.fetch(ctx, q)
 	var refused *rejection
+	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && c.searches() {
+		return &exitError{exitRefused, errNoHistory}
+	}
 	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && !c.OldestFirst && c.OlderThan == 0 && c.Reason == "" {
 		fmt.Fprintln(std.err, "assent: this coordinator's version lists the oldest transactions first")
 		c.OldestFirst = true
@@ -259,12 +277,61 @@ func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	return show(&c.clientFlags, std.out, response, c.text)
 }
 
-func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
-	if len(list.Transactions) == 0 {
-		fmt.Fprintln(out, "no matching transactions")
-		return
+func (c *txnListCmd) searches() bool {
+	return len(c.Label) > 0 || c.Key+c.Since+c.Until+c.IDSuffix != ""
+}
+
+// maxEmptyPages bounds how many empty pages of a search one command skips.
+const maxEmptyPages = 200
+
+// fetch returns the first page that is not empty. A search examines a limited number of records for each page,
+// so an empty one need not be the last.
+func (c *txnListCmd) fetch(ctx context.Context, q url.Values) ([]byte, error) {
+	for skipped := 0; ; skipped++ {
+		response, err := c.client().do(ctx, http.MethodGet, "/v1/transactions?"+q.Encode(), nil)
+		if err != nil || !c.searches() || skipped == maxEmptyPages {
+			return response, err
+		}
+		list, err := read[rest.TransactionList](response)
+		if err != nil || len(list.Transactions) > 0 || list.NextPageToken == "" {
+			return response, err
+		}
+		q.Set("page_token", list.NextPageToken)
 	}
-	w := table(out, "TRANSACTION", "STATE", "BEGAN", "SERVICES", "NOTE")
+}
+
+func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
+	switch {
+	case len(list.Transactions) > 0:
+		transactionTable(out, list)
+	case list.NextPageToken != "":
+		fmt.Fprintln(out, "no matching transactions so far")
+	default:
+		fmt.Fprintln(out, "no matching transactions")
+	}
+	if list.History != nil {
+		fmt.Fprintln(out)
+		coverageText(out, list.History)
+	}
+	if list.NextPageToken != "" {
+		order := ""
+		if c.OldestFirst {
+			order = " --oldest-first"
+		}
+		fmt.Fprintf(out, "\nmore:%s --page-token %s\n", order, shellWord(list.NextPageToken))
+	}
+}
+
+// transactionTable prints a list. It has a column of labels only if a transaction has some.
+func transactionTable(out io.Writer, list *rest.TransactionList) {
+	labeled := slices.ContainsFunc(list.Transactions, func(t rest.Transaction) bool { return len(t.Labels) > 0 })
+	cells := func(id, state, began, services, labels, note string) []string {
+		if labeled {
+			return []string{id, state, began, services, labels, note}
+		}
+		return []string{id, state, began, services, note}
+	}
+	w := table(out, cells("TRANSACTION", "STATE", "BEGAN", "SERVICES", "LABELS", "NOTE")...)
 	pending := false
 	for i := range list.Transactions {
 		t := &list.Transactions[i]
@@ -294,18 +361,11 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 		if !t.BeganAt.IsZero() {
 			began = t.BeganAt.Format(time.RFC3339)
 		}
-		row(w, t.ID, t.State, began, strings.Join(services, ","), strings.Join(notes, "; "))
+		row(w, cells(t.ID, t.State, began, strings.Join(services, ","), strings.Join(labelTexts(t), ","), strings.Join(notes, "; "))...)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if pending {
 		fmt.Fprintln(out, "\nassent txn get ID shows what the actions are waiting for, and the command that ends them")
-	}
-	if list.NextPageToken != "" {
-		order := ""
-		if c.OldestFirst {
-			order = " --oldest-first"
-		}
-		fmt.Fprintf(out, "\nmore:%s --page-token %s\n", order, shellWord(list.NextPageToken))
 	}
 }
 
