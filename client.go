@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/home"
 )
 
 // Config configures a Client. Zero values select the defaults.
@@ -44,6 +45,9 @@ type Config struct {
 	// Trace injects the W3C trace context of ctx into h, as OpenTelemetry's propagators do. The
 	// transaction then becomes part of that trace. Only traceparent and tracestate are sent.
 	Trace func(ctx context.Context, h http.Header)
+	// DisableBatching sends every submission as a request of its own. By default, submissions that are
+	// ready at the same moment share a request when many are in flight, unless HTTPClient is set.
+	DisableBatching bool
 }
 
 // Credentials hold an API token or a client certificate, and the CAs that verify the coordinator.
@@ -55,6 +59,8 @@ type Client struct {
 	nodes *discovery.Nodes
 	log   *slog.Logger
 	trace *tracer
+	homes *home.Picker
+	batch bool
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
@@ -66,7 +72,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("assent: %w", err)
 	}
-	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}}
+	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}, homes: new(home.Picker), batch: !cfg.DisableBatching}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
@@ -144,6 +150,7 @@ func (c *Client) call(ctx context.Context, id, method, path string, body, answer
 	last := ""        // the last error other than the end of ctx
 	r := &discovery.Request{Key: id, Method: method, Path: path, Body: encoded, Wait: responseTimeout, MaxBytes: maxResponseBytes}
 	r.TraceParent, r.TraceState = c.trace.of(ctx)
+	r.Batchable = c.batch && path == submitPath
 	pause := initialBackoff
 	for {
 		after, err := c.try(ctx, r, answer)
@@ -279,6 +286,19 @@ type Transaction struct {
 	Restored bool `json:"restored,omitempty"`
 
 	WaitsFor *LockWait `json:"waits_for,omitempty"`
+
+	// BeganAt, DecidedAt and EndedAt are zero until the transaction reaches that stage.
+	BeganAt   time.Time `json:"began_at,omitzero"`
+	DecidedAt time.Time `json:"decided_at,omitzero"`
+	EndedAt   time.Time `json:"ended_at,omitzero"`
+
+	Labels map[string]string `json:"labels,omitempty"`
+	// Keys are the keys that the transaction has locked or waits for, up to 512 bytes. KeysOmitted means
+	// that it has more.
+	Keys        []Lock `json:"keys,omitempty"`
+	KeysOmitted bool   `json:"keys_omitted,omitempty"`
+	// Archived means that the transaction was read from the coordinator's history, which keeps no results.
+	Archived bool `json:"archived,omitempty"`
 }
 
 // LockWait is the lock that a transaction waits for.
@@ -356,8 +376,8 @@ func (t *Transaction) err() error {
 }
 
 // Get returns the state of a transaction. If the coordinator has no record of it, the error is an
-// *Error with the reason NOT_FOUND if it never began, or ID_EXPIRED if the id is so old that any
-// record would have been forgotten.
+// *Error with the reason NOT_FOUND if it never began, or ID_EXPIRED if the id is too old to begin
+// and the coordinator's history does not have it.
 func (c *Client) Get(ctx context.Context, id string) (*Transaction, error) {
 	return c.transactionCall(ctx, id, http.MethodGet, "/v1/transactions/"+url.PathEscape(id), nil)
 }

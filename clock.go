@@ -27,9 +27,18 @@ const maxShards = 1 << 12
 // newID is like NewID, but uses the time of the id's home shard. If like is not empty, the new id has
 // the same home shard as like.
 func (c *clock) newID(like string) string {
+	if like == "" {
+		return c.newIDAt("")
+	}
+	return c.newIDAt(like[15:18])
+}
+
+// newIDAt is like newID, but takes the three digits after the version, which select the home shard. If digits
+// is empty, they are random.
+func (c *clock) newIDAt(digits string) string {
 	id := NewID()
-	if like != "" { // the three digits after the version select the home shard
-		id = id[:15] + like[15:18] + id[18:]
+	if digits != "" {
+		id = id[:15] + digits + id[18:]
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -37,7 +46,7 @@ func (c *clock) newID(like string) string {
 		return id
 	}
 	ms, home, ok := readID(id)
-	if !ok { // like is not a valid id, which the coordinator will report
+	if !ok { // the digits are not from a valid id, which the coordinator will report
 		return id
 	}
 	var b [8]byte

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/assent-tx/assent/internal/home"
 )
 
 // Mode is a lock mode.
@@ -21,7 +23,7 @@ const (
 // Lock is a lock on a key of a service. A key consists of segments joined by "/", and a lock on it
 // covers every key below it.
 type Lock struct {
-	Service string `json:"service,omitempty"` // set only for Tx.Lock
+	Service string `json:"service,omitempty"` // set only for Tx.Lock, and in Transaction.Keys
 	Key     string `json:"key"`
 	Mode    Mode   `json:"mode,omitempty"`
 }
@@ -81,6 +83,10 @@ type Submission struct {
 	Operations []Operation
 	Timeout    time.Duration // bounds the time until the decision; 0 means the coordinator's default
 	Completed  bool          // wait for every participant to acknowledge, not just for the decision
+
+	// Labels are names and values by which Search finds the transaction: at most 8, and 512 bytes in
+	// all. They are not unique, and must hold no secrets.
+	Labels map[string]string
 }
 
 // Submit runs a one-shot transaction. It returns one of:
@@ -94,16 +100,19 @@ type Submission struct {
 // transaction back to make the rejection final. The id cannot be reused after that.
 func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error) {
 	body := struct {
-		ID         string    `json:"id"`
-		Operations []request `json:"operations"`
-		Timeout    string    `json:"timeout,omitempty"`
-		Wait       string    `json:"wait,omitempty"`
-	}{ID: s.ID}
+		ID         string            `json:"id"`
+		Operations []request         `json:"operations"`
+		Timeout    string            `json:"timeout,omitempty"`
+		Wait       string            `json:"wait,omitempty"`
+		Labels     map[string]string `json:"labels,omitempty"`
+	}{ID: s.ID, Labels: s.Labels}
 	for i := range s.Operations {
 		body.Operations = append(body.Operations, s.Operations[i].request())
 	}
+	var keys []home.Key
 	if body.ID == "" {
-		body.ID = c.clock.newID("")
+		keys = lockedKeys(s.Operations)
+		body.ID = c.newIDNear(keys)
 	}
 	if s.Timeout > 0 {
 		body.Timeout = s.Timeout.String()
@@ -114,9 +123,9 @@ func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error)
 	accepted := false
 	var reported *Transaction
 	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
-		t, err := c.transactionCall(ctx, body.ID, http.MethodPost, "/v1/transactions", body)
+		t, err := c.submit(ctx, body.ID, body, keys)
 		if s.ID == "" && !accepted && c.clock.learn(body.ID, err) {
-			body.ID = c.clock.newID("")
+			body.ID = c.clock.newID(body.ID)
 			continue
 		}
 		if accepted {
@@ -165,4 +174,46 @@ func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error)
 		}
 		sleep(ctx, pause)
 	}
+}
+
+const submitPath = "/v1/transactions"
+
+// submit sends a submission, and learns from the response how the locks of keys are partitioned.
+func (c *Client) submit(ctx context.Context, id string, body any, keys []home.Key) (*Transaction, error) {
+	var answer struct {
+		Transaction
+		Partitions map[string]uint32 `json:"lock_partitions"`
+	}
+	if err := c.call(ctx, id, http.MethodPost, submitPath, body, &answer); err != nil {
+		return nil, err
+	}
+	if answer.ID != id {
+		return nil, errUnexpectedResponse
+	}
+	c.homes.Learn(keys, answer.Partitions)
+	return &answer.Transaction, nil
+}
+
+// lockedKeys returns the keys that the operations are known to lock.
+func lockedKeys(ops []Operation) []home.Key {
+	keys := make([]home.Key, 0, len(ops))
+	for i := range ops {
+		op := &ops[i]
+		if len(op.Locks) == 0 && op.Action == "" { // it locks its service, or keys that the service declares
+			keys = append(keys, home.Key{Service: op.Service})
+		}
+		for _, l := range op.Locks {
+			keys = append(keys, home.Key{Service: op.Service, Key: l.Key})
+		}
+	}
+	return keys
+}
+
+// newIDNear returns a new id, preferably one whose home shard keeps one of the keys.
+func (c *Client) newIDNear(keys []home.Key) string {
+	shards := c.nodes.Shards()
+	if shards <= 1 {
+		return c.clock.newID("")
+	}
+	return c.clock.newIDAt(fmt.Sprintf("%03x", c.homes.Pick(shards, keys)))
 }

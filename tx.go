@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	mathrand "math/rand/v2"
 	"net/http"
 	"net/url"
@@ -24,6 +25,7 @@ type options struct {
 	attempts      int
 	until         until
 	check         *check
+	labels        map[string]string
 }
 
 // until is what Run waits for after the commit decision.
@@ -42,6 +44,12 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 // WithIdleTimeout bounds how long the coordinator waits for a client that has died. The range is
 // 100 ms to 10 min, and the default is 10 s. The client sends three heartbeats in that time.
 func WithIdleTimeout(d time.Duration) Option { return func(o *options) { o.idle = d } }
+
+// WithLabels gives each attempt labels, by which Search finds it. See Submission.Labels.
+func WithLabels(labels map[string]string) Option {
+	labels = maps.Clone(labels)
+	return func(o *options) { o.labels = labels }
+}
 
 // WithTries limits the number of attempts. Run always makes at least one. The default is 10.
 func WithTries(n int) Option { return func(o *options) { o.attempts = n } }
@@ -159,6 +167,9 @@ func (c *Client) begin(ctx context.Context, retryOf string, o *options) (*Tx, er
 	}
 	if o.check != nil {
 		body["check"] = o.check
+	}
+	if len(o.labels) > 0 {
+		body["labels"] = o.labels
 	}
 	if _, err := c.transactionCall(ctx, id, http.MethodPost, "/v1/transactions:begin", body); err != nil {
 		if c.clock.learn(id, err) {

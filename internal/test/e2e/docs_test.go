@@ -54,8 +54,8 @@ func abridges(short, full any) bool {
 	}
 }
 
-// TestManual runs the quickstart and the examples of the API reference and the Go client guide in one
-// shell, changing only the ports.
+// TestManual runs the quickstart and the examples of the API reference and of the guides to the Go client
+// and the history in one shell, changing only the ports.
 func TestManual(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -78,6 +78,8 @@ func TestManual(t *testing.T) {
 		"set -euo pipefail",
 		strings.Join(steps, "\n"),
 		strings.Join(blocks(t, "docs/reference/api.md", "", "curl "), "\n"),
+		`assent() { bin/assent "$@"; }`,
+		strings.Join(blocks(t, "docs/guides/history.md", "sh", "assent "), "\n"),
 		fmt.Sprintf("(cd '%s' && go run '%s')", repo, program),
 		cleanup,
 		"echo; echo all ended",
@@ -109,7 +111,7 @@ func TestManual(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, want := range []string{`{"ledger":"bank-a","account":1,"balance":70}`, `"reason":"VOTED_NO"`, "error: <nil>", "all ended"} {
+	for _, want := range []string{`{"ledger":"bank-a","account":1,"balance":70}`, `"reason":"VOTED_NO"`, "error: <nil>", `{"line":2,"status":200,`, "order=4711", "history is complete", "all ended"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("%s is missing", want)
 		}

@@ -1,0 +1,105 @@
+// Package home chooses the home shard for a transaction whose id the Go client generates. A transaction whose
+// home also keeps some of its locks needs one claim less at other shards.
+//
+// The choice affects only speed: every shard accepts every transaction. The package imports only the standard
+// library, because users compile it.
+package home
+
+import (
+	"hash/fnv"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"sync"
+)
+
+// Key is a key that a transaction locks.
+type Key struct {
+	Service string
+	Key     string // empty if the coordinator derives it, or if the whole service is locked
+}
+
+// Picker chooses homes, and keeps them spread over the shards. The zero value is ready for concurrent use.
+type Picker struct {
+	mu         sync.Mutex
+	partitions map[string]uint32 // by service; absent means 1
+	recent     []int             // recent homes, by shard
+	total      int               // the sum of recent
+}
+
+const (
+	// window is the number of homes per shard after which the counts are halved.
+	window = 256
+	// slack is how many homes a shard may get beyond its share, so that chance alone diverts none.
+	slack = 8
+	// maxServices bounds the size of Picker.partitions.
+	maxServices = 4096
+)
+
+// Pick returns the least used of the shards that keep the keys. If that shard already has a fifth more than its
+// share, as with a hot service, Pick returns the least used of all shards.
+func (p *Picker) Pick(shards int, keys []Key) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.recent) != shards {
+		p.recent, p.total = make([]int, shards), 0
+	}
+	// Ties are broken at random, because a client that submits only once has nothing but ties.
+	start, best := rand.Int(), -1
+	for i := range keys {
+		shard, known := p.lockShard(keys[(start%len(keys)+i)%len(keys)], shards)
+		if known && (best < 0 || p.recent[shard] < p.recent[best]) {
+			best = shard
+		}
+	}
+	if best < 0 || p.recent[best] >= p.total*6/5/shards+slack {
+		best = start % shards
+		for i := range shards {
+			if shard := (start%shards + i) % shards; p.recent[shard] < p.recent[best] {
+				best = shard
+			}
+		}
+	}
+	p.recent[best]++
+	if p.total++; p.total >= window*shards {
+		p.total = 0
+		for i := range p.recent {
+			p.recent[i] /= 2
+			p.total += p.recent[i]
+		}
+	}
+	return best
+}
+
+// lockShard mirrors txn.LockShard, which users must not have to compile.
+func (p *Picker) lockShard(k Key, shards int) (shard int, known bool) {
+	n := uint64(hashOf(k.Service))
+	if partitions := p.partitions[k.Service]; partitions > 1 {
+		segment, _, _ := strings.Cut(k.Key, "/")
+		if segment == "" {
+			return 0, false
+		}
+		n += uint64(hashOf(segment) % partitions)
+	}
+	return int(n % uint64(shards)), true
+}
+
+func hashOf(s string) uint32 {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(s)) // never fails
+	return h.Sum32()
+}
+
+// Learn records the lock partitions that the coordinator reported for the services of keys. A service that
+// it did not report has one.
+func (p *Picker) Learn(keys []Key, reported map[string]uint32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, k := range keys {
+		delete(p.partitions, k.Service)
+	}
+	if p.partitions == nil || len(p.partitions) > maxServices {
+		p.partitions = map[string]uint32{}
+	}
+	maps.Copy(p.partitions, reported)
+}
