@@ -97,6 +97,8 @@ func (s *Store) repair(shard uint32, err error) (again bool) {
 			return // it has expired or was repaired in the meantime
 		}
 		s.cfg.Logger.Warn("a file of the history cannot be read, and is being repaired", "error", err)
+		s.repairing.Lock()
+		defer s.repairing.Unlock()
 		g := v.segments[i]
 		s.drop(shard, g)
 		if open := s.rebuild(shard, g); open != nil && g.sealed {

@@ -28,8 +28,10 @@ func (s *Store) read(ctx context.Context, shard uint32, f func(*view, *reader)) 
 		return err
 	}
 	for attempt := 1; ; attempt++ {
-		r := &reader{}
-		f(s.views[shard].Load(), r)
+		s.repairing.RLock()
+		v, r := s.views[shard].Load(), &reader{}
+		s.repairing.RUnlock()
+		f(v, r)
 		r.close()
 		if r.err == nil {
 			return nil

@@ -90,6 +90,9 @@ type Store struct {
 	encoded   []byte // scratch space
 	frames    []byte
 
+	// repairing is held while a segment is out of its view to be rebuilt. An export must not skip it as a gap.
+	repairing sync.RWMutex
+
 	health   atomic.Pointer[health]
 	counters struct{ written, fetched, dropped, damaged atomic.Uint64 }
 }

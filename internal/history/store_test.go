@@ -526,6 +526,37 @@ func TestDamage(t *testing.T) {
 	}
 }
 
+func TestExportDuringARepairSkipsNothing(t *testing.T) {
+	var onRepair atomic.Pointer[func()]
+	f := open(t, func(c *Config) {
+		now := c.Now
+		c.Refills, c.Now = false, func() time.Time {
+			if do := onRepair.Swap(nil); do != nil {
+				(*do)()
+			}
+			return now()
+		}
+	})
+	f.add(0, 1, 250)
+	edit(t, f.files(recordsSuffix)[1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+	damage := &damageError{f.views[0].Load().segments[1], errChecksum}
+	done := make(chan struct{})
+	onRepair.Store(new(func() { // salvage reads the clock while the segment is out of the view
+		go func() {
+			defer close(done)
+			if part, err := f.Export(t.Context(), 0, 101, 10, MaxPageBytes); err != nil || part.Skipped != nil {
+				t.Errorf("skipped %+v, %v", part.Skipped, err)
+			}
+		}()
+		select {
+		case <-done:
+		case <-time.After(100 * time.Millisecond): // it is waiting, as it should
+		}
+	}))
+	f.repair(0, damage)
+	<-done
+}
+
 func TestTornWriteIsNoDamage(t *testing.T) {
 	f := open(t, nil)
 	f.add(0, 1, 50)
