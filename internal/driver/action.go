@@ -150,7 +150,7 @@ var actionTimes = [...]string{txn.Undoable: "before_commit", txn.Retriable: "aft
 // addAction fills in the action's name, timing and response for a branch that is an action.
 func addAction(out *wire.Branch, b *txn.Branch) {
 	a := b.Act
-	out.Action, out.When, out.Order = a.Name, actionTimes[a.Kind], a.Order
+	out.Action, out.When, out.Order, out.InStep = a.Name, actionTimes[a.Kind], a.Order, a.Now
 	switch {
 	case (a.Progress == txn.Refused || a.Progress == txn.Doubted) && len(a.Result) > 0: // a reason, not JSON
 		out.LastError = string(a.Result)

@@ -167,6 +167,7 @@ type Branch struct {
 	// undoing, stuck, undone, held, dropped, hazard or not_contacted.
 	Action string `json:"Action,omitzero"`
 	When   string `json:"When,omitzero"`   // before_commit, after_commit or check
+	InStep bool   `json:"InStep,omitzero"` // it runs with its step of an interactive transaction, not at the commit
 	Result []byte `json:"Result,omitzero"` // JSON
 
 	FailingSince time.Time `json:"FailingSince,omitzero"` // when an after-commit action first failed under this leader
