@@ -41,7 +41,7 @@ func TestPostgreSQL(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *bank){
 		"conforms": conforms, "conforms at serializable": conformsAtSerializable, "failures": failures, "fences": fences,
 		"open branch": openBranch, "old snapshot": oldSnapshot, "forgetting": forgetting, "shares tables with Go": sharesTables,
-		"roles": roles, "listing": listing, "setup": setup, "standby": standby,
+		"roles": roles, "listing": listing, "setup": setup, "standby": standby, "pooler": pooler,
 		"own": own, "own misuse": ownMisuse, "own roles": ownRoles,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newBank(t, server)) })
@@ -480,6 +480,19 @@ func setup(t *testing.T, b *bank) {
 	for _, function := range []string{"setup", "enter_own"} {
 		_, err = callFunction(t.Context(), b.db, function, `{"service":"bank"}`)
 		wantState(t, err, "AS005", "max_prepared_transactions = 0")
+	}
+}
+
+// With one server session for all clients, state left by one branch would break the next.
+func pooler(t *testing.T, b *bank) {
+	b.db = b.connect(b.server.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1").DSN(b.name) + "&default_query_exec_mode=exec")
+	for range 2 {
+		want(t, b, newBranch(operation{Then: []string{"COMMIT"}}), "prepare", 200, "must not commit")
+		c := newBranch(operation{})
+		want(t, b, c, "prepare", 200, `"yes"`)
+		b.wantValue("0 0", `SELECT concat(count(*) FILTER (WHERE is_holdable), ' ', current_setting('lock_timeout')) FROM pg_cursors`)
+		want(t, b, c, "commit", 200, "committed")
+		b.wantEffects(c, 1)
 	}
 }
 
