@@ -125,7 +125,9 @@ func (d *database) warnAboutSettings(ctx context.Context, s *Settings, maxInFlig
 
 // Registration implements agent.Backend.
 func (d *database) Registration(baseURL string) participant.Registration {
-	return d.catalog.Declare(d.Participant.Registration(baseURL))
+	r := d.catalog.Declare(d.Participant.Registration(baseURL))
+	r.HTTP.Vote = participant.RegistrationFor(d, baseURL).HTTP.Vote // the participant alone does not vote on own branches
+	return r
 }
 
 // Cluster implements agent.Database.
