@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -31,8 +32,6 @@ const (
 	// maxBatchLines and maxBatchBytes stay well below the limits of nodes, and the defaults of proxies.
 	maxBatchLines = 256
 	maxBatchBytes = 256 << 10
-	// maxHandoff bounds how long a batch that the node has not acknowledged holds back the next one.
-	maxHandoff = time.Millisecond
 	// unbatchedFor is how long a node that does not serve batches gets single requests. It may be upgraded.
 	unbatchedFor = time.Minute
 	// batchEndWait is how long the end of a response may take after its last line. Only a response that
@@ -178,8 +177,8 @@ func (q *batcher) pause() {
 	q.pausedTill = time.Now().Add(unbatchedFor)
 }
 
-// sendQueued sends batches until the queue is empty. It never waits for submissions: a batch consists of
-// those that arrived while the previous one was on its way to the node.
+// sendQueued sends batches until the queue is empty. It waits neither for submissions nor for responses: a
+// batch consists of the submissions whose goroutines were runnable at the same moment.
 func (n *Nodes) sendQueued(e *endpoint) {
 	for {
 		runtime.Gosched() // callers that one response has woken are about to submit again
@@ -194,17 +193,10 @@ func (n *Nodes) sendQueued(e *endpoint) {
 			cancel()
 			continue
 		}
-		received := make(chan struct{})
 		go func() {
 			defer cancel()
-			e.batcher.finish(b, n.sendBatch(ctx, e, b, received), b.lines...)
+			e.batcher.finish(b, n.sendBatch(ctx, e, b), b.lines...)
 		}()
-		limit := time.NewTimer(maxHandoff)
-		select {
-		case <-received:
-		case <-limit.C:
-		}
-		limit.Stop()
 	}
 }
 
@@ -235,15 +227,14 @@ func (q *batcher) take(cancel context.CancelFunc) *batch {
 	return b
 }
 
-// sendBatch sends a batch and delivers its responses. It closes received once the node has responded or
-// failed, and returns the result for the lines that are left without a response.
-func (n *Nodes) sendBatch(ctx context.Context, e *endpoint, b *batch, received chan<- struct{}) lineResult {
+// sendBatch sends a batch and delivers its responses. It returns the result for the lines that are left
+// without a response.
+func (n *Nodes) sendBatch(ctx context.Context, e *endpoint, b *batch) lineResult {
 	texts, limit := make([][]byte, len(b.lines)), int64(0)
 	for i, l := range b.lines {
 		texts[i], limit = l.text, max(limit, l.maxBytes)
 	}
 	resp, err := n.roundTrip(ctx, e, &Request{Method: http.MethodPost, Path: batchPath, Body: bytes.Join(texts, nil)}, b.lines[0].cluster)
-	close(received)
 	if err != nil {
 		return lineResult{err: err}
 	}
@@ -307,6 +298,21 @@ type lineResponse struct {
 	Body      json.RawMessage `json:"body"`
 }
 
+// parse decodes a line. It has a fast path for the exact form that nodes write, because decoding the line with
+// package json would cost about as much as decoding its body again later.
+func (r *lineResponse) parse(text []byte) bool {
+	rest, isLine := bytes.CutPrefix(text, []byte(`{"line":`))
+	number, rest, succeeded := bytes.Cut(rest, []byte(`,"status":200,"body":`))
+	body, closed := bytes.CutSuffix(rest, []byte("}\n"))
+	if isLine && succeeded && closed {
+		if n, err := strconv.Atoi(string(number)); err == nil && json.Valid(body) {
+			*r = lineResponse{Line: n, Status: http.StatusOK, Body: bytes.Clone(body)}
+			return true
+		}
+	}
+	return json.Unmarshal(text, r) == nil
+}
+
 // answer returns the line as if it were a response of its own. Lines share the headers of whole.
 func (r *lineResponse) answer(whole *Answer) *Answer {
 	a := &Answer{Status: r.Status, Header: whole.Header, Body: r.Body, Node: whole.Node}
@@ -342,7 +348,7 @@ func readResponses(body io.Reader, count int, maxBytes int64, deliver func(int, 
 		case size > maxBytes+envelopeBytes:
 			ignore("it is too large")
 		case len(bytes.TrimSpace(text)) == 0:
-		case json.Unmarshal(text, &r) != nil || r.Status < http.StatusOK || len(r.Body) == 0:
+		case !r.parse(text) || r.Status < http.StatusOK || len(r.Body) == 0:
 			ignore("it is malformed")
 		case r.Line < 1 || r.Line > count:
 			ignore("it was not requested")

@@ -224,12 +224,13 @@ func (b *batch) respond(w http.ResponseWriter, cancel func()) {
 	h["X-Content-Type-Options"] = noSniff
 	h["Cache-Control"] = noStore
 	h["X-Accel-Buffering"] = []string{"no"} // otherwise nginx holds all lines back until the last is ready
+	// Never send a Content-Length, from which clients conclude that a proxy has buffered the response.
+	h["Transfer-Encoding"] = []string{"chunked"}
 	control, to := http.NewResponseController(w), &pacedWriter{w, b.s.limits.WriteTimeout}
 	// The body has been read, so the connection may now be silent for as long as the lines wait.
 	_ = control.SetReadDeadline(time.Time{}) // not supported by every ResponseWriter
-	_ = control.SetWriteDeadline(time.Now().Add(b.s.limits.WriteTimeout))
-	failed := control.Flush() // the headers acknowledge the batch
 
+	var failed error
 	var out []byte
 	var taken []lineResult
 	for b.pending > 0 {
