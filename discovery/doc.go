@@ -18,6 +18,9 @@
 // another cluster, so a node must identify its cluster before it receives a request or a token; see
 // Credentials.
 //
+// When many submissions to one node are in flight, those that are ready at the same moment can share an HTTP
+// request; see Request.Batchable.
+//
 // Answer.Refusal parses any unsuccessful response, whether it comes from a coordinator or a proxy.
 //
 // No goroutine runs while there are no requests. The view of the cluster is refreshed in the background

@@ -47,7 +47,12 @@ func (p *problem) statusGRPC() error {
 		for _, b := range t.GetBranches() {
 			takeData(b)
 		}
-		if !addDetail(s, t) {
+		added := addDetail(s, t)
+		if !added {
+			t.Labels, t.Keys, t.KeysOmitted = nil, nil, t.GetKeysOmitted() || len(t.GetKeys()) > 0
+			added = addDetail(s, t)
+		}
+		if !added {
 			t.Branches, t.WaitsFor = nil, nil // the outcome matters most
 			addDetail(s, t)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -47,6 +48,12 @@ func (f *talkative) Enlist(context.Context, string, wire.Step) (wire.Transaction
 func (f *talkative) Transactions(_ context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
 	return f.list(q), nil
 }
+
+// Search returns a page whose gaps take more than 1 MiB.
+func (f *talkative) Search(_ context.Context, q wire.SearchQuery) (wire.SearchPage, error) {
+	return wire.SearchPage{TransactionPage: f.list(q.ListQuery), History: wire.Coverage{Gaps: slices.Repeat(someGaps, 40_000)}}, nil
+}
+
 func (f *talkative) Services(context.Context) ([]wire.Service, error) { return f.services, nil }
 func (f *talkative) Locks(_ context.Context, q wire.LockQuery) (wire.LockPage, error) {
 	return f.locks(q), nil
@@ -111,6 +118,10 @@ func TestAnswersFitIntoAMessage(t *testing.T) {
 	})
 	if pages != "3 3 3" {
 		t.Errorf("transactions in pages of %s", pages)
+	}
+	r, err := transactions.ListTransactions(testContext(t), &assentv1.ListTransactionsRequest{Since: "1h"})
+	if err != nil || len(r.GetTransactions()) != 2 || r.GetNextPageToken() != r.GetTransactions()[1].GetId() || len(r.GetHistory().GetGaps()) == 0 {
+		t.Errorf("a search with many gaps: %d transactions, %v", len(r.GetTransactions()), err)
 	}
 	for i := range 100 {
 		f.services = append(f.services, wire.Service{ServiceSpec: wire.ServiceSpec{Name: fmt.Sprintf("s%02d", i), Resources: []string{strings.Repeat("x", 100_000)}}})
@@ -187,15 +198,21 @@ func TestErrorsFitIntoTheHeader(t *testing.T) {
 	for range 64 {
 		long.Branches = append(long.Branches, wire.Branch{Service: strings.Repeat("s", 63), State: "committed", LastError: strings.Repeat("e", 1024), Results: [][]byte{[]byte("1")}})
 	}
+	keyed := returned(someID, 10)
+	keyed.Labels = wire.Labels{"a": strings.Repeat("l", 500)}
+	for i := range 100 {
+		keyed.Keys = append(keyed.Keys, wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: strconv.Itoa(i)}})
+	}
 	for name, c := range map[string]struct {
 		txn      wire.Transaction
 		message  string
 		branches int
 	}{
-		"a result of 10 KiB":    {returned(someID, 10<<10), "it is committed", 1},
-		"many branches":         {long, "it is committed", 0},
-		"a long message":        {returned(someID, 10), strings.Repeat("x", 100_000), 1},
-		"a long one in Russian": {returned(someID, 10), strings.Repeat("ж", 10_000), 1},
+		"a result of 10 KiB":     {returned(someID, 10<<10), "it is committed", 1},
+		"many branches":          {long, "it is committed", 0},
+		"a long message":         {returned(someID, 10), strings.Repeat("x", 100_000), 1},
+		"a long one in Russian":  {returned(someID, 10), strings.Repeat("ж", 10_000), 1},
+		"many keys besides that": {keyed, strings.Repeat("ж", 10_000), 1},
 	} {
 		e := reason.New(reason.AlreadyCommitted, strings.Repeat("look ", 1000), "%s", c.message)
 		e.Details = map[string]string{"field": strings.Repeat("f", 1000)}

@@ -173,8 +173,8 @@ func TestStepByStep(t *testing.T) {
 	c, s := newCollector(t), newSite(t, 1)
 	check(t, s.client.Run(s.within(sampled), func(ctx context.Context, tx *assent.Tx) error {
 		return errors.Join(tx.Lock(ctx, assent.Exclusive(canary).Of("hotel")), tx.Defer(ctx, "bank", canary, assent.Exclusive(canary)))
-	}))
-	whole := c.span(clientSpan, "assent transaction", "committed")
+	}, assent.WithLabels(map[string]string{"order": "order-4711"})))
+	whole := c.span(clientSpan, "assent transaction", "committed", "order-4711")
 	c.child(whole, "assent step locks")
 	c.child(whole, "assent commit", "bank")
 }
