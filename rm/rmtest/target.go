@@ -5,7 +5,8 @@
 //		rmtest.Run(t, rmtest.Target{Service: "ledger-a", BaseURL: url, …})
 //	}
 //
-// RunActions does the same for an action.
+// RunActions does the same for an action. The command `assent conformance participant` runs the same cases
+// without Go.
 //
 // The suite is written against the contract and shares no code with the SDK. It interprets responses with
 // the coordinator's own code, so a participant passes only if the coordinator understands it. The suite
@@ -16,11 +17,12 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/conformance/contract"
 )
 
 // Target is the participant under test. Service, BaseURL, Succeed, Refuse and Effects are required.
@@ -80,73 +82,50 @@ func Run(t *testing.T, target Target) {
 	if target.Service == "" || target.BaseURL == "" || target.Succeed == nil || target.Refuse == nil || target.Effects == nil {
 		t.Fatal("rmtest: Service, BaseURL, Succeed, Refuse and Effects are required")
 	}
-	if _, err := signature.ParseKey(target.Key); signs(&target) && err != nil {
-		t.Fatalf("rmtest: Key: %v", err)
-	}
-	s := newSuite(target)
-	t.Cleanup(s.client.CloseIdleConnections)
-	var left []string
-	for _, c := range cases {
-		if !c.applies(&s.target) {
-			left = append(left, c.name)
-		}
-	}
-	t.Logf("rmtest: %d of %d cases; not applicable to the target: %q", len(cases)-len(left), len(cases), left)
-	for _, c := range cases {
-		if c.applies(&s.target) {
-			t.Run(c.name, func(t *testing.T) { c.run(&env{TB: t, suite: s}) })
-		}
-	}
+	s := target.suite()
+	run(t, s, s.BranchCases(), target.Key)
 }
 
 // Cases returns the names of the cases that Run would run for a target.
 func Cases(target Target) []string {
 	var names []string
-	for _, c := range cases {
-		if c.applies(&target) {
-			names = append(names, c.name)
+	for _, c := range target.suite().BranchCases() {
+		if c.Skip == "" {
+			names = append(names, c.Name)
 		}
 	}
 	return names
 }
 
-// suite is the state shared by all cases. A restart may change base.
-type suite struct {
-	target Target
-	client *http.Client
-	base   string
+func (t *Target) suite() *contract.Suite {
+	return contract.New(&contract.Target{
+		Service: t.Service, BaseURL: t.BaseURL, Client: t.Client, Cluster: t.Cluster, Key: t.Key,
+		Succeed: t.Succeed, Refuse: t.Refuse, ReadOnly: t.ReadOnly, Results: t.Results, Observe: t.Observe,
+		Effects: t.Effects, Reserved: t.Reserved, Restart: t.Restart,
+		OnePhase: t.OnePhase, Execute: t.Execute, InDoubt: t.InDoubt, OneOpen: t.OneOpen,
+		NoTerms: t.NoTerms, NoTokens: t.NoTokens, NoForget: t.NoForget, NoStatus: t.NoStatus,
+		VolatileResults: t.VolatileResults, StepTimeout: t.StepTimeout,
+	})
 }
 
-func newSuite(target Target) *suite {
-	if target.StepTimeout <= 0 {
-		target.StepTimeout = 10 * time.Second
+// run runs the applicable cases one after another, each as a subtest.
+func run(t *testing.T, s *contract.Suite, cases []conformance.Case, key string) {
+	t.Helper()
+	if _, err := signature.ParseKey(key); key != "" && err != nil {
+		t.Fatalf("rmtest: Key: %v", err)
 	}
-	if target.Cluster == "" {
-		// Always the same, for participants that bind their data to the first cluster they hear.
-		target.Cluster = "c0ffee00c0ffee00c0ffee00c0ffee00"
+	t.Cleanup(s.Close)
+	var omitted []string
+	for _, c := range cases {
+		if c.Skip != "" {
+			omitted = append(omitted, c.Name)
+			continue
+		}
+		t.Run(c.Name, func(t *testing.T) {
+			if result := conformance.RunCase(c); result.Failure != "" {
+				t.Fatal(result.Detail())
+			}
+		})
 	}
-	client := http.Client{}
-	if target.Client != nil {
-		client = *target.Client
-	}
-	if client.Transport == nil {
-		client.Transport = http.DefaultTransport
-	}
-	// Like a coordinator, do not follow redirects or decompress responses.
-	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	if t, ok := client.Transport.(*http.Transport); ok && !t.DisableCompression {
-		t = t.Clone()
-		t.DisableCompression = true
-		client.Transport = t
-	}
-	return &suite{target: target, client: &client, base: strings.TrimRight(target.BaseURL, "/")}
+	t.Logf("rmtest: %d of %d cases; not applicable to the target: %q", len(cases)-len(omitted), len(cases), omitted)
 }
-
-// conformance is one case. needs is nil if the case applies to every participant.
-type conformance struct {
-	name  string
-	needs func(t *Target) bool
-	run   func(e *env)
-}
-
-func (c conformance) applies(t *Target) bool { return c.needs == nil || c.needs(t) }

@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"bytes"
@@ -6,35 +6,34 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/conformance"
 )
 
-func signs(t *Target) bool { return t.Key != "" }
-
 // signatureCases are the requirements for a participant that has a key.
-var signatureCases = []conformance{
-	{name: "unsigned calls are refused", needs: signs, run: func(e *env) {
+var signatureCases = []branchCase{
+	{name: "unsigned calls are refused", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		e.deniesEach(func(http.Header, string, []byte) {})
 	}},
-	{name: "calls signed with another key are refused", needs: signs, run: func(e *env) {
+	{name: "calls signed with another key are refused", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		e.deniesEach(signing(0, otherKey()))
 	}},
-	{name: "calls changed after signing are refused", needs: signs, run: func(e *env) {
+	{name: "calls changed after signing are refused", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		e.deniesEach(func(h http.Header, key string, body []byte) {
 			e.sign(h, key, bytes.Replace(body, []byte(`"term":5`), []byte(`"term":4`), 1))
 		})
 	}},
-	{name: "the signed payload of an action is no call", needs: signs, run: func(e *env) {
+	{name: "the signed payload of an action is no call", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		e.deniesEach(func(h http.Header, _ string, body []byte) {
-			signature.Sign(h, []signature.Key{e.key()}, signature.Subject{Key: newID(time.Now()) + "/1/do", Action: "mail"}, time.Now(), body)
+			signature.Sign(h, []signature.Key{e.key()}, signature.Subject{Key: conformance.NewID(time.Now()) + "/1/do", Action: "mail"}, time.Now(), body)
 		})
 	}},
-	{name: "one good signature of two is enough", needs: signs, run: func(e *env) {
+	{name: "one good signature of two is enough", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.signed(signing(0, otherKey(), e.key())).expect("prepare", "yes")
 		b.signed(signing(0, e.key(), otherKey())).expect("commit", "done")
 		b.effects(1)
 	}},
-	{name: "a clock that is off leaves nothing in doubt", needs: signs, run: func(e *env) {
+	{name: "a clock that is off leaves nothing in doubt", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		for _, hour := range []time.Duration{-time.Hour, time.Hour} {
 			for effects, phase := range []string{"rollback", "commit"} {
 				b := e.branch(e.suite.target.Succeed)
@@ -62,7 +61,7 @@ func signing(ahead time.Duration, keys ...signature.Key) signer {
 func otherKey() signature.Key { return signature.NewClusterKey().Derive("other") }
 
 func (e *env) key() signature.Key {
-	key, _ := signature.ParseKey(e.suite.target.Key) // Run has checked it
+	key, _ := signature.ParseKey(e.suite.target.Key) // the caller has checked it
 	return key
 }
 
@@ -70,20 +69,23 @@ func (e *env) sign(h http.Header, key string, body []byte) {
 	switch {
 	case e.signer != nil:
 		e.signer(h, key, body)
-	case signs(&e.suite.target):
+	case signs.has(&e.suite.target):
 		signing(0, e.key())(h, key, body)
 	}
 }
 
 // signed returns a copy of the branch whose calls are signed by s.
 func (b *branch) signed(s signer) *branch {
-	return b.with(func(c *branch) { c.env = &env{TB: b.env.TB, suite: b.env.suite, signer: s} })
+	return b.with(func(c *branch) { c.env = &env{T: b.env.T, suite: b.env.suite, signer: s} })
 }
 
 func (b *branch) denied(phase string) {
-	b.env.Helper()
-	if a := b.call(phase); a.status != http.StatusUnauthorized && a.status != http.StatusForbidden {
-		b.env.Fatalf("%s returned %s; want 401 or 403", phase, a)
+	b.env.checkDenied(b.call(phase), phase)
+}
+
+func (e *env) checkDenied(a response, phase string) {
+	if a.status != http.StatusUnauthorized && a.status != http.StatusForbidden {
+		e.Fatalf("%s returned %s; want 401 or 403", phase, a)
 	}
 }
 

@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"encoding/json"
@@ -7,8 +7,6 @@ import (
 
 const executionLost = "EXECUTION_LOST"
 
-func executes(t *Target) bool { return t.Execute }
-
 // step returns a copy of the branch whose execute carries payloads[first:last].
 func (b *branch) step(first, last int) *branch {
 	return b.with(func(b *branch) { b.first, b.last = first, last })
@@ -16,7 +14,6 @@ func (b *branch) step(first, last int) *branch {
 
 // execute executes the branch's next n payloads. The prepare then carries only the remaining ones.
 func (b *branch) execute(n int) response {
-	b.env.Helper()
 	a := b.step(b.executed, b.executed+n).expect("execute", "executed")
 	if len(a.Results) != n {
 		b.env.Fatalf("%d operations were executed with %d results: %s", n, len(a.Results), a)
@@ -28,12 +25,10 @@ func (b *branch) execute(n int) response {
 
 // refused expects a refusal with one of the reasons, or with any reason if none is given.
 func (b *branch) refused(reasons ...string) {
-	b.env.Helper()
 	b.env.checkRefused(b.call("execute"), reasons...)
 }
 
 func (e *env) checkRefused(a response, reasons ...string) {
-	e.Helper()
 	e.check(a, "execute", "refused")
 	got := a.Reason
 	if got == "" {
@@ -51,12 +46,10 @@ func (e *env) checkRefused(a response, reasons ...string) {
 
 // lost expects a no vote because the executed work is missing.
 func (b *branch) lost() {
-	b.env.Helper()
 	b.checkLost(b.call("prepare"))
 }
 
 func (b *branch) checkLost(a response) {
-	b.env.Helper()
 	b.env.check(a, "prepare", "no")
 	if !strings.HasPrefix(a.Reason, executionLost) {
 		b.env.Fatalf("prepare returned %s; the reason must begin with %s", a, executionLost)
@@ -64,8 +57,8 @@ func (b *branch) checkLost(a response) {
 }
 
 // executeCases are the requirements for a participant with an execute endpoint.
-var executeCases = []conformance{
-	{name: "executed and deferred operations commit together", needs: executes, run: func(e *env) {
+var executeCases = []branchCase{
+	{name: "executed and deferred operations commit together", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		target := &e.suite.target
 		b := e.branch(target.Succeed, target.Succeed, target.Succeed, target.Succeed)
 		b.execute(1)
@@ -89,7 +82,7 @@ var executeCases = []conformance{
 		undone.expect("rollback", "done")
 		undone.effects(0)
 	}},
-	{name: "a repeated execute gets the same results", needs: executes, run: func(e *env) {
+	{name: "a repeated execute gets the same results", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		op := e.suite.target.Succeed
 		if e.suite.target.Results != nil {
 			op = e.suite.target.Results
@@ -100,7 +93,6 @@ var executeCases = []conformance{
 			e.Fatalf("an operation that should have a result returned none: %s", first)
 		}
 		again := func(a response, from, to int) {
-			e.Helper()
 			r := b.step(from, to)
 			r.overridden["attempt"] = 2
 			if got := r.expect("execute", "executed"); compact(got.Results) != compact(a.Results) {
@@ -115,7 +107,7 @@ var executeCases = []conformance{
 		b.expect("commit", "done")
 		b.effects(3)
 	}},
-	{name: "concurrent executes execute once", needs: executes, run: func(e *env) {
+	{name: "concurrent executes execute once", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.step(0, 1).expectConcurrently(duplicates, "execute", "executed")
 		b.executed = 1
@@ -125,7 +117,7 @@ var executeCases = []conformance{
 		b.expect("commit", "done")
 		b.effects(2)
 	}},
-	{name: "an execute behind a gap is refused", needs: executes, run: func(e *env) {
+	{name: "an execute behind a gap is refused", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed, e.suite.target.Succeed)
 		b.step(1, 2).refused(executionLost)
 		b.with(func(b *branch) { b.executed = 2 }).expect("prepare", "no")
@@ -138,7 +130,7 @@ var executeCases = []conformance{
 		c.expect("rollback", "done")
 		c.effects(0)
 	}},
-	{name: "the digest of an execute is checked", needs: executes, run: func(e *env) {
+	{name: "the digest of an execute is checked", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		other := digest(e.branch(e.suite.target.Succeed, e.suite.target.Succeed).payloads)
 		for first := range 2 {
 			b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
@@ -158,7 +150,7 @@ var executeCases = []conformance{
 		b.expect("rollback", "done")
 		b.effects(0)
 	}},
-	{name: "a branch that has ended executes nothing", needs: executes, run: func(e *env) {
+	{name: "a branch that has ended executes nothing", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.expect("rollback", "done") // overtakes the execute
 		for range 2 {
@@ -177,7 +169,7 @@ var executeCases = []conformance{
 		c.step(0, 1).refused()
 		c.effects(2)
 	}},
-	{name: "rollback ends an open branch", needs: executes, run: func(e *env) {
+	{name: "rollback ends an open branch", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.execute(1)
 		b.expect("rollback", "done")
@@ -197,7 +189,7 @@ var executeCases = []conformance{
 		free.expect("commit", "done")
 		free.effects(1)
 	}},
-	{name: "execute racing rollback never stays open", needs: executes, run: func(e *env) {
+	{name: "execute racing rollback never stays open", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		for range 10 {
 			b := e.branch(e.suite.target.Succeed)
 			responses := make(chan map[string]int, 1)
@@ -210,7 +202,7 @@ var executeCases = []conformance{
 			b.effects(0)
 		}
 	}},
-	{name: "a restart between execute and prepare loses nothing silently", needs: func(t *Target) bool { return t.Execute && t.Restart != nil }, run: func(e *env) {
+	{name: "a restart between execute and prepare loses nothing silently", doc: executeDoc, needs: []feature{executes, restarts}, run: func(e *env) {
 		for deferred := range 2 {
 			b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 			b.execute(2 - deferred)
@@ -248,7 +240,7 @@ var executeCases = []conformance{
 		b.expect("rollback", "done")
 		b.effects(0)
 	}},
-	{name: "prepare votes no for what was not executed here", needs: executes, run: func(e *env) {
+	{name: "prepare votes no for what was not executed here", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		for name, change := range map[string]func(b *branch){
 			"fewer were executed":  func(b *branch) { b.executed = 2 },
 			"more were executed":   func(b *branch) { b.executed, b.payloads = 1, append(b.payloads[:1:1], b.payloads[2]) },
@@ -277,7 +269,7 @@ var executeCases = []conformance{
 		never.expect("rollback", "done")
 		never.effects(0)
 	}},
-	{name: "an execute of another open transaction is refused", needs: executes, run: func(e *env) {
+	{name: "an execute of another open transaction is refused", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		if b.execute(1); b.execution != "" { // applies only if the participant returns execution ids
 			unknown := b.step(1, 2)
@@ -287,7 +279,7 @@ var executeCases = []conformance{
 		b.expect("rollback", "done")
 		b.effects(0)
 	}},
-	{name: "several branches are open at once", needs: func(t *Target) bool { return t.Execute && !t.OneOpen }, run: func(e *env) {
+	{name: "several branches are open at once", doc: executeDoc, needs: []feature{executes, manyOpen}, run: func(e *env) {
 		one, two := e.branch(e.suite.target.Succeed, e.suite.target.Succeed), e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		one.execute(1)
 		two.execute(1)
@@ -308,7 +300,7 @@ var executeCases = []conformance{
 	}},
 	// Keys are locked step by step, so an operation must see data that was committed after the branch
 	// opened but before its key was granted.
-	{name: "an executed operation sees what was committed before it", needs: func(t *Target) bool { return t.Execute && !t.OneOpen && t.Observe != nil }, run: func(e *env) {
+	{name: "an executed operation sees what was committed before it", doc: executeDoc, needs: []feature{executes, manyOpen, observes}, run: func(e *env) {
 		writer := e.branch(e.suite.target.Succeed)
 		observe := func(string) json.RawMessage { return e.suite.target.Observe(writer.marker) }
 		reader := e.branch(observe, observe, observe)
@@ -323,7 +315,7 @@ var executeCases = []conformance{
 		}
 		reader.expect("rollback", "done")
 	}},
-	{name: "a refused operation refuses the branch", needs: executes, run: func(e *env) {
+	{name: "a refused operation refuses the branch", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Refuse)
 		b.execute(1)
 		b.step(1, 2).refused()
@@ -345,7 +337,7 @@ var executeCases = []conformance{
 		deferred.expect("rollback", "done")
 		deferred.effects(0)
 	}},
-	{name: "a yes for executed work survives a restart", needs: executes, run: func(e *env) {
+	{name: "a yes for executed work survives a restart", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.execute(1)
 		for range 2 {
@@ -359,7 +351,7 @@ var executeCases = []conformance{
 		b.expect("commit", "done")
 		b.effects(2)
 	}},
-	{name: "an older term does not execute", needs: func(t *Target) bool { return t.Execute && !t.NoTerms }, run: func(e *env) {
+	{name: "an older term does not execute", doc: executeDoc, needs: []feature{executes, terms}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.execute(1)
 		newer := b.with(func(b *branch) { b.term++ })
@@ -372,7 +364,7 @@ var executeCases = []conformance{
 		newer.expect("commit", "done")
 		newer.effects(2)
 	}},
-	{name: "one-phase commits executed work", needs: func(t *Target) bool { return t.Execute && t.OnePhase }, run: func(e *env) {
+	{name: "one-phase commits executed work", doc: executeDoc, needs: []feature{executes, onePhase}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.onePhase = true
 		b.execute(1)
@@ -388,7 +380,7 @@ var executeCases = []conformance{
 		never.expect("prepare", "no")
 		never.effects(0)
 	}},
-	{name: "malformed executes change nothing", needs: executes, run: func(e *env) {
+	{name: "malformed executes change nothing", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		for name, change := range map[string]map[string]any{
 			"no first":            {"first": nil},
@@ -402,7 +394,7 @@ var executeCases = []conformance{
 		} {
 			bad := b.step(0, 1)
 			bad.overridden = change
-			if a := bad.call("execute"); a.kind() != "indefinite" {
+			if a := bad.try("execute"); a.kind() != "indefinite" {
 				e.Fatalf("%s: execute returned %s", name, a)
 			}
 			b.status("unknown")

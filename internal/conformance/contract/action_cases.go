@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"bytes"
@@ -11,23 +11,20 @@ import (
 	"github.com/assent-tx/assent/internal/rm"
 )
 
-func undoes(t *ActionTarget) bool    { return t.Undo }
-func validates(t *ActionTarget) bool { return t.Invalid != nil }
-
 // actionCases are the requirements for an action.
 var actionCases = []actionCase{
-	{name: "do takes effect", run: func(e *actionEnv) {
+	{name: "do takes effect", doc: actionDoc, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.effects(0)
 		r, attempts := in.deliver("do")
 		e.check(r, "do", "executed")
 		in.tookEffect(attempts)
 	}},
-	{name: "a repeated do keeps the promise", run: func(e *actionEnv) { e.repeatDo(func() {}) }},
-	{name: "a repeated do keeps the promise after a restart", needs: func(t *ActionTarget) bool { return t.Restart != nil }, run: func(e *actionEnv) {
+	{name: "a repeated do keeps the promise", doc: actionDoc, run: func(e *actionEnv) { e.repeatDo(func() {}) }},
+	{name: "a repeated do keeps the promise after a restart", doc: actionDoc, needs: []feature{restarts}, run: func(e *actionEnv) {
 		e.repeatDo(e.restart)
 	}},
-	{name: "concurrent dos keep the promise", run: func(e *actionEnv) {
+	{name: "concurrent dos keep the promise", doc: actionDoc, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		responses, attempts := in.race(slices.Repeat([]string{"do"}, 8)...)
 		for _, r := range responses {
@@ -35,7 +32,7 @@ var actionCases = []actionCase{
 		}
 		in.tookEffect(attempts)
 	}},
-	{name: "branches of one transaction are separate", run: func(e *actionEnv) {
+	{name: "branches of one transaction are separate", doc: actionDoc, run: func(e *actionEnv) {
 		first, second := e.invocation(e.target.Succeed), e.invocation(e.target.Succeed)
 		second.id, second.number = first.id, 2
 		for _, in := range []invocation{first, second} {
@@ -44,7 +41,7 @@ var actionCases = []actionCase{
 			in.tookEffect(attempts)
 		}
 	}},
-	{name: "a refused do has no effect", needs: func(t *ActionTarget) bool { return t.Refuse != nil }, run: func(e *actionEnv) {
+	{name: "a refused do has no effect", doc: actionDoc, needs: []feature{actionRefuses}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Refuse)
 		in.must("do", rm.Refused)
 		in.must("do", rm.Refused)
@@ -54,17 +51,17 @@ var actionCases = []actionCase{
 			in.effects(0)
 		}
 	}},
-	{name: "a malformed call has no effect", run: func(e *actionEnv) {
+	{name: "a malformed call has no effect", doc: actionDoc, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		payload := in.payloads[0]
 		in.payloads = []json.RawMessage{payload[:len(payload)-1]}
 		if json.Valid(in.payloads[0]) { // a number
 			in.payloads[0] = json.RawMessage("{")
 		}
-		e.check(in.send("do"), "do with a truncated payload", "indefinite", "refused")
+		e.check(in.try("do"), "do with a truncated payload", "indefinite", "refused")
 		in.effects(0)
 	}},
-	{name: "undo compensates once", needs: undoes, run: func(e *actionEnv) {
+	{name: "undo compensates once", doc: actionDoc, needs: []feature{undoes}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.result = in.must("do", rm.Executed).Results[0]
 		for range 2 {
@@ -74,13 +71,13 @@ var actionCases = []actionCase{
 			in.effects(0)
 		}
 	}},
-	{name: "undo does not depend on the result that it is sent", needs: undoes, run: func(e *actionEnv) {
+	{name: "undo does not depend on the result that it is sent", doc: tombstoneDoc, needs: []feature{undoes}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.must("do", rm.Executed)
 		in.must("undo", rm.Done)
 		in.effects(0)
 	}},
-	{name: "undo before do leaves a tombstone", needs: undoes, run: func(e *actionEnv) {
+	{name: "undo before do leaves a tombstone", doc: tombstoneDoc, needs: []feature{undoes}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.must("undo", rm.Done)
 		in.effects(0)
@@ -88,7 +85,7 @@ var actionCases = []actionCase{
 		in.must("do", rm.Refused)
 		in.effects(0)
 	}},
-	{name: "concurrent do and undo leave no effect", needs: undoes, run: func(e *actionEnv) {
+	{name: "concurrent do and undo leave no effect", doc: tombstoneDoc, needs: []feature{undoes}, run: func(e *actionEnv) {
 		for range 5 {
 			in := e.invocation(e.target.Succeed)
 			responses, _ := in.race("do", "undo", "do", "undo")
@@ -97,7 +94,7 @@ var actionCases = []actionCase{
 			in.effects(0)
 		}
 	}},
-	{name: "a call below the watermark has no effect", needs: func(t *ActionTarget) bool { return !t.NoForget && !t.AtLeastOnce }, run: func(e *actionEnv) {
+	{name: "a call below the watermark has no effect", doc: forgetDoc, needs: []feature{forgets, atMostOnce}, alone: true, run: func(e *actionEnv) {
 		// These ids are much older than those of other cases, whose records must not be forgotten. The
 		// watermark is just above them, so that the suite can run again on the same data.
 		past := time.Now().Add(-time.Hour)
@@ -106,18 +103,18 @@ var actionCases = []actionCase{
 		recent := e.invocation(e.target.Succeed)
 		recent.forgotten = floor(past.Add(time.Millisecond))
 		recent.must("do", rm.Executed)
-		e.check(never.send("do"), "do below the watermark", "indefinite", "refused")
+		e.check(never.try("do"), "do below the watermark", "indefinite", "refused")
 		never.effects(0)
 		// Whether or not the record has been deleted by now, a late copy must not take effect.
 		for _, interrupt := range []func(){func() {}, e.restart} {
 			interrupt()
-			if r := done.send("do"); r.Definite {
+			if r := done.try("do"); r.Definite {
 				e.Fatalf("do below the watermark returned %s, which denies that the action took effect", r)
 			}
 			done.effects(1)
 		}
 	}},
-	{name: "validation accepts a valid payload and changes nothing", needs: validates, run: func(e *actionEnv) {
+	{name: "validation accepts a valid payload and changes nothing", doc: validationDoc, needs: []feature{validates}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.afterCommit = true
 		in.must("validate", rm.Executed)
@@ -127,7 +124,7 @@ var actionCases = []actionCase{
 		e.check(r, "do after validate", "executed")
 		in.tookEffect(attempts)
 	}},
-	{name: "validation refuses an invalid payload with a reason", needs: validates, run: func(e *actionEnv) {
+	{name: "validation refuses an invalid payload with a reason", doc: validationDoc, needs: []feature{validates}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Invalid)
 		in.afterCommit = true
 		if r := in.must("validate", rm.Refused); strings.HasPrefix(r.Reason, "status ") {
@@ -135,28 +132,75 @@ var actionCases = []actionCase{
 		}
 		in.effects(0)
 	}},
-	{name: "unsigned calls are rejected", needs: func(t *ActionTarget) bool { return t.Key != "" }, run: func(e *actionEnv) {
+	{name: "unsigned calls are rejected", doc: signedDoc, needs: []feature{signs}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.unsigned = true
 		phases := []string{"do"}
 		if e.target.Undo {
 			phases = append(phases, "undo")
 		}
-		if validates(e.target) {
+		if e.target.Invalid != nil {
 			phases = append(phases, "validate")
 		}
 		for _, phase := range phases {
-			if r := in.send(phase); r.status != http.StatusUnauthorized && r.status != http.StatusForbidden {
-				e.Fatalf("%s returned %s; want 401 or 403", phase, r)
-			}
+			in.denied(phase)
 			in.effects(0)
 		}
+	}},
+	{name: "a signature covers the action and its headers", doc: signedDoc, needs: []feature{signs, identifies}, run: func(e *actionEnv) {
+		in := e.invocation(e.target.Succeed)
+		other, changed := in, in
+		other.signedFor = "another"
+		other.denied("do")
+		changed.tamper = func(h http.Header) { h.Del("Assent-Identity") }
+		changed.denied("do")
+		in.effects(0)
+	}},
+	{name: "only a do that can be undone must be recent", doc: signedDoc, needs: []feature{signs, identifies, undoes}, run: func(e *actionEnv) {
+		in, message := e.invocation(e.target.Succeed), e.invocation(e.target.Succeed)
+		old := in
+		old.skew = -2 * time.Hour
+		old.denied("do")
+		in.must("do", rm.Executed)
+		old.must("undo", rm.Done)
+		in.effects(0)
+		message.skew, message.afterCommit = old.skew, true
+		message.must("do", rm.Executed)
+		message.effects(1)
+	}},
+	{name: "a call for other data has no effect", doc: requestsDoc, needs: []feature{identifies}, run: func(e *actionEnv) {
+		in := e.invocation(e.target.Succeed)
+		in.identity = otherIdentity
+		r, _ := in.deliver("do")
+		e.checkStatus(r, "do", http.StatusMisdirectedRequest)
+		in.effects(0)
+	}},
+	{name: "a failed do is no refusal", doc: actionDoc, needs: []feature{actionThrows}, run: func(e *actionEnv) {
+		in := e.invocation(e.target.Throw)
+		e.check(in.try("do"), "do", "indefinite")
+		in.effects(0)
+	}},
+	{name: "a do that hides an SQL error reports what happened", doc: operationsDoc, needs: []feature{actionSwallows}, run: func(e *actionEnv) {
+		in := e.invocation(e.target.Swallow)
+		if in.try("do").Kind == rm.Executed {
+			in.effects(1)
+			return
+		}
+		in.effects(0)
+	}},
+	{name: "a refusal after the commit is not stored", doc: actionDoc, needs: []feature{actionRefuses, identifies}, run: func(e *actionEnv) {
+		in := e.invocation(e.target.Refuse)
+		in.afterCommit = true
+		e.check(in.try("do"), "do", "refused", "indefinite")
+		in.effects(0)
+		in.payloads[0] = e.target.Succeed(in.marker) // stands for the cause of the refusal going away
+		in.must("do", rm.Executed)
+		in.effects(1)
 	}},
 }
 
 // repeatDo delivers a do twice, the second time as a new leader would, and calls between in between.
 func (e *actionEnv) repeatDo(between func()) {
-	e.Helper()
 	in := e.invocation(e.target.Succeed)
 	first, attempts := in.deliver("do")
 	e.check(first, "do", "executed")

@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"encoding/json"

@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"bytes"
@@ -7,18 +7,18 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/assent-tx/assent/internal/conformance"
 )
 
 const duplicates = 32
 
-func onePhase(t *Target) bool { return t.OnePhase }
-
-// cases is the whole suite. Each case checks one requirement of the contract, which its name states.
-var cases = slices.Concat(baseCases, executeCases, listingCases, signatureCases)
+// cases are the cases for prepared branches. Each case checks one requirement of the contract, which its name states.
+var cases = slices.Concat(baseCases, handlerCases, fenceCases, executeCases, listingCases, signatureCases)
 
 // baseCases cover the phases that every participant implements.
-var baseCases = []conformance{
-	{name: "commit applies once", run: func(e *env) {
+var baseCases = []branchCase{
+	{name: "commit applies once", doc: commitDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		b.expect("prepare", "yes")
 		b.count("effects", e.suite.target.Effects, 0)
@@ -28,14 +28,14 @@ var baseCases = []conformance{
 		b.effects(2)
 		b.status("committed")
 	}},
-	{name: "rollback applies nothing", run: func(e *env) {
+	{name: "rollback applies nothing", doc: rollbackDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("prepare", "yes")
 		b.expect("rollback", "done")
 		b.effects(0)
 		b.status("rolled_back")
 	}},
-	{name: "repeated calls get the same answer", run: func(e *env) {
+	{name: "repeated calls get the same answer", doc: retriesDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		for range 3 {
 			b.expect("prepare", "yes")
@@ -52,7 +52,7 @@ var baseCases = []conformance{
 		}
 		r.effects(0)
 	}},
-	{name: "concurrent duplicates execute once", run: func(e *env) {
+	{name: "concurrent duplicates execute once", doc: retriesDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expectConcurrently(duplicates, "prepare", "yes")
 		b.reserved(1)
@@ -63,7 +63,7 @@ var baseCases = []conformance{
 		r.expectConcurrently(duplicates, "rollback", "done")
 		r.effects(0)
 	}},
-	{name: "prepare racing rollback never stays prepared", run: func(e *env) {
+	{name: "prepare racing rollback never stays prepared", doc: retriesDoc, run: func(e *env) {
 		for range 10 {
 			b := e.branch(e.suite.target.Succeed)
 			votes := make(chan map[string]int, 1)
@@ -75,7 +75,7 @@ var baseCases = []conformance{
 			b.effects(0)
 		}
 	}},
-	{name: "rollback before prepare leaves a tombstone", run: func(e *env) {
+	{name: "rollback before prepare leaves a tombstone", doc: rollbackDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("rollback", "done")
 		b.status("rolled_back")
@@ -85,7 +85,7 @@ var baseCases = []conformance{
 		b.expect("rollback", "done")
 		b.effects(0)
 	}},
-	{name: "prepare after rollback votes no", run: func(e *env) {
+	{name: "prepare after rollback votes no", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("prepare", "yes")
 		b.expect("rollback", "done")
@@ -94,7 +94,7 @@ var baseCases = []conformance{
 		b.expect("commit", "rolled_back")
 		b.effects(0)
 	}},
-	{name: "prepare after commit repeats yes", run: func(e *env) {
+	{name: "prepare after commit repeats yes", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("prepare", "yes")
 		b.expect("commit", "done")
@@ -104,7 +104,7 @@ var baseCases = []conformance{
 		b.effects(1)
 		b.status("committed")
 	}},
-	{name: "commit of an unknown branch is not success", run: func(e *env) {
+	{name: "commit of an unknown branch is not success", doc: commitDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("commit", "unknown")
 		b.status("unknown")
@@ -112,7 +112,7 @@ var baseCases = []conformance{
 		b.expect("rollback", "done")
 		b.effects(0)
 	}},
-	{name: "the first end holds", run: func(e *env) {
+	{name: "the first end holds", doc: commitDoc, run: func(e *env) {
 		c := e.branch(e.suite.target.Succeed)
 		c.expect("prepare", "yes")
 		c.expect("commit", "done")
@@ -130,7 +130,7 @@ var baseCases = []conformance{
 		t.expect("commit", "rolled_back")
 		t.effects(0)
 	}},
-	{name: "no is sticky", run: func(e *env) {
+	{name: "no is sticky", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Refuse)
 		b.expect("prepare", "no")
 		b.expect("prepare", "no")
@@ -141,14 +141,14 @@ var baseCases = []conformance{
 		b.expect("rollback", "done")
 		b.effects(0) // including the operation before the refused one
 	}},
-	{name: "no is sticky when its cause is gone", run: func(e *env) {
+	{name: "no is sticky when its cause is gone", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Refuse)
 		b.expect("prepare", "no")
 		good := b.with(func(b *branch) { b.payloads = []json.RawMessage{e.suite.target.Succeed(b.marker)} })
 		good.expect("prepare", "no")
 		good.effects(0)
 	}},
-	{name: "digest and count are checked", run: func(e *env) {
+	{name: "digest and count are checked", doc: requestsDoc, run: func(e *env) {
 		other := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
 		for name, value := range map[string]any{
 			"digest":     digest(other.payloads),
@@ -168,7 +168,7 @@ var baseCases = []conformance{
 		lost.expect("prepare", "no")
 		lost.effects(0)
 	}},
-	{name: "other work under the same identity is refused", run: func(e *env) {
+	{name: "other work under the same identity is refused", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("prepare", "yes")
 		b.with(func(b *branch) { b.payloads = append(b.payloads[:1:1], e.suite.target.Succeed(b.marker)) }).expect("prepare", "no")
@@ -176,7 +176,7 @@ var baseCases = []conformance{
 		b.expect("commit", "done")
 		b.effects(1)
 	}},
-	{name: "branches of one transaction are apart", run: func(e *env) {
+	{name: "branches of one transaction are apart", doc: requestsDoc, run: func(e *env) {
 		one := e.branch(e.suite.target.Succeed)
 		two := one.with(func(b *branch) { b.number, b.marker = 2, b.marker+"-2" })
 		two.payloads = []json.RawMessage{e.suite.target.Succeed(two.marker)}
@@ -187,7 +187,7 @@ var baseCases = []conformance{
 		one.effects(1)
 		two.effects(0)
 	}},
-	{name: "an older term is refused", needs: func(t *Target) bool { return !t.NoTerms }, run: func(e *env) {
+	{name: "an older term is refused", doc: staleDoc, needs: []feature{terms}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		older := b.with(func(b *branch) { b.term-- })
 		b.expect("prepare", "yes")
@@ -209,9 +209,9 @@ var baseCases = []conformance{
 		t.with(func(b *branch) { b.term-- }).expect("prepare", "indefinite", "no")
 		t.effects(0)
 	}},
-	{name: "a stale fencing token is refused", needs: func(t *Target) bool { return !t.NoTokens }, run: func(e *env) {
+	{name: "a stale fencing token is refused", doc: staleDoc, needs: []feature{tokens}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
-		stale := b.with(func(b *branch) { b.token = "00000004" })
+		stale := b.with(func(b *branch) { b.token = e.suite.token(4) })
 		b.expect("prepare", "yes")
 		for _, phase := range []string{"prepare", "commit", "rollback"} {
 			stale.expect(phase, "indefinite")
@@ -221,7 +221,7 @@ var baseCases = []conformance{
 		b.expect("commit", "done")
 		b.effects(1)
 	}},
-	{name: "a yes survives a restart", needs: func(t *Target) bool { return t.Restart != nil }, run: func(e *env) {
+	{name: "a yes survives a restart", doc: contractDoc, needs: []feature{restarts}, run: func(e *env) {
 		c, r := e.branch(e.suite.target.Succeed), e.branch(e.suite.target.Succeed)
 		c.expect("prepare", "yes")
 		r.expect("prepare", "yes")
@@ -242,7 +242,7 @@ var baseCases = []conformance{
 		r.expect("commit", "rolled_back")
 		c.effects(1)
 	}},
-	{name: "status tells and writes nothing", needs: func(t *Target) bool { return !t.NoStatus }, run: func(e *env) {
+	{name: "status tells and writes nothing", doc: statusDoc, needs: []feature{hasStatus}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		for range 3 {
 			b.expect("status", "unknown")
@@ -258,14 +258,13 @@ var baseCases = []conformance{
 		t.expect("rollback", "done")
 		t.expect("status", "rolled_back")
 	}},
-	{name: "results are repeated", needs: func(t *Target) bool { return t.Results != nil }, run: func(e *env) {
+	{name: "results are repeated", doc: prepareDoc, needs: []feature{results}, run: func(e *env) {
 		b := e.branch(e.suite.target.Results)
 		first := b.expect("prepare", "yes").Results
 		if len(first) == 0 {
 			e.Fatalf("no results with the first yes")
 		}
 		same := func(when string) {
-			e.Helper()
 			again := b.expect("prepare", "yes").Results
 			if want, got := compact(first), compact(again); want != got {
 				e.Fatalf("results %s: got %s, want %s as in the first response", when, got, want)
@@ -279,7 +278,7 @@ var baseCases = []conformance{
 		b.expect("commit", "done")
 		same("after the commit")
 	}},
-	{name: "read_only ends in phase one", needs: func(t *Target) bool { return t.ReadOnly != nil }, run: func(e *env) {
+	{name: "read_only ends in phase one", doc: prepareDoc, needs: []feature{readOnly}, run: func(e *env) {
 		b := e.branch(e.suite.target.ReadOnly)
 		b.expect("prepare", "read_only")
 		b.expect("prepare", "read_only")
@@ -294,7 +293,7 @@ var baseCases = []conformance{
 		c.expect("commit", "done") // no coordinator sends this, but it is not a contradiction
 		c.effects(0)
 	}},
-	{name: "one-phase prepare commits", needs: onePhase, run: func(e *env) {
+	{name: "one-phase prepare commits", doc: prepareDoc, needs: []feature{onePhase}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.onePhase = true
 		b.expect("prepare", "yes")
@@ -308,13 +307,13 @@ var baseCases = []conformance{
 		b.expect("rollback", "committed")
 		b.effects(1)
 	}},
-	{name: "one-phase duplicates execute once", needs: onePhase, run: func(e *env) {
+	{name: "one-phase duplicates execute once", doc: prepareDoc, needs: []feature{onePhase}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.onePhase = true
 		b.expectConcurrently(duplicates, "prepare", "yes")
 		b.effects(1)
 	}},
-	{name: "one-phase refusal is durable", needs: onePhase, run: func(e *env) {
+	{name: "one-phase refusal is durable", doc: prepareDoc, needs: []feature{onePhase}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Refuse)
 		b.onePhase = true
 		b.expect("prepare", "no")
@@ -329,9 +328,10 @@ var baseCases = []conformance{
 		t.expect("prepare", "no")
 		t.effects(0)
 	}},
-	{name: "forgotten transactions are refused", needs: func(t *Target) bool { return !t.NoForget }, run: func(e *env) {
-		// These ids are much older than those of other cases, whose rows must not be forgotten.
-		past := time.Now().Add(-2 * time.Hour)
+	{name: "forgotten transactions are refused", doc: forgetDoc, needs: []feature{forgets}, alone: true, run: func(e *env) {
+		// These ids are much older than those of other cases, whose rows must not be forgotten. The
+		// watermark is just above them, so that the suite can run again on the same data.
+		past := time.Now().Add(-time.Hour)
 		never := e.branchAt(past, e.suite.target.Succeed)
 		ended := e.branchAt(past, e.suite.target.Succeed)
 		inDoubt := e.branchAt(past, e.suite.target.Succeed)
@@ -341,7 +341,7 @@ var baseCases = []conformance{
 		tombstone.expect("rollback", "done")
 		inDoubt.expect("prepare", "yes")
 		watermarkCall := e.branch(e.suite.target.Succeed)
-		watermarkCall.forgotten = floor(past.Add(time.Hour))
+		watermarkCall.forgotten = floor(past.Add(time.Millisecond))
 		watermarkCall.expect("prepare", "yes")
 		watermarkCall.expect("rollback", "done")
 		for range 2 {
@@ -357,13 +357,13 @@ var baseCases = []conformance{
 		}
 		inDoubt.expect("commit", "done")
 		inDoubt.effects(1)
-		later := e.branchAt(past.Add(2*time.Hour), e.suite.target.Succeed)
+		later := e.branch(e.suite.target.Succeed)
 		later.expect("prepare", "yes")
 		later.expect("commit", "done")
 		later.effects(1)
 	}},
-	{name: "malformed calls change nothing", run: malformed},
-	{name: "unknown fields are tolerated", run: func(e *env) {
+	{name: "malformed calls change nothing", doc: malformedDoc, run: malformed},
+	{name: "unknown fields are tolerated", doc: requestsDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed).with(func(b *branch) {
 			b.overridden["added_later"] = map[string]any{"a": []int{1}}
 		})
@@ -371,11 +371,11 @@ var baseCases = []conformance{
 		b.expect("commit", "done")
 		b.effects(1)
 	}},
-	{name: "an early cancelled call leaves no trace that binds", run: func(e *env) {
+	{name: "an early cancelled call leaves no trace that binds", doc: malformedDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		body := b.body("prepare")
 		// Half a body, then the end of the connection.
-		req, err := http.NewRequest(http.MethodPost, e.suite.base+"/prepare", struct{ *bytes.Reader }{bytes.NewReader(body[:len(body)/2])})
+		req, err := http.NewRequest(http.MethodPost, e.url("prepare"), struct{ *bytes.Reader }{bytes.NewReader(body[:len(body)/2])})
 		if err != nil {
 			e.Fatalf("%v", err)
 		}
@@ -401,7 +401,7 @@ func malformed(e *env) {
 		"no transaction":      {"transaction": nil},
 		"transaction no uuid": {"transaction": "1"},
 		"uuid of version 4":   {"transaction": "0195b6a0-0000-4000-8000-000000000000"},
-		"upper-case id":       {"transaction": strings.ToUpper(newID(time.Now()))},
+		"upper-case id":       {"transaction": strings.ToUpper(conformance.NewID(time.Now()))},
 		"branch is text":      {"branch": "one"},
 		"branch is negative":  {"branch": -1},
 		"phase is another":    {"phase": "rollback"},
@@ -411,7 +411,7 @@ func malformed(e *env) {
 	} {
 		b := e.branch(e.suite.target.Succeed)
 		bad := b.with(func(b *branch) { b.overridden = change })
-		if a := bad.call("prepare"); a.kind() != "indefinite" {
+		if a := bad.try("prepare"); a.kind() != "indefinite" {
 			e.Fatalf("%s: prepare returned %s", name, a)
 		}
 		b.status("unknown")

@@ -1,11 +1,10 @@
-package rmtest
+package contract
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
 	"net/http/httptest"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/conformance"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -51,50 +52,59 @@ func modelTarget(t *testing.T, bug string) Target {
 	}
 }
 
-func TestModelConforms(t *testing.T) { Run(t, modelTarget(t, "")) }
-
-// recorder is a testing.TB that remembers a failure instead of passing it on.
-type recorder struct {
-	testing.TB
-	mu       sync.Mutex
-	failures []string
+func TestModelConforms(t *testing.T) {
+	t.Parallel()
+	target := fullTarget(t, "")
+	s := New(&target)
+	defer s.Close()
+	results, err := conformance.Run(t.Context(), s.BranchCases(), &conformance.Options{Parallel: 8})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range results {
+		if r.Failure != "" || r.Skip != "" && r.Skip != "needs "+signs.name && r.Skip != "needs "+batches.name {
+			t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
+		}
+	}
 }
 
-func (r *recorder) Helper() {}
-func (r *recorder) Errorf(format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.failures = append(r.failures, fmt.Sprintf(format, args...))
+// passes checks that a target passes all cases that apply to it.
+func passes(t *testing.T, target Target) {
+	t.Helper()
+	s := New(&target)
+	defer s.Close()
+	for _, c := range slices.Concat(s.BranchCases(), s.ActionCases()) {
+		if r := conformance.RunCase(c); r.Failure != "" {
+			t.Errorf("%s: %s", r.Name, r.Detail())
+		}
+	}
 }
 
-func (r *recorder) Fatalf(format string, args ...any) {
-	r.Errorf(format, args...)
-	runtime.Goexit()
+// applicable returns the names of the cases for branches that apply to a target.
+func applicable(target Target) (names []string) {
+	for _, c := range New(&target).BranchCases() {
+		if c.Skip == "" {
+			names = append(names, c.Name)
+		}
+	}
+	return names
 }
 
 // failing runs the suite against a target and returns the cases that failed, with why.
-func failing(t *testing.T, target Target) map[string]string { return failingOf(t, cases, target) }
+func failing(target Target) map[string]string { return failingOf(cases, target) }
 
-func failingOf(t *testing.T, cases []conformance, target Target) map[string]string {
-	t.Helper()
-	s := newSuite(target)
+func failingOf(some []branchCase, target Target) map[string]string {
+	s := New(&target)
+	defer s.Close()
 	failed := make(map[string]string)
-	for _, c := range cases {
-		if !c.applies(&s.target) {
+	for _, c := range s.BranchCases() {
+		if !slices.ContainsFunc(some, func(wanted branchCase) bool { return wanted.name == c.Name }) {
 			continue
 		}
-		r := &recorder{TB: t}
-		end := make(chan struct{})
-		go func() {
-			defer close(end)
-			c.run(&env{TB: r, suite: s})
-		}()
-		<-end
-		if len(r.failures) > 0 {
-			failed[c.name] = r.failures[0]
+		if r := conformance.RunCase(c); r.Failure != "" {
+			failed[c.Name] = r.Failure
 		}
 	}
-	s.client.CloseIdleConnections()
 	return failed
 }
 
@@ -104,7 +114,7 @@ func TestSuiteBites(t *testing.T) {
 	var mu sync.Mutex
 	caught := make(map[string]bool)
 	t.Cleanup(func() { // after the parallel subtests
-		for _, name := range Cases(modelTarget(t, "")) {
+		for _, name := range applicable(modelTarget(t, "")) {
 			if !caught[name] {
 				t.Errorf("no broken participant fails %q", name)
 			}
@@ -185,16 +195,16 @@ func TestSuiteBites(t *testing.T) {
 		t.Run(bug, func(t *testing.T) {
 			t.Parallel()      // each mostly waits for connections to close
 			part := baseCases // a bug shows in the part of the contract that it breaks
-			if slices.ContainsFunc(executeCases, func(c conformance) bool { return c.name == want }) {
+			if slices.ContainsFunc(executeCases, func(c branchCase) bool { return c.name == want }) {
 				part = executeCases
 			}
 			if strings.HasPrefix(bug, "lists ") {
 				part = listingCases
 			}
 			if strings.HasSuffix(bug, "before it locks") { // other cases have no duplicates, for which it waits
-				part = slices.DeleteFunc(slices.Clone(part), func(c conformance) bool { return c.name != want })
+				part = slices.DeleteFunc(slices.Clone(part), func(c branchCase) bool { return c.name != want })
 			}
-			failed := failingOf(t, part, modelTarget(t, bug))
+			failed := failingOf(part, modelTarget(t, bug))
 			if _, ok := failed[want]; !ok {
 				t.Errorf("not caught by %q; caught by: %v", want, failed)
 			}
@@ -208,13 +218,13 @@ func TestSuiteBites(t *testing.T) {
 }
 
 func TestCasesFollowTheTarget(t *testing.T) {
-	full := Cases(modelTarget(t, ""))
+	full := applicable(modelTarget(t, ""))
 	poor := modelTarget(t, "")
 	poor.Execute, poor.OnePhase, poor.NoTerms, poor.NoTokens, poor.NoForget, poor.NoStatus = false, false, true, true, true, true
 	poor.ReadOnly, poor.Results, poor.Restart, poor.InDoubt = nil, nil, nil, false
-	least := Cases(poor)
+	least := applicable(poor)
 	for _, name := range full {
-		executes := slices.ContainsFunc(executeCases, func(c conformance) bool { return c.name == name })
+		executes := slices.ContainsFunc(executeCases, func(c branchCase) bool { return c.name == name })
 		optional := executes || strings.HasPrefix(name, "the listing") || strings.HasPrefix(name, "one-phase") || slices.Contains([]string{
 			"an older term is refused", "a stale fencing token is refused", "a yes survives a restart", "status tells and writes nothing",
 			"results are repeated", "read_only ends in phase one", "forgotten transactions are refused",
@@ -223,7 +233,7 @@ func TestCasesFollowTheTarget(t *testing.T) {
 			t.Errorf("%q: run for the poorest target: %v", name, !optional)
 		}
 	}
-	Run(t, poor)
+	passes(t, poor)
 }
 
 // Where the results of prepared branches may be lost by a restart, this is all that
@@ -234,9 +244,9 @@ func TestVolatileResults(t *testing.T) {
 		target.VolatileResults = true
 		return target
 	}
-	Run(t, volatile("hides results at restart"))
+	passes(t, volatile("hides results at restart"))
 	for _, bug := range []string{"loses results", "forgets results at restart", "forgets the first results"} {
-		if failed := failing(t, volatile(bug)); failed["results are repeated"] == "" {
+		if failed := failing(volatile(bug)); failed["results are repeated"] == "" {
 			t.Errorf("%s: not caught; caught by: %v", bug, failed)
 		}
 	}

@@ -1,26 +1,30 @@
-package rmtest
+package contract
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
-	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
-	"testing"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/rm"
+	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 )
 
 // env is the environment of one running case.
 type env struct {
-	testing.TB
-	suite  *suite
-	signer signer // nil means signing as the coordinator does
+	*conformance.T
+	suite  *Suite
+	urls   map[string]string // of a second copy of the participant; nil means the first
+	signer signer            // nil means signing as the coordinator does
 }
 
 // branch is one branch of one transaction, with the values to send in its calls.
@@ -32,6 +36,8 @@ type branch struct {
 	payloads   []json.RawMessage
 	term       uint64
 	token      string
+	identity   string
+	cluster    string
 	onePhase   bool
 	forgotten  string
 	executed   int            // number of payloads executed before the prepare, which carries the rest
@@ -39,19 +45,6 @@ type branch struct {
 	last       int            // exclusive
 	execution  string         // the execution id that later calls send
 	overridden map[string]any // fields to send instead of the correct ones; a nil value omits the field
-}
-
-// newID returns a UUIDv7 with the given time.
-func newID(at time.Time) string {
-	var b [16]byte
-	_, _ = rand.Read(b[:])
-	ms := uint64(at.UnixMilli())
-	binary.BigEndian.PutUint32(b[0:], uint32(ms>>16))
-	binary.BigEndian.PutUint16(b[4:], uint16(ms))
-	b[6] = 0x70 | b[6]&0x0f
-	b[8] = 0x80 | b[8]&0x3f
-	x := hex.EncodeToString(b[:])
-	return x[:8] + "-" + x[8:12] + "-" + x[12:16] + "-" + x[16:20] + "-" + x[20:]
 }
 
 // floor returns the lowest id with the given time.
@@ -66,8 +59,9 @@ func (e *env) branch(builders ...func(string) json.RawMessage) *branch {
 }
 
 func (e *env) branchAt(at time.Time, builders ...func(string) json.RawMessage) *branch {
-	id := newID(at)
-	b := &branch{env: e, id: id, number: 1, marker: "m" + id[24:], term: 5, token: "00000005"}
+	id := conformance.NewID(at)
+	b := &branch{env: e, id: id, number: 1, marker: "m" + id[24:], term: 5, token: e.suite.token(5)}
+	b.identity, b.cluster = e.suite.target.Identity, e.suite.target.Cluster
 	for _, build := range builders {
 		var compact bytes.Buffer // as the coordinator sends it
 		if err := json.Compact(&compact, build(b.marker)); err != nil {
@@ -98,8 +92,11 @@ func digest(payloads []json.RawMessage) string {
 // body returns the request body that the contract specifies.
 func (b *branch) body(phase string) []byte {
 	fields := map[string]any{
-		"transaction": b.id, "cluster": b.env.suite.target.Cluster, "branch": b.number, "service": b.env.suite.target.Service, "phase": phase,
+		"transaction": b.id, "cluster": b.cluster, "branch": b.number, "service": b.env.suite.target.Service, "phase": phase,
 		"attempt": 1, "term": b.term, "token": b.token, "shard": 0, "shards": 1,
+	}
+	if b.identity != "" {
+		fields["identity"] = b.identity
 	}
 	if b.forgotten != "" {
 		fields["forgotten_below"] = b.forgotten
@@ -141,11 +138,6 @@ func (b *branch) body(phase string) []byte {
 	return buf.Bytes()
 }
 
-// call makes one call; it may be used from any goroutine.
-func (b *branch) call(phase string) response {
-	return b.env.post(phase, b.last-b.first, b.body(phase), b.key(phase))
-}
-
 func (b *branch) key(phase string) string {
 	key := fmt.Sprintf("%s/%d/%s", b.id, b.number, phase)
 	if phase == "execute" {
@@ -154,41 +146,113 @@ func (b *branch) key(phase string) string {
 	return key
 }
 
-// post sends a call that carries the given number of operations.
+// call makes a call, and retries it while the participant is overloaded. It may be used from any goroutine.
+func (b *branch) call(phase string) response { return b.callFor(b.env.suite.target.StepTimeout, phase) }
+
+// try is like call, for a call to which 503 may be the right response. It gives up after a few attempts.
+func (b *branch) try(phase string) response { return b.callFor(briefPatience, phase) }
+
+const briefPatience = 250 * time.Millisecond
+
+func (b *branch) callFor(patience time.Duration, phase string) response {
+	body := b.body(phase)
+	return retry(patience, func() response { return b.env.post(phase, b.last-b.first, body, b.key(phase)) })
+}
+
+// retry repeats an attempt while it gets a 503.
+func retry(patience time.Duration, attempt func() response) (a response) {
+	conformance.Poll(patience, func() bool {
+		a = attempt()
+		return a.status != http.StatusServiceUnavailable
+	})
+	return a
+}
+
+// post makes one attempt of a call that carries the given number of operations.
 func (e *env) post(phase string, operations int, body []byte, key string) response {
-	ctx, cancel := context.WithTimeout(context.Background(), e.suite.target.StepTimeout)
+	return e.postWithin(e.suite.target.StepTimeout, phase, operations, body, key)
+}
+
+func (e *env) postWithin(timeout time.Duration, phase string, operations int, body []byte, key string) response {
+	h := http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {key}}
+	e.sign(h, key, body)
+	a := e.exchange(timeout, http.MethodPost, e.url(phase), h, body)
+	if a.Reason == "" {
+		reading := e.reading(phase, operations)
+		a.Result = reading.Read(a.status, []byte(a.body))
+	}
+	a.Unclear = rmhttp.Unclear(&a.Result, a.status)
+	return a
+}
+
+// url returns the URL of a route such as "prepare" or "actions/NAME/do".
+func (e *env) url(route string) string {
+	if e.urls != nil {
+		return e.urls[route]
+	}
+	return cmp.Or(e.suite.target.URLs[route], e.suite.base+"/"+route)
+}
+
+// exchange sends one request and logs it. If no usable response arrives, the result has a Reason.
+func (e *env) exchange(timeout time.Duration, method, url string, h http.Header, body []byte) (a response) {
+	defer func() {
+		received := a.Reason
+		if received == "" {
+			received = fmt.Sprint(a.status, " ", conformance.Excerpt([]byte(a.body)))
+		}
+		e.Logf("> %s\n< %s", strings.TrimSpace(method+" "+url+" "+conformance.Excerpt(body)), received)
+	}()
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.suite.base+"/"+phase, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return response{Result: rm.Result{Reason: err.Error()}}
 	}
-	req.Header.Set("Content-Type", "application/json")
+	req.Header = h
 	req.Header.Set("Accept-Encoding", "identity")
-	req.Header.Set("Idempotency-Key", key)
-	e.sign(req.Header, key, body)
 	resp, err := e.suite.client.Do(req)
 	if err != nil {
 		return response{Result: rm.Result{Reason: err.Error()}}
 	}
 	defer resp.Body.Close()
-	return read(e.reading(phase, operations), resp)
+	received, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
+	a = response{status: resp.StatusCode, contentType: resp.Header.Get("Content-Type"), body: string(received)}
+	switch {
+	case err != nil:
+		a.Reason = err.Error()
+	case len(received) > rm.MaxAnswerBytes:
+		a.Reason = fmt.Sprintf("a response of more than %d bytes", rm.MaxAnswerBytes)
+	}
+	return a
 }
 
 // expect makes a call whose response must be of one of the given kinds.
 func (b *branch) expect(phase string, kinds ...string) response {
-	b.env.Helper()
-	a := b.call(phase)
+	call := b.call
+	if slices.Contains(kinds, "indefinite") {
+		call = b.try
+	}
+	a := call(phase)
 	b.env.checkKind(a, b.settled(a, phase), phase, kinds...)
 	return a
 }
 
+// expectStatus makes a call whose response must have the given HTTP status.
+func (b *branch) expectStatus(phase string, status int) {
+	b.env.checkStatus(b.call(phase), phase, status)
+}
+
+func (e *env) checkStatus(a response, phase string, status int) {
+	if a.status != status {
+		e.Fatalf("%s returned %s; want the status %d", phase, a, status)
+	}
+}
+
 func (e *env) check(a response, phase string, kinds ...string) {
-	e.Helper()
 	e.checkKind(a, a.kind(), phase, kinds...)
 }
 
 func (e *env) checkKind(a response, got, phase string, kinds ...string) {
-	e.Helper()
 	for _, k := range kinds {
 		if got == k {
 			return
@@ -199,7 +263,6 @@ func (e *env) checkKind(a response, got, phase string, kinds ...string) {
 
 // status checks the durable outcome, if the participant has a status endpoint.
 func (b *branch) status(outcomes ...string) {
-	b.env.Helper()
 	if !b.env.suite.target.NoStatus {
 		b.expect("status", outcomes...)
 	}
@@ -207,45 +270,44 @@ func (b *branch) status(outcomes ...string) {
 
 // effects checks the number of committed effects, and that no reservations remain.
 func (b *branch) effects(want int) {
-	b.env.Helper()
 	b.count("effects", b.env.suite.target.Effects, want)
 	b.reserved(0)
 }
 
 func (b *branch) reserved(want int) {
-	b.env.Helper()
 	if f := b.env.suite.target.Reserved; f != nil {
 		b.count("reservations", f, want)
 	}
 }
 
 func (b *branch) count(what string, f func(context.Context, string) (int, error), want int) {
-	b.env.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), b.env.suite.target.StepTimeout)
 	defer cancel()
 	got, err := f(ctx, b.marker)
 	if err != nil {
 		b.env.Fatalf("count %s: %v", what, err)
 	}
+	b.env.Logf("%s under %s: %d", what, b.marker, got)
 	if got != want {
 		b.env.Fatalf("%d %s of the branch, want %d", got, what, want)
 	}
 }
 
 // restart restarts the participant, if the target supports that.
-func (e *env) restart() {
-	e.Helper()
+func (e *env) restart() { e.restartThen(nil) }
+
+// restartThen is like restart, and calls first before any other case can reach the new process.
+func (e *env) restartThen(first func()) {
 	if e.suite.target.Restart == nil {
+		if first != nil {
+			first()
+		}
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 6*e.suite.target.StepTimeout)
-	defer cancel()
-	base, err := e.suite.target.Restart(ctx)
-	if err != nil {
+	e.Logf("the participant is killed and restarted")
+	if err := e.Interrupt(e.suite.restart, first); err != nil {
 		e.Fatalf("restart: %v", err)
 	}
-	e.suite.base = base
-	e.suite.client.CloseIdleConnections()
 }
 
 // concurrently makes n concurrent calls and counts their responses by kind. It retries after indefinite
@@ -253,12 +315,12 @@ func (e *env) restart() {
 func (b *branch) concurrently(n int, phase string) map[string]int {
 	const maxAttempts = 200
 	responses := make(chan string, n)
-	body, key := b.body(phase), b.key(phase)
+	deadline := time.Now().Add(b.env.suite.target.StepTimeout)
 	for range n {
 		go func() {
 			kind := "indefinite"
-			for attempt := 0; kind == "indefinite" && attempt < maxAttempts; attempt++ {
-				kind = b.settled(b.env.post(phase, b.last-b.first, body, key), phase)
+			for attempt := 0; kind == "indefinite" && attempt < maxAttempts && time.Now().Before(deadline); attempt++ {
+				kind = b.settled(b.call(phase), phase)
 			}
 			responses <- kind
 		}()
@@ -271,7 +333,6 @@ func (b *branch) concurrently(n int, phase string) map[string]int {
 }
 
 func (b *branch) expectConcurrently(n int, phase, kind string) {
-	b.env.Helper()
 	if got := b.concurrently(n, phase); got[kind] != n {
 		b.env.Fatalf("%d concurrent %s calls returned %v; want all %q", n, phase, got, kind)
 	}

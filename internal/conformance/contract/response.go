@@ -1,10 +1,8 @@
-package rmtest
+package contract
 
 import (
 	"bytes"
 	"fmt"
-	"io"
-	"net/http"
 
 	"github.com/assent-tx/assent/internal/rm"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
@@ -14,8 +12,9 @@ var phases = map[string]rm.Phase{"prepare": rm.Prepare, "execute": rm.Execute, "
 
 // response is a participant's response.
 type response struct {
-	status int // 0 if there was no response
-	body   string
+	status      int // 0 if there was no response
+	contentType string
+	body        string
 	rm.Result
 }
 
@@ -31,24 +30,9 @@ func (a response) String() string {
 	return text
 }
 
+// reading returns the coordinator's own rules for interpreting a response.
 func (e *env) reading(phase string, operations int) rmhttp.Reading {
 	return rmhttp.Reading{Phase: phases[phase], Operations: operations, ReadOnly: true, NoStatus: e.suite.target.NoStatus}
-}
-
-// read interprets a response with the coordinator's own code.
-func read(by rmhttp.Reading, resp *http.Response) response {
-	body, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
-	a := response{status: resp.StatusCode, body: string(body)}
-	switch {
-	case err != nil:
-		a.Reason = err.Error()
-	case len(body) > rm.MaxAnswerBytes:
-		a.Reason = fmt.Sprintf("a response of more than %d bytes", rm.MaxAnswerBytes)
-	default:
-		a.Result = by.Read(resp.StatusCode, body)
-	}
-	a.Unclear = rmhttp.Unclear(&a.Result, a.status)
-	return a
 }
 
 // kind classifies the response in one word: yes, no, read_only (prepare), executed, refused
@@ -64,7 +48,7 @@ func (a response) kind() string {
 // settled is like kind, but resolves a doubtful response with a status call, as the coordinator does.
 func (b *branch) settled(a response, phase string) string {
 	if p := phases[phase]; !b.env.suite.target.NoStatus && rm.Doubtful(p, &a.Result) {
-		word := b.env.post("status", 0, b.body("status"), b.key("status"))
+		word := b.call("status")
 		a.Result = rm.Settled(p, &a.Result, &word.Result)
 	}
 	return a.kind()

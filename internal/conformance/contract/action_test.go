@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"context"
@@ -14,11 +14,13 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/conformance"
 )
 
 // actionModel is a service with one action and at most one planted fault.
 type actionModel struct {
 	fault string
+	key   signature.Key
 
 	mu        sync.Mutex
 	records   map[string]*actionRecord
@@ -55,8 +57,13 @@ func (m *actionModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (m *actionModel) serve(r *http.Request) (status int, body string) {
-	if !signature.Present(r.Header) && m.fault != "accepts unsigned calls" {
+	received, _ := io.ReadAll(r.Body) // a truncated body fails the checks below
+	afterCommit := r.Header.Get("Assent-When") == "after_commit"
+	if !m.verify(r, received, afterCommit) {
 		return 401, `{}`
+	}
+	if identity := r.Header.Get("Assent-Identity"); identity != "" && identity != modelIdentity && m.fault != "ignores the identity" {
+		return 421, `{}`
 	}
 	type work struct{ Do, Marker string }
 	var request struct {
@@ -64,7 +71,7 @@ func (m *actionModel) serve(r *http.Request) (status int, body string) {
 		Payload work
 		Result  *int
 	}
-	if err := json.NewDecoder(r.Body).Decode(&request); err != nil && m.fault != "accepts malformed payloads" {
+	if err := json.Unmarshal(received, &request); err != nil && m.fault != "accepts malformed payloads" {
 		return 400, `{}`
 	}
 	id := r.Header.Get("Assent-Transaction")
@@ -89,7 +96,20 @@ func (m *actionModel) serve(r *http.Request) (status int, body string) {
 		m.undo(key, request.Payload.Marker, request.Result != nil)
 		return 200, `{}`
 	}
+	if request.Do == "refuse" && afterCommit && m.fault == "stores refusals after the commit" {
+		m.records[key] = &actionRecord{state: "undone"}
+	}
 	return m.do(key, request.Do, request.Marker)
+}
+
+func (m *actionModel) verify(r *http.Request, body []byte, afterCommit bool) bool {
+	keys := []signature.Key{m.key}
+	at, err := signature.Verify(r.Header, keys, body)
+	if err == nil && m.fault != "verifies only the body" {
+		err = signature.VerifySubject(r.Header, keys, signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: "book"})
+	}
+	mustBeRecent := path.Base(r.URL.Path) == "do" && !afterCommit && m.fault != "accepts old calls" || m.fault == "rejects all old calls"
+	return err == nil && (!mustBeRecent || time.Since(at) < time.Hour) || m.fault == "accepts unsigned calls"
 }
 
 func (m *actionModel) forget(below string) {
@@ -123,6 +143,12 @@ func (m *actionModel) do(key, do, marker string) (int, string) {
 		return 200, fmt.Sprint(r.result + 1)
 	case r != nil && m.fault != "repeats the effect":
 		return 200, fmt.Sprint(r.result)
+	case do == "throw" && m.fault == "refuses after a failure":
+		return 422, `{"refused":true,"reason":"failed"}`
+	case do == "swallow" && m.fault == "succeeds after a hidden error":
+		return 200, `1`
+	case do == "throw", do == "swallow":
+		return 500, `{}`
 	case do == "refuse":
 		if m.fault == "keeps the work of a refusal" {
 			m.effects[marker]++
@@ -170,13 +196,16 @@ func (m *actionModel) undo(key, marker string, hasResult bool) {
 	}
 }
 
-func actionModelTarget(t *testing.T, fault string) ActionTarget {
-	m := &actionModel{fault: fault, records: map[string]*actionRecord{}, effects: map[string]int{}, overlap: make(chan struct{})}
+func actionModelTarget(t *testing.T, fault string) Target {
+	m := &actionModel{fault: fault, key: otherKey(), records: map[string]*actionRecord{}, effects: map[string]int{}, overlap: make(chan struct{})}
 	server := httptest.NewServer(m)
 	t.Cleanup(server.Close)
-	return ActionTarget{
-		Service: "model", BaseURL: server.URL, Action: "book", Key: otherKey().Text(), Undo: true,
-		Succeed: payload("add"), Refuse: payload("refuse"), Invalid: payload("invalid"),
+	return Target{
+		Service: "model", BaseURL: server.URL, Key: m.key.Text(), Identity: modelIdentity,
+		Action: Action{
+			Name: "book", Undo: true,
+			Succeed: payload("add"), Refuse: payload("refuse"), Invalid: payload("invalid"), Throw: payload("throw"), Swallow: payload("swallow"),
+		},
 		Effects: func(_ context.Context, marker string) (int, error) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
@@ -192,24 +221,21 @@ func actionModelTarget(t *testing.T, fault string) ActionTarget {
 
 func TestActionModelConforms(t *testing.T) {
 	target := actionModelTarget(t, "")
-	RunActions(t, target)
-	RunActions(t, target) // on the same data
+	passes(t, target)
+	passes(t, target) // on the same data
 }
 
 // failsActionCase reports whether the target fails the named case.
-func failsActionCase(t *testing.T, target ActionTarget, name string) bool {
+func failsActionCase(t *testing.T, target Target, name string) bool {
 	t.Helper()
-	i := slices.IndexFunc(actionCases, func(c actionCase) bool { return c.name == name })
-	if i < 0 || !actionCases[i].applies(&target) {
+	s := New(&target)
+	defer s.Close()
+	all := s.ActionCases()
+	i := slices.IndexFunc(all, func(c conformance.Case) bool { return c.Name == name })
+	if i < 0 || all[i].Skip != "" {
 		t.Fatalf("no applicable case is named %q", name)
 	}
-	s := target.suite()
-	defer s.client.CloseIdleConnections()
-	r := &recorder{TB: t}
-	var wg sync.WaitGroup
-	wg.Go(func() { actionCases[i].run(&actionEnv{&env{TB: r, suite: s}, &target}) })
-	wg.Wait()
-	return len(r.failures) > 0
+	return conformance.RunCase(all[i]).Failure != ""
 }
 
 // Every planted fault fails the case that states the requirement, and every case fails for some fault.
@@ -241,6 +267,13 @@ func TestActionCasesDetectFaults(t *testing.T) {
 		{"accepts invalid payloads", "validation refuses an invalid payload with a reason"},
 		{"refuses without a reason", "validation refuses an invalid payload with a reason"},
 		{"accepts unsigned calls", "unsigned calls are rejected"},
+		{"verifies only the body", "a signature covers the action and its headers"},
+		{"accepts old calls", "only a do that can be undone must be recent"},
+		{"rejects all old calls", "only a do that can be undone must be recent"},
+		{"ignores the identity", "a call for other data has no effect"},
+		{"refuses after a failure", "a failed do is no refusal"},
+		{"succeeds after a hidden error", "a do that hides an SQL error reports what happened"},
+		{"stores refusals after the commit", "a refusal after the commit is not stored"},
 	} {
 		if !failsActionCase(t, actionModelTarget(t, c.fault), c.name) {
 			t.Errorf("%q passes %q", c.fault, c.name)
@@ -256,12 +289,12 @@ func TestActionCasesDetectFaults(t *testing.T) {
 
 // A weaker promise allows a repeated effect, but neither a lost one nor more than one for each attempt.
 func TestAtLeastOnce(t *testing.T) {
-	weak := func(fault string) ActionTarget {
+	weak := func(fault string) Target {
 		target := actionModelTarget(t, fault)
-		target.Undo, target.AtLeastOnce = false, true
+		target.Action.Undo, target.Action.AtLeastOnce = false, true
 		return target
 	}
-	RunActions(t, weak("repeats the effect"))
+	passes(t, weak("repeats the effect"))
 	for _, fault := range []string{"confirms without doing", "doubles the effect"} {
 		if !failsActionCase(t, weak(fault), "a repeated do keeps the promise") {
 			t.Errorf("%q passes", fault)

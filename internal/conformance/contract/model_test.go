@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"encoding/json"
@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -23,6 +24,9 @@ type model struct {
 	holds  map[string]int       // durable: reservations by marker
 	below  string               // forgotten_below
 	open   map[string]*modelOpen
+
+	incarnation string // durable
+	pool        chan struct{}
 
 	working map[string]chan struct{} // by key: the call that works without the lock
 }
@@ -41,7 +45,7 @@ type modelRow struct {
 	state, digest, token string
 	cluster              string
 	count                int
-	onePhase             bool
+	onePhase, retryable  bool
 	term                 uint64
 	markers              []string
 	executed             int
@@ -51,7 +55,8 @@ type modelRow struct {
 
 type modelCall struct {
 	Transaction, Service, Phase, Token, Digest string
-	Cluster                                    string
+	Cluster, Identity                          string
+	copy                                       bool // it arrived at the second copy
 	Branch                                     uint32
 	Attempt, Term                              uint64
 	ForgottenBelow                             string `json:"forgotten_below"`
@@ -67,7 +72,7 @@ type modelCall struct {
 }
 
 func newModel(bug string) *model {
-	return &model{bug: bug, rows: map[string]*modelRow{}, counts: map[string]int{}, holds: map[string]int{}, open: map[string]*modelOpen{}, working: map[string]chan struct{}{}}
+	return &model{bug: bug, pool: make(chan struct{}, 10), rows: map[string]*modelRow{}, counts: map[string]int{}, holds: map[string]int{}, open: map[string]*modelOpen{}, working: map[string]chan struct{}{}}
 }
 
 // work leaves the lock until a duplicate of the call has come as far, or none comes.
@@ -109,10 +114,10 @@ func outcome(status int, o string) modelAnswer {
 
 func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if path.Base(r.URL.Path) == "in-doubt" {
-		writeAnswer(w, m.list())
+		writeAnswer(w, m.list(r.URL.Query()))
 		return
 	}
-	body, err := io.ReadAll(io.LimitReader(r.Body, 2<<20))
+	body, err := io.ReadAll(io.LimitReader(r.Body, 4<<20))
 	var c modelCall
 	if err == nil {
 		_, err = io.Copy(io.Discard, r.Body) // the server lingers over a body that was not read
@@ -137,23 +142,8 @@ func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	writeAnswer(w, m.response(&c, phase))
-}
-
-func (m *model) list() modelAnswer {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	var branches []map[string]any
-	for key, row := range m.rows {
-		if row.state == "prepared" && m.bug != "lists nothing" || m.bug == "lists what has ended" {
-			b := map[string]any{"transaction": path.Dir(key), "branch": json.Number(path.Base(key))}
-			if m.bug != "lists no cluster" {
-				b["cluster"] = row.cluster
-			}
-			branches = append(branches, b)
-		}
-	}
-	return modelAnswer{200, map[string]any{"branches": branches}}
+	c.copy = strings.HasPrefix(r.URL.Path, "/copy/")
+	writeAnswer(w, m.guard(r.Context(), &c, phase, len(body)))
 }
 
 func writeAnswer(w http.ResponseWriter, a modelAnswer) {
@@ -167,6 +157,9 @@ func (m *model) response(c *modelCall, phase string) modelAnswer {
 	key := fmt.Sprintf("%s/%d", c.Transaction, c.Branch)
 	if m.bug == "one row per transaction" {
 		key = c.Transaction
+	}
+	if m.bug == "keeps records in each copy" && c.copy {
+		key += "0"
 	}
 	if m.bug == "keyed by attempt" {
 		key += fmt.Sprint("/", c.Term)
@@ -240,7 +233,7 @@ func (m *model) prepare(c *modelCall, key string, row *modelRow) modelAnswer {
 	}
 	var mismatch bool
 	if m.bug != "ignores the digest" {
-		mismatch = digest(payloads) != c.Digest
+		mismatch = digest(m.asDigested(payloads)) != c.Digest
 	}
 	if m.bug != "ignores the count" {
 		mismatch = mismatch || len(payloads) != c.Count
@@ -255,7 +248,7 @@ func (m *model) prepare(c *modelCall, key string, row *modelRow) modelAnswer {
 			return vote("no", nil)
 		case row.state == "refused":
 			if m.bug != "no is not sticky" {
-				return vote("no", nil)
+				return noVote(row.retryable)
 			}
 		case row.executed > 0 && m.bug == "no to what was executed before":
 			return vote("no", nil)
@@ -291,6 +284,10 @@ func (m *model) prepare(c *modelCall, key string, row *modelRow) modelAnswer {
 		var op struct{ Do, Marker string }
 		_ = json.Unmarshal(p, &op)
 		switch op.Do {
+		case "", "throw", "violate", "conflict", "swallow", "commit":
+			return m.misbehave(key, row, op.Do, op.Marker)
+		case "echo":
+			row.results = append(row.results, m.echo(p)...)
 		case "refuse":
 			row.state = "refused"
 			if m.bug == "keeps work of a no" && len(row.markers) > 0 {
@@ -405,6 +402,8 @@ func (m *model) restart() {
 	defer m.mu.Unlock()
 	clear(m.open)
 	switch m.bug {
+	case "forgets the incarnation at restart":
+		m.incarnation = ""
 	case "forgets prepared at restart":
 		for key, row := range m.rows {
 			if row.state == "prepared" {

@@ -1,4 +1,4 @@
-package rmtest
+package contract
 
 import (
 	"compress/gzip"
@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/rm"
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/rm/queue"
@@ -55,7 +56,7 @@ func TestSuiteReadsAnswersAsTheCoordinatorDoes(t *testing.T) {
 			return status, body
 		}
 	}
-	some := slices.DeleteFunc(slices.Clone(baseCases), func(c conformance) bool {
+	some := slices.DeleteFunc(slices.Clone(baseCases), func(c branchCase) bool {
 		return !slices.Contains([]string{"commit applies once", "rollback before prepare leaves a tombstone", "no is sticky"}, c.name)
 	})
 	for name, c := range map[string]struct {
@@ -86,7 +87,7 @@ func TestSuiteReadsAnswersAsTheCoordinatorDoes(t *testing.T) {
 			t.Parallel()
 			target := spoken(t, c.rewrite)
 			target.NoStatus = c.noStatus
-			if failed := failingOf(t, some, target); (len(failed) > 0) != c.fails {
+			if failed := failingOf(some, target); (len(failed) > 0) != c.fails {
 				t.Errorf("%d of %d cases fail: %v", len(failed), len(some), failed)
 			}
 		})
@@ -96,7 +97,7 @@ func TestSuiteReadsAnswersAsTheCoordinatorDoes(t *testing.T) {
 // A coordinator neither follows redirects nor asks for compressed answers: who answers with
 // them all the same does not conform, whatever client the suite is given.
 func TestSuiteTakesAnswersAsTheyCome(t *testing.T) {
-	some := slices.DeleteFunc(slices.Clone(baseCases), func(c conformance) bool { return c.name != "commit applies once" })
+	some := slices.DeleteFunc(slices.Clone(baseCases), func(c branchCase) bool { return c.name != "commit applies once" })
 	for name, wrap := range map[string]func(http.ResponseWriter, *http.Request, http.Handler){
 		"compressed": func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			said := httptest.NewRecorder()
@@ -121,7 +122,7 @@ func TestSuiteTakesAnswersAsTheyCome(t *testing.T) {
 		transport := &http.Transport{}
 		for _, client := range []*http.Client{nil, {}, {Transport: transport}} {
 			target.Client = client
-			if failed := failingOf(t, some, target); len(failed) == 0 {
+			if failed := failingOf(some, target); len(failed) == 0 {
 				t.Errorf("%s, client %v: it conforms", name, client)
 			}
 		}
@@ -147,11 +148,11 @@ func TestAnswersAreReadAlike(t *testing.T) {
 	defer server.Close()
 	cl := queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{}))
 	defer cl.Close()
-	id, err := txnid.Parse(newID(time.Now()))
+	id, err := txnid.Parse(conformance.NewID(time.Now()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &env{TB: t, suite: newSuite(Target{Service: "model", BaseURL: server.URL, NoStatus: true})}
+	e := &env{T: &conformance.T{}, suite: New(&Target{Service: "model", BaseURL: server.URL, NoStatus: true})}
 	defer e.suite.client.CloseIdleConnections()
 	b := e.branch()
 	b.payloads, b.last = append(b.payloads, []byte("1")), 1
@@ -165,7 +166,7 @@ func TestAnswersAreReadAlike(t *testing.T) {
 			"\ufeff" + `{"vote":"yes"}`, "\x00{\x00}", `"{\"vote\":\"yes\"}"`, `{"outcome":2}`, `{"outcome":null}`, `{"outcome":"committed","outcome":"unknown"}`, `{"message":{},"outcome":"rolled_back"}`,
 		} {
 			for name, phase := range phases {
-				if got, want := b.settled(b.call(name), name), asked(t, cl, id, phase, server.URL); got != want {
+				if got, want := b.settled(b.callFor(0, name), name), asked(t, cl, id, phase, server.URL); got != want {
 					t.Errorf("%s answered %d %s: the suite reads %s, the coordinator %s", name, status, body, got, want)
 				}
 			}

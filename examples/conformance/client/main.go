@@ -1,0 +1,260 @@
+// Command client is the Go client's program for `assent conformance client`, and the model for such programs in
+// other languages. docs/reference/conformance.md specifies it.
+//
+//	go build -o client ./examples/conformance/client
+//	assent conformance client --dsn postgres://postgres@127.0.0.1/postgres -- ./client
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	_ "github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/assent-tx/assent"
+)
+
+func main() {
+	if err := serve(context.Background(), os.Getenv("DATABASE_URL"), os.Stdin, os.Stdout, handle); err != nil {
+		slog.Error("stopped", "error", err)
+		os.Exit(1)
+	}
+}
+
+type request struct {
+	N          int
+	Endpoints  []string
+	Token      string
+	DeadlineMs millis `json:"deadline_ms"`
+
+	Submit *struct {
+		ID         string
+		Operations []operation
+	}
+	Run           []step
+	Get, Rollback string
+
+	TimeoutMs     millis `json:"timeout_ms"`
+	IdleTimeoutMs millis `json:"idle_timeout_ms"`
+	Tries         int
+	Labels        map[string]string
+	Own           *struct {
+		Service string
+		Locks   []assent.Lock
+	}
+	Join *string
+}
+
+type millis int64
+
+func (m millis) duration() time.Duration { return time.Duration(m) * time.Millisecond }
+
+type operation struct {
+	Service, Action, Order string
+	Payload                json.RawMessage
+	Locks                  []assent.Lock
+}
+
+type step struct {
+	Now, Defer, Act *operation
+	AfterCommit     *operation `json:"after_commit"`
+	Lock            []assent.Lock
+	Own             *struct{ Op, Marker string }
+	SleepMs         millis `json:"sleep_ms"`
+	Throw           string
+	Catch           bool
+}
+
+type response struct {
+	N       int               `json:"n"`
+	Outcome string            `json:"outcome"`
+	ID      string            `json:"id,omitempty"`
+	Reason  string            `json:"reason,omitempty"`
+	Service string            `json:"service,omitempty"`
+	State   string            `json:"state,omitempty"`
+	Message string            `json:"message,omitempty"`
+	Tries   int               `json:"tries,omitempty"`
+	Results []json.RawMessage `json:"results,omitempty"`
+}
+
+// handler serves one request with a client that it creates from cfg.
+type handler func(ctx context.Context, cfg assent.Config, db *sql.DB, r *request) *response
+
+// serve serves the requests from in concurrently, until in ends.
+func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer, h handler) error {
+	db, err := sql.Open("pgx", databaseURL) // connects only when an own branch needs it
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
+	features := []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join"}
+	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
+		return err
+	}
+	var (
+		running sync.WaitGroup
+		writing sync.Mutex
+	)
+	defer running.Wait()
+	for {
+		r := &request{}
+		if err := requests.Decode(r); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		running.Go(func() {
+			result := h(ctx, assent.Config{Endpoints: r.Endpoints, Credentials: assent.Credentials{Token: r.Token}}, db, r)
+			writing.Lock()
+			defer writing.Unlock()
+			if err := responses.Encode(result); err != nil {
+				slog.Error("respond", "error", err)
+			}
+		})
+	}
+}
+
+func handle(ctx context.Context, cfg assent.Config, db *sql.DB, r *request) *response {
+	ctx, cancel := context.WithTimeout(ctx, r.DeadlineMs.duration())
+	defer cancel()
+	c := &call{request: r, db: db, response: response{N: r.N, Outcome: "committed"}}
+	client, err := assent.New(cfg)
+	if err == nil {
+		defer client.Close()
+		err = c.perform(ctx, client)
+	}
+	if err != nil {
+		c.response.fail(err)
+	}
+	return &c.response
+}
+
+// fail reports one of the client's errors.
+func (r *response) fail(err error) {
+	var (
+		unknown  *assent.UnknownOutcomeError
+		aborted  *assent.AbortedError
+		rejected *assent.Error
+	)
+	r.Outcome, r.Message, r.Results = "thrown", err.Error(), nil
+	switch {
+	case errors.As(err, &unknown):
+		r.Outcome, r.ID = "unknown", unknown.ID
+	case errors.As(err, &aborted):
+		r.Outcome, r.ID, r.Reason, r.Service = "aborted", aborted.ID, aborted.Reason, aborted.Service
+	case errors.As(err, &rejected):
+		r.Outcome, r.Reason = "rejected", rejected.Reason
+	}
+}
+
+// call is a request in progress.
+type call struct {
+	*request
+	db       *sql.DB
+	response response
+}
+
+func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
+	var t *assent.Transaction
+	switch {
+	case c.Submit != nil:
+		s := assent.Submission{ID: c.Submit.ID, Timeout: c.TimeoutMs.duration(), Labels: c.Labels}
+		for _, op := range c.Submit.Operations {
+			s.Operations = append(s.Operations, assent.Operation{Service: op.Service, Payload: op.Payload, Locks: op.Locks, Action: op.Action, Order: op.Order})
+		}
+		t, err = client.Submit(ctx, s)
+	case c.Get != "":
+		c.response.Outcome = "ok"
+		t, err = client.Get(ctx, c.Get)
+	case c.Rollback != "":
+		c.response.Outcome = "ok"
+		t, err = client.Rollback(ctx, c.Rollback)
+	case c.Join != nil:
+		c.response.Outcome = "ok"
+		header := http.Header{}
+		if *c.Join != "" {
+			header.Set("Assent-Transaction", *c.Join)
+		}
+		err = client.Join(ctx, header, c.ownDatabase(), func(ctx context.Context, local *sql.Tx) error { return c.steps(ctx, nil, local) }, c.Own.Locks...)
+	default:
+		err = client.Run(ctx, c.function, c.options()...)
+	}
+	if t != nil {
+		c.response.ID, c.response.State = t.ID, t.State
+	}
+	return err
+}
+
+func (c *call) ownDatabase() assent.OwnDatabase {
+	return assent.OwnDatabase{Service: c.Own.Service, DB: c.db}
+}
+
+func (c *call) options() []assent.Option {
+	options := []assent.Option{assent.WithTimeout(c.TimeoutMs.duration()), assent.WithLabels(c.Labels)}
+	if c.IdleTimeoutMs > 0 {
+		options = append(options, assent.WithIdleTimeout(c.IdleTimeoutMs.duration()))
+	}
+	if c.Tries > 0 {
+		options = append(options, assent.WithTries(c.Tries))
+	}
+	return options
+}
+
+// function is the function that Run calls for each try.
+func (c *call) function(ctx context.Context, tx *assent.Tx) error {
+	c.response.ID, c.response.Results = tx.ID(), nil
+	c.response.Tries++
+	if c.Own == nil {
+		return c.steps(ctx, tx, nil)
+	}
+	return tx.Own(ctx, c.ownDatabase(), func(ctx context.Context, local *sql.Tx) error { return c.steps(ctx, tx, local) }, c.Own.Locks...)
+}
+
+func (c *call) steps(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
+	for _, s := range c.Run {
+		result, err := s.take(ctx, tx, local)
+		if err != nil && !s.Catch {
+			return err
+		}
+		c.response.Results = append(c.response.Results, result)
+	}
+	return nil
+}
+
+func (s *step) take(ctx context.Context, tx *assent.Tx, local *sql.Tx) (json.RawMessage, error) {
+	switch {
+	case s.Now != nil:
+		return tx.Now(ctx, s.Now.Service, s.Now.Payload, s.Now.Locks...)
+	case s.Act != nil:
+		return tx.Act(ctx, s.Act.Service, s.Act.Action, s.Act.Payload, s.Act.Locks...)
+	case s.Defer != nil:
+		return nil, tx.Defer(ctx, s.Defer.Service, s.Defer.Payload, s.Defer.Locks...)
+	case s.AfterCommit != nil:
+		op := s.AfterCommit
+		return nil, tx.AfterCommitInOrder(ctx, op.Service, op.Action, op.Order, op.Payload)
+	case s.Lock != nil:
+		return nil, tx.Lock(ctx, s.Lock...)
+	case s.Own != nil:
+		_, err := local.ExecContext(ctx, `INSERT INTO conformance_effect (marker, amount) VALUES ($1, 1)`, s.Own.Marker)
+		switch s.Own.Op {
+		case "swallow":
+			_, _ = local.ExecContext(ctx, `SELECT 1/0`)
+		case "commit":
+			_ = local.Commit()
+		}
+		return nil, err
+	case s.Throw != "":
+		return nil, errors.New(s.Throw)
+	}
+	time.Sleep(s.SleepMs.duration())
+	return nil, nil
+}

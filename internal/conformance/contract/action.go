@@ -1,0 +1,170 @@
+package contract
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/rm"
+	rmhttp "github.com/assent-tx/assent/internal/rm/http"
+)
+
+// Action is the action under test. rmtest.ActionTarget describes the fields that it has too.
+type Action struct {
+	Name                     string
+	Succeed, Refuse, Invalid Payload
+	Throw, Swallow           Payload // as in Target
+	Undo, AtLeastOnce        bool
+}
+
+// actionCase is one case for actions.
+type actionCase struct {
+	name, doc string
+	needs     []feature
+	alone     bool
+	run       func(e *actionEnv)
+}
+
+// actionEnv is the environment of one running actionCase.
+type actionEnv struct {
+	*env
+	target *Action
+}
+
+// invocation is one action of one transaction, with the values to send in its calls.
+type invocation struct {
+	*branch
+	target      *Action
+	afterCommit bool
+	unsigned    bool
+	skew        time.Duration     // how far the signer's clock is ahead
+	signedFor   string            // the action that the signature names, if it is another
+	tamper      func(http.Header) // changes the headers after they are signed; may be nil
+	result      []byte            // sent with an undo; nil means that the coordinator has not seen one
+}
+
+func (e *actionEnv) invocation(build func(string) json.RawMessage) invocation {
+	return e.invocationAt(time.Now(), build)
+}
+
+func (e *actionEnv) invocationAt(at time.Time, build func(string) json.RawMessage) invocation {
+	return invocation{branch: e.branchAt(at, build), target: e.target, afterCommit: !e.target.Undo}
+}
+
+var actionPhases = map[string]rm.Phase{"do": rm.Do, "undo": rm.Undo, "validate": rm.Validate}
+
+// send makes one attempt of a call; it may be used from any goroutine.
+func (in invocation) send(phase string) response {
+	e := in.env
+	body := []byte(in.payloads[0])
+	if phase == "undo" {
+		result := in.result
+		if result == nil {
+			result = []byte("null")
+		}
+		body = slices.Concat([]byte(`{"payload":`), body, []byte(`,"result":`), result, []byte("}"))
+	}
+	h := http.Header{}
+	in.describe(h, phase)
+	if signs.has(&e.suite.target) && !in.unsigned {
+		subject := signature.Subject{Key: in.key(phase), Action: cmp.Or(in.signedFor, in.target.Name)}
+		signature.Sign(h, []signature.Key{e.key()}, subject, time.Now().Add(in.skew), body)
+	}
+	if in.tamper != nil {
+		in.tamper(h)
+	}
+	a := e.exchange(e.suite.target.StepTimeout, http.MethodPost, e.url("actions/"+in.target.Name+"/"+phase), h, body)
+	if a.Reason == "" {
+		a.Result = rmhttp.ReadAction(actionPhases[phase], a.status, a.contentType, []byte(a.body))
+	}
+	return a
+}
+
+// describe sets the headers that the contract specifies.
+func (in invocation) describe(h http.Header, phase string) {
+	for name, value := range map[string]string{ // in any order: they are headers
+		"Content-Type": "application/json", "Idempotency-Key": in.key(phase),
+		"Assent-Transaction": in.id, "Assent-Branch": fmt.Sprint(in.number), "Assent-Service": in.env.suite.target.Service,
+		"Assent-Action": in.target.Name, "Assent-Cluster": in.cluster, "Assent-Token": in.token,
+		"Assent-Term": strconv.FormatUint(in.term, 10), "Assent-Attempt": "1", "Assent-Shard": "0", "Assent-Shards": "1",
+	} {
+		h.Set(name, value)
+	}
+	if in.afterCommit {
+		h.Set("Assent-When", "after_commit")
+	}
+	if in.identity != "" {
+		h.Set("Assent-Identity", in.identity)
+	}
+	if in.forgotten != "" {
+		h.Set("Assent-Forgotten-Below", in.forgotten)
+	}
+}
+
+// deliver makes a call, and retries it while the service is overloaded. It also returns the number of attempts.
+func (in invocation) deliver(phase string) (r response, attempts int) {
+	r = retry(in.env.suite.target.StepTimeout, func() response {
+		attempts++
+		return in.send(phase)
+	})
+	return r, attempts
+}
+
+// try is like deliver, for a call to which 503 may be the right response.
+func (in invocation) try(phase string) response {
+	return retry(briefPatience, func() response { return in.send(phase) })
+}
+
+// denied delivers a call that must be rejected for its signature.
+func (in invocation) denied(phase string) {
+	r, _ := in.deliver(phase)
+	in.env.checkDenied(r, phase)
+}
+
+// must delivers a call whose response must be of the given kind, and returns the response.
+func (in invocation) must(phase string, kind rm.Kind) response {
+	r, _ := in.deliver(phase)
+	in.env.check(r, phase, kind.String())
+	return r
+}
+
+// race delivers calls of the given phases concurrently. It returns their responses in the same order,
+// and the total number of attempts.
+func (in invocation) race(phases ...string) (responses []response, attempts int) {
+	responses = make([]response, len(phases))
+	counts := make(chan int)
+	for i, phase := range phases {
+		go func() {
+			var n int
+			responses[i], n = in.deliver(phase)
+			counts <- n
+		}()
+	}
+	for range phases {
+		attempts += <-counts
+	}
+	return responses, attempts
+}
+
+// tookEffect checks the effects after the given number of attempts of a do that succeeded.
+func (in invocation) tookEffect(attempts int) {
+	if !in.target.AtLeastOnce {
+		in.effects(1)
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), in.env.suite.target.StepTimeout)
+	defer cancel()
+	got, err := in.env.suite.target.Effects(ctx, in.marker)
+	if err != nil {
+		in.env.Fatalf("count effects: %v", err)
+	}
+	if got < 1 || got > attempts {
+		in.env.Fatalf("%d effects after %d attempts, want at least one, and at most one for each attempt", got, attempts)
+	}
+}
