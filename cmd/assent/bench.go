@@ -37,6 +37,7 @@ type benchCmd struct {
 	ByHand       string        `placeholder:"DSN" help:"Compare with a hand-written loop, in alternating rounds. The loop makes the same calls and keeps its log in this PostgreSQL database, with three synced commits per transaction. Assent is measured responding both at the decision and on completion. Of the settings above, --concurrency, --branches, --keys, --payload, --nodes, --shards, --rounds, --duration (per variant) and --warmup apply. Recreates the schema assent_bench in the database."`
 	TLS          bool          `name:"tls" help:"Measure the cost of TLS on every connection, alternating between coordinators with and without it."`
 	Token        bool          `help:"Measure the cost of token authentication and signed calls in the same way; with --tls, all three, with and without TLS to participants."`
+	Batching     bool          `help:"Compare batched submissions and calls with unbatched ones, at 1 and at 256 Go clients, with HTTP participants or PostgreSQL. Takes four times --duration, plus the warm-up of each round."`
 	Viewers      int           `placeholder:"N" help:"Measure the cost of N users keeping the console open. Takes four times --duration."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (scale-out, shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
 	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
@@ -97,6 +98,9 @@ func (c *benchCmd) Run() error {
 	if c.Viewers < 0 || c.Viewers > 0 && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.TLS || c.Token) {
 		return &exitError{exitUsage, errors.New("--viewers must be greater than 0 and is a separate measurement: omit --suite, --scaling, --contention, --by-hand, --tls and --token")}
 	}
+	if err := c.checkBatching(); err != nil {
+		return &exitError{exitUsage, err}
+	}
 	if err := c.checkProtection(); err != nil {
 		return err
 	}
@@ -144,6 +148,9 @@ func (c *benchCmd) Run() error {
 		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
 		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
 		Agent: kind, Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
+	}
+	if c.Batching {
+		return c.print(bench.RunBatching(ctx, cfg, os.Stderr))
 	}
 	if c.TLS || c.Token {
 		return c.print(bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr))
@@ -201,6 +208,21 @@ func (c *benchCmd) checkProtection() error {
 		return &exitError{exitUsage, errors.New("authentication in a cluster requires TLS between its nodes: add --tls")}
 	}
 	return c.checkStandalone("--tls or --token")
+}
+
+// checkBatching rejects the flags that are missing from, or do not apply to, a comparison with unbatched calls.
+func (c *benchCmd) checkBatching() error {
+	switch databases := strings.HasPrefix(c.Participants, "postgres"); {
+	case !c.Batching:
+		return nil
+	case c.Suite || c.Scaling || c.Contention || c.Actions || c.ByHand != "" || c.TLS || c.Token || c.Viewers > 0 || c.URL != "":
+		return errors.New("--batching is a separate measurement with its own coordinator: omit --suite, --scaling, --contention, --actions, --by-hand, --tls, --token, --viewers and --url")
+	case !databases && c.Participants != "http":
+		return errors.New("--batching supports --participants http, postgres and postgres-agents")
+	case databases && len(c.DSN) == 0:
+		return errors.New("--participants " + c.Participants + " needs databases: specify --dsn once for each participant")
+	}
+	return nil
 }
 
 // checkQueue rejects the flags that are missing from, or do not apply to, a comparison with an outbox table.

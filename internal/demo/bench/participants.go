@@ -25,6 +25,7 @@ import (
 // It counts the calls that each branch receives, and runs in its own process.
 //
 //	POST /assent     a participant call
+//	POST /batch      several calls to /assent
 //	POST /contended  like /assent, but a prepare of holdPayload takes holdTime
 //	POST /bare       takes the same body, and responds without counting
 //	POST /hold       never responds
@@ -107,6 +108,8 @@ func (p *Participants) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		w.Header()["Content-Type"] = jsonType
 		_, _ = w.Write(answer)
+	case batchPath:
+		p.serveBatch(w, r)
 	case "/hold":
 		<-r.Context().Done() // until the caller gives up
 	case "/audit":
