@@ -113,6 +113,21 @@ func parseCall(line []byte) (c Call, err error) {
 	case !found || !closed:
 		return Call{ID: LeadingID(line)}, errors.New(`the line is not a JSON object whose last member is "body"`)
 	}
+	c, plain := parsePlainHead(string(head))
+	if !plain {
+		if c, err = parseHead(head); err != nil {
+			return Call{ID: LeadingID(line)}, fmt.Errorf("the line is not valid: %w", err)
+		}
+	}
+	if c.ID < 1 {
+		return Call{}, errors.New("id: missing or not positive")
+	}
+	c.Body = body[:len(body):len(body)]
+	return c, nil
+}
+
+// parseHead parses the part of a line that precedes its body.
+func parseHead(head []byte) (Call, error) {
 	var members struct {
 		ID        int               `json:"id"`
 		Path      string            `json:"path"`
@@ -120,17 +135,64 @@ func parseCall(line []byte) (c Call, err error) {
 		Headers   map[string]string `json:"headers"`
 	}
 	if err := json.Unmarshal(append(head[:len(head):len(head)], '}'), &members); err != nil {
-		return Call{ID: LeadingID(line)}, fmt.Errorf("the line is not valid: %w", err)
+		return Call{}, err
 	}
-	if members.ID < 1 {
-		return c, errors.New("id: missing or not positive")
-	}
-	c = Call{ID: members.ID, Path: members.Path, Body: body[:len(body):len(body)]}
-	c.Timeout = time.Duration(min(max(members.TimeoutMs, 0), maxTimeout.Milliseconds())) * time.Millisecond
+	c := Call{ID: members.ID, Path: members.Path, Timeout: timeout(members.TimeoutMs)}
 	for name, value := range members.Headers { // in any order: they end up in a map
 		c.Names, c.Values = append(c.Names, name), append(c.Values, value)
 	}
 	return c, nil
+}
+
+func timeout(ms int64) time.Duration {
+	return time.Duration(min(max(ms, 0), maxTimeout.Milliseconds())) * time.Millisecond
+}
+
+// parsePlainHead is a fast path for parseHead, which would take a third of the time that a call costs its server.
+// It accepts only what Append writes for a call with a timeout and nothing to escape.
+func parsePlainHead(head string) (c Call, ok bool) {
+	s := scanner{rest: head, ok: true}
+	c.ID = int(s.number(`{"id":`))
+	c.Path = s.text(`,"path":"`)
+	c.Timeout = timeout(s.number(`,"timeout_ms":`))
+	s.skip(`,"headers":{`)
+	n := strings.Count(s.rest, `":"`)
+	texts := make([]string, 2*n)
+	c.Names, c.Values = texts[:0:n], texts[n:n]
+	for before := `"`; s.ok && s.rest != "}"; before = `,"` {
+		c.Names, c.Values = append(c.Names, s.text(before)), append(c.Values, s.text(`:"`))
+	}
+	return c, s.ok
+}
+
+// scanner consumes a text. ok is false once the text has differed from what was expected.
+type scanner struct {
+	rest string
+	ok   bool
+}
+
+func (s *scanner) skip(prefix string) {
+	rest, found := strings.CutPrefix(s.rest, prefix)
+	s.rest, s.ok = rest, s.ok && found
+}
+
+// number consumes prefix, and a positive number of at most nine digits.
+func (s *scanner) number(prefix string) (n int64) {
+	s.skip(prefix)
+	s.ok = s.ok && !strings.HasPrefix(s.rest, "0")
+	for digits := 0; digits < 9 && s.rest != "" && s.rest[0] >= '0' && s.rest[0] <= '9'; digits++ {
+		n, s.rest = 10*n+int64(s.rest[0]-'0'), s.rest[1:]
+	}
+	s.ok = s.ok && n > 0
+	return n
+}
+
+// text consumes prefix, and the rest of a string that needs no escaping.
+func (s *scanner) text(prefix string) string {
+	s.skip(prefix)
+	text, rest, closed := strings.Cut(s.rest, `"`)
+	s.rest, s.ok = rest, s.ok && closed && isPlain(text)
+	return text
 }
 
 // LeadingID returns the id with which a line begins, or 0. It tells which call an invalid line belongs to.
@@ -189,11 +251,19 @@ func appendMember(dst []byte, name, value string) []byte {
 }
 
 func appendString(dst []byte, s string) []byte {
-	for i := range len(s) {
-		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
-			quoted, _ := json.Marshal(s) // cannot fail on a string
-			return append(dst, quoted...)
-		}
+	if !isPlain(s) {
+		quoted, _ := json.Marshal(s) // cannot fail on a string
+		return append(dst, quoted...)
 	}
 	return append(append(append(dst, '"'), s...), '"')
+}
+
+// isPlain reports whether s is ASCII that needs no escaping in a JSON string.
+func isPlain(s string) bool {
+	for i := range len(s) {
+		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			return false
+		}
+	}
+	return true
 }

@@ -3,6 +3,7 @@ package batch
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -123,6 +124,30 @@ func FuzzCallRoundTrip(f *testing.F) {
 		got, err := parseCall(line)
 		if err != nil || got.ID != 7 || got.Path != urlPath || got.Timeout < time.Second || !slices.Equal(got.Values, sent.Values) || string(got.Body) != body {
 			t.Errorf("%q: %+v, %v", line, got, err)
+		}
+	})
+}
+
+// FuzzPlainHead checks the fast path against encoding/json.
+func FuzzPlainHead(f *testing.F) {
+	line := (&Call{ID: 12, Path: "a?b", Timeout: time.Second, Names: []string{"Traceparent", "Assent-Term"}, Values: []string{"x", ""}}).Append(nil)
+	head, _, _ := strings.Cut(string(line), bodyMember)
+	if _, ok := parsePlainHead(head); !ok {
+		f.Fatalf("the fast path does not accept %s", head)
+	}
+	f.Add(head)
+	describe := func(c Call) string {
+		headers := map[string]string{}
+		for i, name := range c.Names {
+			headers[name] = c.Values[i]
+		}
+		return fmt.Sprintf("%d %q %v %q", c.ID, c.Path, c.Timeout, headers)
+	}
+	f.Fuzz(func(t *testing.T, head string) {
+		if fast, ok := parsePlainHead(head); ok {
+			if slow, err := parseHead([]byte(head)); err != nil || describe(fast) != describe(slow) {
+				t.Errorf("%q: %s, but encoding/json reads %s, %v", head, describe(fast), describe(slow), err)
+			}
 		}
 	})
 }

@@ -94,7 +94,7 @@ func withBatches(h http.HandlerFunc) http.HandlerFunc {
 			h(w, r)
 			return
 		}
-		if body, _ := io.ReadAll(r.Body); batch.IsProbe(body) {
+		if body, _ := batch.ReadAll(r.Body, r.ContentLength); batch.IsProbe(body) {
 			_ = batch.ServeProbe(w, r)
 		} else {
 			server.Serve(r.Context(), w, r, body)

@@ -15,18 +15,26 @@ import (
 
 const benchCallers = 64
 
-func benchServer(b *testing.B) *httptest.Server {
-	return serve(b, func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		fmt.Fprint(w, `{"vote":"yes"}`)
-	})
+func benchHandler(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	fmt.Fprint(w, `{"vote":"yes"}`)
 }
 
+func benchServer(b *testing.B) *httptest.Server { return serve(b, benchHandler) }
+
 // BenchmarkCall is this package, 64 calls in flight, client and server in one process.
-func BenchmarkCall(b *testing.B) {
-	s := benchServer(b)
-	cl := newClient(b, Config{})
+func BenchmarkCall(b *testing.B) { benchmarkCalls(b, at(benchServer(b).URL)) }
+
+// BenchmarkBatchedCall is BenchmarkCall with a batch URL.
+func BenchmarkBatchedCall(b *testing.B) {
+	s := serve(b, withBatches(benchHandler))
 	e := at(s.URL)
+	e.BatchURL = s.URL + "/batch"
+	benchmarkCalls(b, e)
+}
+
+func benchmarkCalls(b *testing.B, e rm.Endpoint) {
+	cl := newClient(b, Config{})
 	e.MaxInFlight = 2 * benchCallers
 	b.ReportAllocs()
 	b.ResetTimer()
