@@ -107,6 +107,9 @@ func (tx *Tx) own(ctx context.Context, step ownStep, d OwnDatabase, f func(conte
 	defer func() { _ = local.Rollback() }()
 	if _, err := local.ExecContext(ctx, `SELECT assent_v1.enter_own($1)`, string(tickets[0])); err != nil {
 		_ = local.Rollback()
+		if sqlState(err) == "AS004" {
+			return ErrAlreadyJoined
+		}
 		return failed(tx.explainEnter(ctx, err))
 	}
 	if err := f(ctx, local); err != nil {
@@ -134,8 +137,6 @@ func (tx *Tx) explainEnter(ctx context.Context, err error) error {
 			err = tx.abortIn(t)
 			tx.end(err)
 		}
-	case "AS004":
-		return ErrAlreadyJoined
 	case "3F000", "42883": // no such schema or function
 		return fmt.Errorf("%w; check that the agent uses this database, and that its log reports no failure to install the schema assent_v1", err)
 	}
