@@ -9,8 +9,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
 )
 
 // failoverElectionMs keeps the election timeout from preempting an early election on a slow machine.
@@ -83,8 +88,8 @@ func TestDeadLeaderIsReplacedEarly(t *testing.T) {
 			w.awaitConnected()
 			dead := w.leader(0)
 			dead.stop()
-			for shard := range c.shards {
-				w.leader(shard)
+			for i := range c.shards {
+				w.leader(i)
 			}
 			// The dead node's last status is still recent. A transfer to it would stall the shard.
 			if _, err := w.leader(0).TransferShard(t.Context(), 0, dead.name); c.lacks == nil && !strings.Contains(fmt.Sprint(err), "not a live") {
@@ -97,6 +102,32 @@ func TestDeadLeaderIsReplacedEarly(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A lock request that was sent to a dead leader must not wait for the resend timer.
+func TestLostMessageIsResentToNewLeader(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 2)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		m := w.add(name)
+		m.lacks = []string{"failover"} // so that the request is sent before the election
+		m.change = func(cfg *node.Config) {
+			cfg.Node.Shard = shard.DefaultConfig()
+			cfg.Node.Shard.ResendUs = time.Hour.Microseconds()
+		}
+	}
+	w.startAll()
+	w.serve(w.members[0], "bank-a", "bank-b")
+	locks := txn.LockShard("bank-a", "accounts", 1, 2)
+	var home, dead *machine
+	w.await("the shards have different leaders, and can exchange messages", func() bool {
+		home, dead = w.leader(1-locks), w.leader(locks)
+		return home != dead && home.Driver.Level() >= txn.LevelSpread
+	})
+	s := transfer(driver.NewID().At(1-locks, 2).String(), 1, 2, 1)
+	s.Timeout = time.Minute
+	dead.stop()
+	w.submit(home, s)
 }
 
 type linkState int

@@ -195,7 +195,7 @@ func (c *Cluster) logMissing(r *running, logged map[string]string) {
 		case !slices.Contains(missing, m):
 		case logged[m] != "":
 			text = logged[m] // warn only once, until it responds again
-		case c.up(m):
+		case c.up(m) && !c.dead(m):
 			text = "a cluster node sends messages, but does not respond at its address"
 		case c.everSeen(m):
 			text = "lost contact with a cluster node"
