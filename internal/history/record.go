@@ -80,6 +80,7 @@ const (
 	branchOperations protowire.Number = iota + 10
 	branchOwn
 	branchSettlement
+	branchInStep
 )
 
 // encoder appends fields, and omits those with a zero value.
@@ -172,6 +173,7 @@ func (e *encoder) branch(b *wire.Branch) {
 	}
 	e.uint(branchOperations, uint64(b.Operations))
 	e.uint(branchOwn, protowire.EncodeBool(b.Own))
+	e.uint(branchInStep, protowire.EncodeBool(b.InStep))
 	if s := b.Settlement; s != nil {
 		e.message(branchSettlement, func() { e.text(1, s.Outcome); e.text(2, s.Reason); e.time(3, s.At) })
 	}
@@ -308,6 +310,8 @@ func (d *decoder) branch(b *wire.Branch, encoded []byte) {
 			b.Operations = uint32(v.uint)
 		case field == branchOwn:
 			b.Own = v.uint != 0
+		case field == branchInStep:
+			b.InStep = v.uint != 0
 		case field == branchSettlement:
 			f := d.tuple(v.bytes)
 			b.Settlement = &wire.Settlement{Outcome: d.text(f[1]), Reason: d.text(f[2]), At: d.time(f[3])}
