@@ -109,8 +109,12 @@ func (s *Suite) Print(w io.Writer) {
 	s.Reports["64 clients"].Print(w)
 	s.Reports["1 client"].Print(w)
 	fmt.Fprintln(w)
-	for i := range s.Goals {
-		g := &s.Goals[i]
+	printGoals(w, s.Goals)
+}
+
+func printGoals(w io.Writer, goals []Goal) {
+	for i := range goals {
+		g := &goals[i]
 		sign, verdict := "<=", "kept"
 		if g.Least {
 			sign = ">="
