@@ -39,6 +39,8 @@ type cli struct {
 	Bench     benchCmd     `cmd:"" help:"Measure transaction throughput and latency against a baseline."`
 	Version   versionCmd   `cmd:"" help:"Print the version."`
 
+	Conformance conformanceCmd `cmd:"" help:"Test a participant or a client, written in any language."`
+
 	BenchParticipants benchParticipantsCmd `cmd:"" hidden:""`
 }
 
