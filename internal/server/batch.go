@@ -152,7 +152,7 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 		leave()
 		return err
 	}
-	go func() {
+	s.spawn(func() {
 		result := lineResult{line: n, leave: leave}
 		defer func() {
 			if cause := recover(); cause != nil { // net/http would recover for a single request
@@ -171,7 +171,7 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 			return submittedJSON(&out), nil
 		})
 		result.forwarded = forwarding.To()
-	}()
+	})
 	return nil
 }
 

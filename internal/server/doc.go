@@ -13,7 +13,7 @@
 // their routes and roles, handlers, guard methods and converters.
 //
 //   - transactions.go: submit, get, list, roll back
-//   - batch.go: several submissions in one request
+//   - batch.go, workers.go: several submissions in one request
 //   - history.go: searches that include archived transactions, their export, and the state of the archives
 //   - steps.go: interactive transactions
 //   - settle.go: manual repair by an operator

@@ -55,6 +55,7 @@ type Server struct {
 	crossOrigin *http.CrossOriginProtection
 	hosts       *Hosts
 	tls         *TLS
+	idleWorkers chan func() // see spawn
 
 	logins Logins
 	rates  *rates
@@ -77,7 +78,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
-		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS,
+		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()),
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
