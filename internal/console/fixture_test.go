@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
@@ -74,6 +75,7 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 		HTTP: "127.0.0.1:0", Shards: uint32(nodes), Founders: map[string]string{},
 		Cluster: cluster.Config{LeaderPatience: 15 * time.Second},
 		Node:    driver.Config{Shard: shards, LowSpace: func() bool { return false }},
+		History: history.Config{MaxAge: time.Hour},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
 	}
 	var err error

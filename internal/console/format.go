@@ -13,16 +13,18 @@ import (
 // templateFuncs are available to all templates. Helpers that depend on the current time or on the viewer are
 // methods of pageRequest instead.
 var templateFuncs = template.FuncMap{
-	"capital": capitalize,
-	"clock":   timeOfDay,
-	"count":   count,
-	"heading": heading,
-	"id":      idLink,
-	"link":    link,
-	"listOf":  listURL,
-	"number":  number,
-	"plural":  plural,
-	"span":    formatDuration,
+	"capital":    capitalize,
+	"clock":      timeOfDay,
+	"count":      count,
+	"date":       dateAndTime,
+	"heading":    heading,
+	"id":         idLink,
+	"labelPairs": labelPairs,
+	"link":       link,
+	"listOf":     listURL,
+	"number":     number,
+	"plural":     plural,
+	"span":       formatDuration,
 }
 
 // link returns the relative URL of a page. pairs holds alternating query parameter names and values.
@@ -73,8 +75,17 @@ func timeTag(t time.Time, text string) template.HTML {
 	return markup(`<time datetime="%s" title="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("Mon 2 Jan 15:04:05 MST"), text)
 }
 
+// Times are shown in UTC, so that they are the same for every viewer.
+const (
+	clockLayout = "15:04:05 MST"
+	dateLayout  = time.DateOnly + " " + clockLayout
+)
+
 // timeOfDay renders the time of day, such as "03:12:41 UTC".
-func timeOfDay(t time.Time) template.HTML { return timeTag(t, t.UTC().Format("15:04:05 MST")) }
+func timeOfDay(t time.Time) template.HTML { return timeTag(t, t.UTC().Format(clockLayout)) }
+
+// dateAndTime renders a time with its date, such as "2026-03-14 03:12:41 UTC".
+func dateAndTime(t time.Time) template.HTML { return timeTag(t, t.UTC().Format(dateLayout)) }
 
 // formatDuration formats a duration in a single unit, or in hours and minutes if it is between an hour and two days.
 func formatDuration(d time.Duration) string {

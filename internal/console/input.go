@@ -17,12 +17,13 @@ var parameterNormalizers = map[string]func(string) string{
 	"behind":  typed.TransactionID,
 	"service": strings.ToLower,
 	"name":    strings.ToLower,
+	"suffix":  strings.ToLower,
 	"state":   func(s string) string { return optionNamed(stateOptions, s) },
 	"reason":  func(s string) string { return strings.ToUpper(optionNamed(nil, s)) },
 }
 
 func queryOf(r *http.Request) url.Values {
-	query := typed.Form(r.URL.Query(), "key") // quotes and spaces can be part of a lock key
+	query := typed.Form(r.URL.Query(), "key", "label", "q") // quotes and spaces can be part of a lock key or a label
 	for name, read := range parameterNormalizers {
 		if query.Has(name) {
 			query.Set(name, read(query.Get(name)))

@@ -62,12 +62,10 @@ func TestPastedIDsAndFilters(t *testing.T) {
 		strings.ToUpper(id), `"` + id + `"`, id + "\u200b", id + "/1/do", "Idempotency-Key: " + id + "/2/undo",
 		w.console + "transaction?id=" + id, id[28:], "…" + id[28:], "Transaction ..." + strings.ToUpper(id[28:]),
 	} {
-		r := w.request("transaction?id="+url.QueryEscape(pasted), nil)
-		if to := r.header.Get("Location"); to != "" {
-			r = w.request(to, nil)
-		}
-		if r.status != 200 || !strings.Contains(r.body, `class="id-full">`+id) {
-			t.Errorf("%q: status %d", pasted, r.status)
+		for _, page := range []string{"transaction?id=", "search?q="} {
+			if r := w.follow(page + url.QueryEscape(pasted)); r.status != 200 || !strings.Contains(r.body, `class="id-full">`+id) {
+				t.Errorf("%s%q: status %d", page, pasted, r.status)
+			}
 		}
 	}
 	for query, listed := range map[string]bool{
@@ -81,8 +79,8 @@ func TestPastedIDsAndFilters(t *testing.T) {
 	twin := id[:24] + "0000" + id[28:]
 	_, err := w.Begin(t.Context(), wire.Beginning{ID: twin})
 	must(t, err)
-	for short, want := range map[string]string{id[28:]: "2 ids end in", "00000000": "No open or recent transaction", "order 7": "is not a valid transaction id"} {
-		if r := w.request("transaction?id="+url.QueryEscape(short), nil); r.status < 400 || !strings.Contains(r.body, want) {
+	for short, want := range map[string]string{id[28:]: twin, "00000000": "No transaction with an id that ends in 00000000", "order 7": "is not a valid transaction id"} {
+		if r := w.follow("transaction?id=" + url.QueryEscape(short)); strings.Contains(r.body, `class="id-full"`) || !strings.Contains(r.body, want) {
 			t.Errorf("%q: want %q: %+v", short, want, r)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 type layoutData struct {
 	Tabs            []tab
 	Live            bool // the script refreshes the page
+	Search          bool // the page has the search box
 	Held            bool // the cluster is held after a restore
 	Node            string
 	Urgent          int    // number of critical findings
@@ -27,7 +28,7 @@ func (v *pageRequest) Frame() (f layoutData) {
 	if v.snapshot == nil {
 		return f
 	}
-	f.Live, f.Node = v.page.act == nil, v.snapshot.Cluster.Node
+	f.Search, f.Live, f.Node = v.page.act == nil, v.page.act == nil && !v.static, v.snapshot.Cluster.Node
 	f.Held = v.snapshot.Cluster.Held
 	for i := range pages {
 		if p := &pages[i]; p.tab != "" {

@@ -26,6 +26,15 @@ func (v *pageRequest) With(name, value string) string {
 	return (&url.URL{Path: v.page.name, RawQuery: query.Encode()}).String()
 }
 
+// without returns the URL of the current page without some query parameters.
+func (v *pageRequest) without(names ...string) string {
+	query := maps.Clone(v.Query)
+	for _, name := range names {
+		query.Del(name)
+	}
+	return (&url.URL{Path: v.page.name, RawQuery: query.Encode()}).String()
+}
+
 func (v *pageRequest) pager(text, next string) pager {
 	p := pager{Text: text}
 	if v.Query.Get("after") != "" {

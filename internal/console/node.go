@@ -22,6 +22,7 @@ type Reader interface {
 	Snapshot(ctx context.Context) (*findings.Snapshot, error)
 	Transaction(ctx context.Context, id string) (wire.Transaction, error)
 	Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
+	Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage, error)
 	Service(ctx context.Context, name string) (wire.Service, error)
 	Services(ctx context.Context) ([]wire.Service, error)
 	Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error)

@@ -30,6 +30,7 @@ var pages = []page{
 	{name: "findings", method: "ListFindings", tab: "Findings", read: readFindings},
 	{name: "transactions", method: "ListTransactions", tab: "Transactions", read: readTransactions},
 	{name: "transaction", method: "ListTransactions", parentTab: "transactions", read: readTransaction},
+	{name: "search", method: "ListTransactions", parentTab: "transactions", read: readSearch},
 	{name: "waits", method: "ListLocks", tab: "Waits", read: readWaits},
 	{name: "deadlocks", method: "ListDeadlocks", parentTab: "waits", read: readDeadlocks},
 	{name: "services", method: "ListServices", tab: "Services", read: readServices},

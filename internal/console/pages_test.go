@@ -138,9 +138,9 @@ func TestFullPages(t *testing.T) {
 	must(t, err)
 	b := newTab(t)
 	for _, page := range [][]string{
-		{"transactions", "transactions", "Committed, but bank-b has not acknowledged it", "Waiting for a key bank-b/" + hostile},
+		{"transactions", "transactions", "Open 31 Active 29 Preparing 0 Not confirmed 2 Hazards 1", "Committed, but bank-b has not acknowledged it", "Waiting for a key bank-b/" + hostile},
 		{"in-doubt", "transaction?id=" + d.inDoubt, "secret-words", "Blocks 29 transactions", "Attempts", "Next retry", "so far", "Settle manually"},
-		{"undoing", "transaction?id=" + d.undoing, longName + " has not undone its action", "book, before the commit", "down for maintenance"},
+		{"undoing", "transaction?id=" + d.undoing, longName + " has not undone its action", "book, before the commit", "undo " + longName + "/book", "down for maintenance"},
 		{"hazard", "transaction?id=" + d.hazard, "stock rolled back instead of committing", "Resolve"},
 		{"", "transaction?id=" + d.refused, "Aborted: stock voted no", hostile},
 		{"", "transaction?id=" + d.waiting[0], "Waiting for bank-b/" + hostile, "Roll back"},
@@ -186,7 +186,7 @@ func TestBrowsingWithoutScriptBehindPrefix(t *testing.T) {
 	b.click("Apply")
 	b.listed(d.refused)
 
-	b.fill("id", " "+d.hazard)
+	b.fill("q", " "+d.hazard)
 	b.press("\r")
 	b.see("Timeline")
 	if strings.Contains(b.text("main"), "secret-payload") {
@@ -217,6 +217,7 @@ func TestPagesShowWhatTheRoleAllows(t *testing.T) {
 		"transaction?id=" + d.inDoubt: "secret-words",
 		"transaction?id=" + d.refused: "secret-words",
 		"transactions":                "secret-words",
+		"transactions?key=sku/21":     "secret-words",
 		"services":                    "secret-words",
 		"waits":                       "",
 		"deadlocks":                   "",
@@ -244,7 +245,9 @@ func TestMistypedAddresses(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, page := range []string{
 		"transaction", "transaction?id=7", "transactions?state=gone", "transactions?age=old", "transactions?age=-1s",
-		"transactions?after=x", "services?after=-1", "waits?after=x", "deadlocks?after=1e3", "cluster?after=x", "audit?after=x",
+		"transactions?after=x", "transactions?within=soon", "transactions?label=order", "transactions?label=a%3D1&label=a%3D2", "transactions?suffix=xyz",
+		"transactions?key=a//b", "transactions?key=a&state=gone", "transactions?key=a&after=x", "search", "search?q=%20", "search?q=%01",
+		"services?after=-1", "waits?after=x", "deadlocks?after=1e3", "cluster?after=x", "audit?after=x",
 	} {
 		if status, body := w.refresh("", page); status != 400 {
 			t.Errorf("%s: %d\n%s", page, status, body)

@@ -20,10 +20,12 @@ type pageRequest struct {
 	r        *http.Request
 	page     *page
 	snapshot *findings.Snapshot // nil unless the viewer has read access
+	static   bool               // the page searches the history, which is too costly to repeat every few seconds
 
 	Query   url.Values
 	Now     time.Time
 	Viewer  Viewer
+	Sought  string        // the text in the search box
 	Flash   *flash        // result of the action that redirected here, or nil
 	Problem *reason.Error // why the form was rejected
 }
@@ -65,22 +67,39 @@ func (v *pageRequest) Form(name string, pairs ...any) string {
 	return link(name, append(pairs, "back", v.Here())...)
 }
 
-// Since renders the time elapsed since t, such as "14 min".
+// Since renders the time elapsed since t, and t itself: "14 min (since 03:12:41 UTC)".
 func (v *pageRequest) Since(t time.Time) template.HTML {
-	return timeTag(t, formatDuration(v.Now.Sub(t)))
+	return v.relative(t, formatDuration(v.Now.Sub(t)), "since ")
 }
 
-// Ago renders a past time, such as "14 min ago".
+// Ago renders a past time, such as "14 min ago (03:12:41 UTC)".
 func (v *pageRequest) Ago(t time.Time) template.HTML {
-	return timeTag(t, formatDuration(v.Now.Sub(t))+" ago")
+	return v.relative(t, formatDuration(v.Now.Sub(t))+" ago", "")
 }
 
-// In renders a future time, such as "in 6 s", or "now" if it is less than a second away.
+// In renders a future time, such as "in 6 s", or "now" if it is less than a second away. If it is a minute or
+// more away, the time itself follows.
 func (v *pageRequest) In(t time.Time) template.HTML {
-	if t.Sub(v.Now) < time.Second {
+	switch left := t.Sub(v.Now); {
+	case left < time.Second:
 		return timeTag(t, "now")
+	case left < time.Minute:
+		return timeTag(t, "in "+formatDuration(left))
+	default:
+		return v.relative(t, "in "+formatDuration(left), "")
 	}
-	return timeTag(t, "in "+formatDuration(t.Sub(v.Now)))
+}
+
+// relative renders text, followed by the absolute time. That includes the date unless it is today's.
+func (v *pageRequest) relative(t time.Time, text, prefix string) template.HTML {
+	if t.IsZero() {
+		return "-"
+	}
+	layout := dateLayout
+	if t.UTC().Format(time.DateOnly) == v.Now.UTC().Format(time.DateOnly) {
+		layout = clockLayout
+	}
+	return timeTag(t, text) + markup(` <span class="at">%s</span>`, prefix+t.UTC().Format(layout))
 }
 
 // Back returns the URL to redirect to after a form or the login is submitted.

@@ -1,9 +1,11 @@
 package console
 
 import (
+	"cmp"
 	"html/template"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/assent-tx/assent/internal/findings"
 	"github.com/assent-tx/assent/internal/reason"
@@ -50,6 +52,14 @@ func (b branch) Doubtful() bool {
 
 // IsQueued reports whether a message waits only for earlier ones with the same order key.
 func (b branch) IsQueued() bool { return b.Queued && b.State == "waiting" }
+
+// fullName returns the branch's service, followed by its action if it is one.
+func (b branch) fullName() string {
+	if b.Action == "" {
+		return b.Service
+	}
+	return b.Service + "/" + b.Action
+}
 
 func (b branch) openHazard() bool { return b.State == "hazard" && b.Resolution == "" }
 
@@ -169,18 +179,53 @@ func pendingCheck(t *wire.Transaction) *wire.Branch {
 // Check returns the transaction's pending check, or nil.
 func (s statusSummary) Check() *wire.Branch { return pendingCheck(s.Transaction) }
 
-// Services lists the first few of the transaction's services, in alphabetical order.
-func (s statusSummary) Services() string {
-	const few = 3
+// Started returns when the transaction began, or when it was rolled back if it never began.
+func (s statusSummary) Started() time.Time { return cmp.Or(s.Began, s.Decided) }
+
+// Troubled returns the first few services at which the transaction is failing, has a hazard, or was aborted.
+func (s statusSummary) Troubled() []string {
 	var names []string
 	for i := range s.Branches {
-		names = append(names, s.Branches[i].Service)
+		if b := (branch{&s.Branches[i]}); b.Fails() || s.Hazard && b.openHazard() {
+			names = append(names, b.Service)
+		}
+	}
+	if len(names) == 0 && s.Abort != nil && s.Abort.Service != "" {
+		return []string{s.Abort.Service}
 	}
 	slices.Sort(names)
-	if names = slices.Compact(names); len(names) > few {
-		return strings.Join(names[:few], ", ") + " and " + number(len(names)-few) + " more"
+	names = slices.Compact(names)
+	return names[:min(len(names), fewServices)]
+}
+
+// fewServices is the number of services that a row names.
+const fewServices = 3
+
+// OtherServices lists the first few of the transaction's services that Troubled does not, in alphabetical order.
+func (s statusSummary) OtherServices() string {
+	troubled := s.Troubled()
+	var names []string
+	for i := range s.Branches {
+		if name := s.Branches[i].Service; !slices.Contains(troubled, name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if few := fewServices - len(troubled); len(names) > few {
+		return strings.TrimSpace(strings.Join(names[:few], ", ") + " and " + number(len(names)-few) + " more")
 	}
 	return strings.Join(names, ", ")
+}
+
+// FirstKey names the transaction's first key, which identifies its row if it has no labels.
+func (s statusSummary) FirstKey() string {
+	for _, k := range s.Keys {
+		if k.Key != wire.WholeService {
+			return k.Service + "/" + k.Key
+		}
+	}
+	return ""
 }
 
 var abortReasons = []struct {
@@ -212,6 +257,9 @@ func abortText(a *wire.Abort) string {
 		}
 		if a.Service == "" {
 			return r.words
+		}
+		if !strings.Contains(r.words, "a service") {
+			return r.words + " at " + a.Service
 		}
 		return strings.Replace(r.words, "a service", a.Service, 1)
 	}

@@ -3,6 +3,10 @@ package console
 import (
 	"context"
 	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/wire"
 )
 
 type transactionDetail struct {
@@ -20,9 +24,11 @@ type branchDetail struct {
 
 func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	id := v.Query.Get("id")
-	if !fullID.MatchString(id) { // redirect, so that refreshes do not search again
-		id, err := v.completeID(ctx, id)
-		return view{redirect: link("transaction", "id", id)}, err
+	switch {
+	case shortID.MatchString(strings.ToLower(id)):
+		return view{redirect: link("search", "q", id)}, nil
+	case !fullID.MatchString(id):
+		return view{}, reason.New(reason.InvalidID, "paste one id, its last 8 characters, an Idempotency-Key or a link", "%.60q is not a valid transaction id", id)
 	}
 	t, err := v.api.Transaction(ctx, id)
 	if err != nil {
@@ -55,5 +61,10 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	d.Parts = slices.Concat(d.Parts, healthy)
 	return view{Title: "Transaction " + idSuffix(t.ID), Data: d}, nil
 }
+
+var lockModes = map[wire.LockMode]string{wire.Exclusive: "exclusive", wire.Shared: "shared", wire.Update: "update"}
+
+// Mode names the mode of one of the transaction's keys.
+func (*transactionDetail) Mode(k wire.ServiceLock) string { return lockModes[k.Mode] }
 
 func idSuffix(id string) string { return "…" + id[max(len(id)-8, 0):] }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"html/template"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/typed"
@@ -30,6 +32,9 @@ var stateOptions = []option{
 }
 
 var ageOptions = []option{{"", "Any age"}, {"10s", "10 s"}, {"1m", "1 min"}, {"10m", "10 min"}, {"1h", "1 h"}, {"1d", "1 day"}}
+
+// withinOptions bound how long ago a transaction started. Any bound makes the list include the history.
+var withinOptions = []option{{"1h", "1 h"}, {"1d", "1 day"}, {"2d", "2 days"}, {"7d", "7 days"}, {"30d", "30 days"}}
 
 var reasonOptions = func() []option {
 	list := []option{{"", "Any or none"}}
@@ -60,51 +65,143 @@ func optionTags(list []option, chosen string) (tags template.HTML) {
 }
 
 type transactionList struct {
-	State         string
-	States        []option
-	Ages, Reasons template.HTML
-	Filtered      bool
-	Rows          []statusSummary
-	Pager         pager
+	State                  string
+	States                 []stateTab
+	Ages, Withins, Reasons template.HTML
+	Filtered               bool
+	Rows                   []statusSummary
+	Pager                  pager
+	Ended                  bool // the state includes transactions that the history may have
+
+	Search   wire.SearchQuery // the labels, key and short id that are searched for, if any
+	Subject  string           // describes them, as in "the label order=4711"
+	Clear    string           // URL of the same list or search without its filters
+	Coverage *coverage        // nil unless the list includes the history
+}
+
+type stateTab struct {
+	option
+	Count string // empty if the state is not counted
+}
+
+// listQueryOf reads the filters of the transaction list, except for the state.
+func listQueryOf(v *pageRequest) (q wire.SearchQuery, err error) {
+	q.ListQuery = wire.ListQuery{Service: v.Query.Get("service"), Reason: v.Query.Get("reason"), PageToken: v.Query.Get("after"), PageSize: rowsPerPage}
+	q.Key, q.IDSuffix = v.Query.Get("key"), v.Query.Get("suffix")
+	for _, pair := range v.Query["label"] {
+		if q.Labels == nil {
+			q.Labels = map[string]string{}
+		}
+		name, value, _ := strings.Cut(pair, "=")
+		if _, twice := q.Labels[name]; twice {
+			return q, reason.New(reason.InvalidLabel, "give each label once", "label %.80q is given twice", name)
+		}
+		q.Labels[name] = value
+	}
+	age := func(name string) (time.Duration, error) {
+		text := v.Query.Get(name)
+		if text == "" {
+			return 0, nil
+		}
+		d, err := typed.Duration(text)
+		if err != nil || d < 0 {
+			return 0, reason.New(reason.InvalidDuration, "use a duration such as 90s, 15m or 30d", "%.40q is not a valid age", text)
+		}
+		return d, nil
+	}
+	within, err := age("within")
+	if err != nil {
+		return q, err
+	}
+	if v.Query.Get("within") != "" {
+		q.Since = v.Now.Add(-within)
+	}
+	q.OlderThan, err = age("age")
+	return q, err
+}
+
+// describeSearch returns what a query searches for, as the end of a sentence and as text for the search box.
+// Both are empty if the query only filters.
+func describeSearch(q *wire.SearchQuery) (subject, text string) {
+	var subjects []string
+	if q.IDSuffix != "" {
+		subjects, text = append(subjects, "an id that ends in "+q.IDSuffix), q.IDSuffix
+	}
+	if q.Key != "" {
+		text = strings.TrimPrefix(q.Service+"/", "/") + q.Key
+		subjects = append(subjects, "the key "+text)
+	}
+	if len(q.Labels) > 0 {
+		text = strings.Join(labelPairs(q.Labels), " ")
+		subjects = append(subjects, plural(len(q.Labels), "the label ", "the labels ")+text)
+	}
+	return strings.Join(subjects, " and "), text
 }
 
 func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
-	q := wire.ListQuery{
-		Service: v.Query.Get("service"), Reason: v.Query.Get("reason"),
-		PageToken: v.Query.Get("after"), PageSize: rowsPerPage,
-	}
-	age, state := v.Query.Get("age"), v.Query.Get("state")
-	if age != "" {
-		var err error
-		if q.OlderThan, err = typed.Duration(age); err != nil || q.OlderThan < 0 {
-			return view{}, reason.New(reason.InvalidDuration, "use a duration such as 90s, 15m or 30d", "%.40q is not a valid age", age)
-		}
-	}
-	if q.Reason != "" { // a filter on the abort reason should also match transactions that have ended
-		state = cmp.Or(state, "all")
-	}
-	state = cmp.Or(state, "open")
-	order := "oldest first"
-	if q.Newest = state == "all" || state == "committed" || state == "aborted"; q.Newest {
-		order = "newest first"
-	}
-	list := v.api.Transactions
-	if state == "open" {
-		list = v.openTransactions
-	} else if state != "all" {
-		q.State = state
-	}
-	found, err := list(ctx, q)
+	q, err := listQueryOf(v)
 	if err != nil {
 		return view{}, err
 	}
 	d := &transactionList{
-		State: state, States: withOption(stateOptions, state), Ages: optionTags(ageOptions, age), Reasons: optionTags(reasonOptions, q.Reason),
-		Filtered: q.Service+q.Reason+age != "",
-		Pager:    v.pager(number(len(found.Transactions))+" on this page, "+order, found.NextPageToken),
+		State: v.Query.Get("state"), Search: q,
+		Ages: optionTags(ageOptions, v.Query.Get("age")), Reasons: optionTags(reasonOptions, q.Reason),
+		Filtered: q.Service+q.Reason+v.Query.Get("age")+v.Query.Get("within") != "",
 	}
+	d.Subject, v.Sought = describeSearch(&q)
+	unbounded := option{"", "Any time"}
+	if d.Subject == "" {
+		unbounded.Label = "The retention"
+	}
+	d.Withins = optionTags(append([]option{unbounded}, withinOptions...), v.Query.Get("within"))
+	states := stateOptions
+	if v.static = q.Searches(); v.static { // a search has no filter for all open states at once
+		states = slices.DeleteFunc(slices.Clone(states), func(o option) bool { return o.Value == "open" })
+	}
+	if d.State == "" && q.Reason != "" || v.static && (d.State == "" || d.State == "open") { // these filters are mainly for ended transactions
+		d.State = "all"
+	}
+	d.State = cmp.Or(d.State, "open")
+	d.Ended = d.State == "all" || d.State == "committed" || d.State == "aborted"
+	d.Clear = v.without("after", "service", "reason", "age", "within")
+	order := "oldest first"
+	if q.Newest = d.Ended; q.Newest {
+		order = "newest first"
+	}
+	if d.State != "open" && d.State != "all" {
+		q.State = d.State
+	}
+
+	var found wire.SearchPage
+	switch {
+	case q.Searches():
+		found, err = v.search(ctx, q)
+		if found.History.CompleteSince.Before(q.Since) { // earlier gaps are not reported
+			found.History.CompleteSince = q.Since
+		}
+		d.Coverage = coverageOf(found.History)
+	case d.State == "open":
+		found.TransactionPage, err = v.openTransactions(ctx, q.ListQuery)
+	default:
+		found.TransactionPage, err = v.api.Transactions(ctx, q.ListQuery)
+	}
+	if err != nil {
+		return view{}, err
+	}
+	d.Pager = v.pager(number(len(found.Transactions))+" on this page, "+order, found.NextPageToken)
 	for i := range found.Transactions {
 		d.Rows = append(d.Rows, summarizeStatus(&found.Transactions[i]))
+	}
+	var counts map[string]tally
+	if !q.Searches() {
+		counts = v.countStates(ctx, q.ListQuery)
+	}
+	for _, o := range withOption(states, d.State) {
+		tab := stateTab{option: o}
+		if n, counted := counts[o.Value]; counted {
+			tab.Count = n.String()
+		}
+		d.States = append(d.States, tab)
 	}
 	return view{Title: "Transactions", Data: d}, nil
 }
@@ -114,7 +211,7 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 func (v *pageRequest) openTransactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
 	var all []wire.Transaction
 	more := false
-	for _, q.State = range []string{"active", "preparing", "in_doubt"} {
+	for _, q.State = range openStates {
 		part, err := v.api.Transactions(ctx, q)
 		if err != nil {
 			return part, err

@@ -105,6 +105,15 @@ func (a consoleAPI) Transaction(ctx context.Context, id string) (t wire.Transact
 	return t, err
 }
 
+func (a consoleAPI) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage, error) {
+	check := q
+	check.PageSize = 0 // the console's own page size is not subject to the limit for clients
+	if err := a.s.limits.checkSearchQuery(&check); err != nil {
+		return wire.SearchPage{}, err
+	}
+	return a.guard.Search(ctx, q)
+}
+
 // Rollback is audited as RollbackTransaction, even when it is one step of a settlement.
 func (a consoleAPI) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
 	if err := checkID(id); err != nil {
