@@ -4,12 +4,15 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
 func TestInstancesAreShownAndRemoved(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	shards := shard.DefaultConfig()
+	shards.InstanceLifetimeUs = 0 // the instances do not renew, and must outlast a slow browser
+	w := newWorldOf(t, shards, 1)
 	for i, name := range []string{"pod-1:7081", "pod-2:7081"} {
 		base := fmt.Sprint("http://127.0.0.1:", i+1)
 		eventually(t, name+" registers", func() bool {
