@@ -95,11 +95,11 @@ func (v *pageRequest) relative(t time.Time, text, prefix string) template.HTML {
 	if t.IsZero() {
 		return "-"
 	}
-	layout := dateLayout
-	if t.UTC().Format(time.DateOnly) == v.Now.UTC().Format(time.DateOnly) {
-		layout = clockLayout
+	var date template.HTML
+	if day := t.UTC().Format(time.DateOnly); day != v.Now.UTC().Format(time.DateOnly) {
+		date = markup("<span>%s</span> ", day)
 	}
-	return timeTag(t, text) + markup(` <span class="at">%s</span>`, prefix+t.UTC().Format(layout))
+	return timeTag(t, text) + markup(` <span class="at">%s`, prefix) + date + markup("<span>%s</span></span>", t.UTC().Format(clockLayout))
 }
 
 // Back returns the URL to redirect to after a form or the login is submitted.
