@@ -71,7 +71,7 @@ func (s *scene) proxy(node int) http.Handler {
 		if answer != nil {
 			received = fmt.Sprint(answer.status, " ", conformance.Excerpt([]byte(answer.body)))
 		}
-		if x.kind != clusterRequest || answer == nil || answer.status != http.StatusOK {
+		if x.transactional() || answer == nil || answer.status != http.StatusOK {
 			s.Logf("> endpoint %d: %s %s %s\n< %s", node+1, r.Method, r.URL.Path, conformance.Excerpt(body), received)
 		}
 		if answer == nil {

@@ -62,7 +62,7 @@ func TestModelConforms(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range results {
-		if r.Failure != "" || r.Skip != "" && r.Skip != "needs "+signs.name && r.Skip != "needs "+batches.name {
+		if r.Failure != "" || r.Skip != "" && r.Skip != "needs "+signs.name {
 			t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
 		}
 	}

@@ -176,10 +176,12 @@ func (e *env) commitOvertakes(work time.Duration) bool {
 	b.expect("commit", "done")
 	// A commit that waited for a connection may still respond just before the prepare that released it.
 	overtook := !finished.Load() && time.Since(began) < work
+	took := time.Since(began)
 	running.Wait()
 	for _, other := range others {
 		other.expect("rollback", "done")
 	}
 	b.effects(1)
+	e.Logf("%d prepares of %s each were sent, and a commit was acknowledged %s later", prepares, work, took.Round(time.Millisecond))
 	return overtook
 }

@@ -42,7 +42,6 @@ type Target struct {
 	// Copy returns the URLs of a second process on the same data. It may be called concurrently.
 	Copy func(ctx context.Context) (urls map[string]string, err error)
 
-	Batch        bool   // it is registered with http.batch
 	Identity     string // the registered identity, sent in every call
 	Incarnations bool   // it rejects replaced incarnations; the suite then raises that of Cluster
 	OneCluster   bool   // it rejects every cluster but the first
@@ -178,7 +177,6 @@ var (
 	observes     = feature{"the operation read", func(t *Target) bool { return t.Observe != nil }}
 	hasStatus    = feature{"status", func(t *Target) bool { return !t.NoStatus }}
 	lists        = feature{"in_doubt", func(t *Target) bool { return t.InDoubt }}
-	batches      = feature{"batch", func(t *Target) bool { return t.Batch }}
 	results      = feature{"results", func(t *Target) bool { return t.Results != nil }}
 	signs        = feature{"a signing key", func(t *Target) bool { return t.Key != "" }}
 	restarts     = feature{"a way to restart", func(t *Target) bool { return t.Restart != nil }}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -25,13 +24,29 @@ import (
 
 // casesFile describes a running service.
 type casesFile struct {
-	Service  string    `yaml:"service"`
-	Features []string  `yaml:"features"`
-	Payloads templates `yaml:"payloads"`
-	Action   struct {
-		Name     string    `yaml:"name"`
-		Undo     bool      `yaml:"undo"`
-		Payloads templates `yaml:"payloads"`
+	Service  string   `yaml:"service"`
+	Features []string `yaml:"features"`
+	Payloads struct {
+		Add      template `yaml:"add"`
+		Refuse   template `yaml:"refuse"`
+		Read     template `yaml:"read"`
+		Throw    template `yaml:"throw"`
+		Slow     template `yaml:"slow"`
+		Violate  template `yaml:"violate"`
+		Conflict template `yaml:"conflict"`
+		Swallow  template `yaml:"swallow"`
+		Commit   template `yaml:"commit"`
+	} `yaml:"payloads"`
+	Action struct {
+		Name     string `yaml:"name"`
+		Undo     bool   `yaml:"undo"`
+		Payloads struct {
+			Add     template `yaml:"add"`
+			Refuse  template `yaml:"refuse"`
+			Throw   template `yaml:"throw"`
+			Swallow template `yaml:"swallow"`
+			Invalid template `yaml:"invalid"`
+		} `yaml:"payloads"`
 	} `yaml:"action"`
 	Effects  string `yaml:"effects"`
 	Restart  string `yaml:"restart"`
@@ -96,17 +111,16 @@ func readCasesFile(name string) (*casesFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch p := f.Payloads; {
+	marked := func(t template) bool { return strings.Contains(string(t), markerVariable) }
+	switch p, a := f.Payloads, f.Action; {
 	case f.Service == "" || !strings.Contains(f.Effects, markerVariable):
 		return nil, errors.New("service and effects are required, and effects must contain " + markerVariable)
-	case (len(p) > 0 || f.Action.Name == "") && (p["add"] == "" || p["refuse"] == ""):
-		return nil, errors.New("payloads must have add and refuse, unless only an action is tested")
-	case (f.Action.Name == "") != (f.Action.Payloads["add"] == ""):
-		return nil, errors.New("action must have a name, and payloads with add")
+	case (p.Add != "" || p.Refuse != "" || a.Name == "") && (!marked(p.Add) || p.Refuse == ""):
+		return nil, errors.New("payloads must have refuse, and add with " + markerVariable + ", unless only an action is tested")
+	case (a.Name != "") != marked(a.Payloads.Add):
+		return nil, errors.New("action must have a name, and the payload add with " + markerVariable)
 	}
-	return f, errors.Join(
-		f.Payloads.check("payloads", "add", "refuse", "read", "throw", "slow", "violate", "conflict", "swallow", "commit"),
-		f.Action.Payloads.check("action.payloads", "add", "refuse", "throw", "swallow", "invalid"))
+	return f, nil
 }
 
 func (f *casesFile) target(baseURL string) (*contract.Target, error) {
@@ -115,18 +129,18 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 	t := &contract.Target{
 		Service: f.Service, BaseURL: baseURL, Identity: f.Identity, Effects: f.countEffects,
 		NoStatus: !has("status"), OnePhase: has("one_phase"), InDoubt: has("in_doubt"), Execute: has("execute"),
-		Succeed: p.payload("add"), Refuse: p.payload("refuse"), ReadOnly: p.payload("read"), Throw: p.payload("throw"),
-		Violate: p.payload("violate"), Conflict: p.payload("conflict"), Swallow: p.payload("swallow"), Commit: p.payload("commit"),
+		Succeed: p.Add.payload(), Refuse: p.Refuse.payload(), ReadOnly: p.Read.payload(), Throw: p.Throw.payload(),
+		Violate: p.Violate.payload(), Conflict: p.Conflict.payload(), Swallow: p.Swallow.payload(), Commit: p.Commit.payload(),
 		Action: contract.Action{
-			Name: f.Action.Name, Undo: f.Action.Undo, Succeed: a.payload("add"), Refuse: a.payload("refuse"),
-			Invalid: a.payload("invalid"), Throw: a.payload("throw"), Swallow: a.payload("swallow"),
+			Name: f.Action.Name, Undo: f.Action.Undo, Succeed: a.Add.payload(), Refuse: a.Refuse.payload(),
+			Invalid: a.Invalid.payload(), Throw: a.Throw.payload(), Swallow: a.Swallow.payload(),
 		},
 	}
 	if has("results") {
 		t.Results = t.Succeed
 	}
-	if p["slow"] != "" {
-		t.Slow = func(marker string, d time.Duration) json.RawMessage { return []byte(expand(p["slow"], marker, d)) }
+	if p.Slow != "" {
+		t.Slow = func(marker string, d time.Duration) json.RawMessage { return []byte(expand(string(p.Slow), marker, d)) }
 	}
 	if f.Restart != "" {
 		t.Restart = func(ctx context.Context) (string, error) {
@@ -180,31 +194,26 @@ func shell(ctx context.Context, line string) ([]byte, error) {
 
 const markerVariable = "${marker}"
 
-// templates are payloads with variables, by the name of their operation.
-type templates map[string]string
+// template is the text of a payload, with variables. It is empty if the service has no such payload.
+type template string
 
-func expand(template, marker string, d time.Duration) string {
-	return strings.NewReplacer(markerVariable, marker, "${ms}", strconv.FormatInt(d.Milliseconds(), 10)).Replace(template)
+func expand(text, marker string, d time.Duration) string {
+	return strings.NewReplacer(markerVariable, marker, "${ms}", strconv.FormatInt(d.Milliseconds(), 10)).Replace(text)
 }
 
-// payload returns the named payload, or nil if there is none.
-func (t templates) payload(name string) contract.Payload {
-	if t[name] == "" {
+// UnmarshalText rejects a template that does not expand to JSON.
+func (t *template) UnmarshalText(text []byte) error {
+	if !json.Valid([]byte(expand(string(text), "m", 0))) {
+		return fmt.Errorf("the payload %s is not JSON", conformance.Excerpt(text))
+	}
+	*t = template(text)
+	return nil
+}
+
+// payload returns nil if t is empty.
+func (t template) payload() contract.Payload {
+	if t == "" {
 		return nil
 	}
-	return func(marker string) json.RawMessage { return []byte(expand(t[name], marker, 0)) }
-}
-
-func (t templates) check(field string, known ...string) error {
-	for _, name := range slices.Sorted(maps.Keys(t)) {
-		switch {
-		case !slices.Contains(known, name):
-			return fmt.Errorf("%s has the unknown name %q: the names are %q", field, name, known)
-		case !json.Valid([]byte(expand(t[name], "m", 0))):
-			return fmt.Errorf("%s.%s is not JSON", field, name)
-		case name == "add" && !strings.Contains(t[name], markerVariable):
-			return fmt.Errorf("%s.add must contain %s", field, markerVariable)
-		}
-	}
-	return nil
+	return func(marker string) json.RawMessage { return []byte(expand(string(t), marker, 0)) }
 }

@@ -1,0 +1,281 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/conformance/clientsuite"
+	"github.com/assent-tx/assent/internal/test/pgtest"
+)
+
+// asProgram is the argument that makes the test binary run the program.
+const asProgram = "program"
+
+func TestMain(m *testing.M) {
+	if slices.Contains(os.Args[1:], asProgram) {
+		main()
+		return
+	}
+	goleak.VerifyTestMain(m)
+}
+
+// The Go client passes every case, and fails each of them once the right fault is planted in it.
+func TestSuite(t *testing.T) {
+	dsn := pgtest.Start(t, "max_prepared_transactions = 100").DSN("postgres")
+	for _, c := range clientsuite.Cases() {
+		if !slices.ContainsFunc(faults, func(f fault) bool { return regexp.MustCompile(f.fails).MatchString(c.Name) }) {
+			t.Errorf("no fault fails %q", c.Name)
+		}
+	}
+	var running sync.WaitGroup // unlike t.Parallel, this is not limited by the number of CPUs: the runs mostly wait
+	defer running.Wait()
+	suite := func(name string, program clientsuite.Program, dsn, match string, check func(*testing.T, conformance.Result)) {
+		running.Go(func() {
+			t.Run(name, func(t *testing.T) {
+				report, err := clientsuite.Run(t.Context(), program, dsn, conformance.Options{Match: regexp.MustCompile(match), Parallel: 16, Timeout: time.Minute})
+				if err != nil || len(report.Results) == 0 {
+					t.Fatalf("no results: %v", err)
+				}
+				for _, r := range report.Results {
+					check(t, r)
+				}
+			})
+		})
+	}
+	suite("no fault", clientsuite.Command([]string{os.Args[0], asProgram}), dsn, "", func(t *testing.T, r conformance.Result) {
+		if r.Failure != "" || r.Skip != "" {
+			t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
+		}
+	})
+	running.Wait()
+	for _, f := range faults {
+		program := func(ctx context.Context, databaseURL string, stdin io.Reader, stdout, _ io.Writer) error {
+			return serve(ctx, databaseURL, stdin, stdout, f.handle)
+		}
+		needed := ""
+		if strings.Contains(f.fails, "own:") {
+			needed = dsn
+		}
+		suite(f.name, program, needed, f.fails, func(t *testing.T, r conformance.Result) {
+			t.Logf("%s: %s", r.Name, r.Failure)
+			if r.Failure == "" {
+				t.Errorf("it passes %q %s", r.Name, r.Skip)
+			}
+		})
+	}
+}
+
+// fault is a mistake that a client could make. All functions are optional.
+type fault struct {
+	name  string
+	fails string // matches the names of the cases that must fail
+
+	request  func(ctx context.Context, db *sql.DB, r *request)
+	exchange func(x *exchange) // replaces x.send
+	response func(r *response)
+}
+
+// exchange is one HTTP request of the client, and its response.
+type exchange struct {
+	req       *http.Request
+	body      string
+	transport http.RoundTripper
+	gaveUp    *atomic.Bool
+
+	status   int
+	header   http.Header
+	received string
+	err      error
+}
+
+func (x *exchange) send() {
+	x.req.Body, x.req.ContentLength = io.NopCloser(strings.NewReader(x.body)), int64(len(x.body))
+	resp, err := x.transport.RoundTrip(x.req)
+	if x.err = err; err != nil {
+		return
+	}
+	defer resp.Body.Close()
+	received, err := io.ReadAll(resp.Body)
+	x.status, x.header, x.received, x.err = resp.StatusCode, resp.Header, string(received), err
+}
+
+// fail gives the client a response that it does not retry.
+func (x *exchange) fail() {
+	x.status, x.header, x.received, x.err = http.StatusTeapot, http.Header{}, "", nil
+}
+
+// giveUp is like fail, and makes the outcome unknown.
+func (x *exchange) giveUp() {
+	x.fail()
+	x.gaveUp.Store(true)
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// handle is the program's handle, with the fault.
+func (f *fault) handle(ctx context.Context, cfg assent.Config, db *sql.DB, r *request) *response {
+	if f.request != nil {
+		f.request(ctx, db, r)
+	}
+	var gaveUp atomic.Bool
+	if f.exchange != nil {
+		transport := &http.Transport{DisableKeepAlives: true}
+		cfg.HTTPClient = &http.Client{Transport: roundTripper(func(req *http.Request) (*http.Response, error) {
+			var body []byte
+			if req.Body != nil {
+				body, _ = io.ReadAll(req.Body) // from memory
+			}
+			x := &exchange{req: req.Clone(req.Context()), body: string(body), transport: transport, gaveUp: &gaveUp}
+			if f.exchange(x); x.err != nil {
+				return nil, x.err
+			}
+			return &http.Response{StatusCode: x.status, Header: x.header, Body: io.NopCloser(strings.NewReader(x.received)), ContentLength: -1}, nil
+		})}
+	}
+	result := handle(ctx, cfg, db, r)
+	if gaveUp.Load() {
+		result.Outcome = "unknown"
+	}
+	if f.response != nil {
+		f.response(result)
+	}
+	return result
+}
+
+func reportsUnknownAs(outcome string) func(*response) {
+	return func(r *response) {
+		if r.Outcome == "unknown" {
+			r.Outcome = outcome
+		}
+	}
+}
+
+// omits returns an exchange that does not send the requests whose path and body contain text.
+func omits(text string) func(*exchange) {
+	return func(x *exchange) {
+		if strings.Contains(x.req.URL.Path+x.body, text) {
+			x.fail()
+			return
+		}
+		x.send()
+	}
+}
+
+// eachOperation returns a change to every operation of a request.
+func eachOperation(change func(*operation)) func(context.Context, *sql.DB, *request) {
+	return func(_ context.Context, _ *sql.DB, r *request) {
+		if r.Submit != nil {
+			for i := range r.Submit.Operations {
+				change(&r.Submit.Operations[i])
+			}
+		}
+		for _, s := range r.Run {
+			for _, op := range []*operation{s.Now, s.Defer, s.Act, s.AfterCommit} {
+				if op != nil {
+					change(op)
+				}
+			}
+		}
+	}
+}
+
+var faults = []fault{
+	{
+		name:  "never retries",
+		fails: `is abandoned|are skipped|temporary errors|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|own: a lost`,
+		exchange: func(x *exchange) {
+			ctx, cancel := context.WithTimeout(x.req.Context(), time.Second)
+			defer cancel()
+			x.req = x.req.WithContext(ctx)
+			if x.send(); x.err != nil || x.status != http.StatusOK || strings.Contains(x.received, `"state":"preparing"`) {
+				x.giveUp()
+			}
+		},
+	},
+	{name: "takes doubt for a rejection", fails: `proves nothing|at the deadline|id is not replaced|own: an unknown outcome`, response: reportsUnknownAs("rejected")},
+	{name: "takes any 200 for a commit", fails: `is not a commit`, response: reportsUnknownAs("committed")},
+	{name: "omits reasons", fails: `with its reason|401 at the first|get of an unknown|a caught abort`, response: func(r *response) { r.Reason = "" }},
+	{name: "swaps results", fails: `every kind of step`, response: func(r *response) { slices.Reverse(r.Results) }},
+	{name: "follows redirects", fails: `redirect`, exchange: func(x *exchange) {
+		if x.send(); x.status == http.StatusTemporaryRedirect {
+			x.req.URL, _ = url.Parse(x.header.Get("Location")) // the suite's own
+			x.send()
+		}
+	}},
+	{name: "ignores Retry-After", fails: `Retry-After`, exchange: func(x *exchange) {
+		x.send()
+		x.header.Del("Retry-After")
+	}},
+	{name: "rejects unknown fields", fails: `unknown fields`, exchange: func(x *exchange) {
+		if x.send(); strings.Contains(x.received, "added_later") {
+			x.giveUp()
+		}
+	}},
+	{name: "always sends a token", fails: `carry the token|gets no token|was away`, exchange: func(x *exchange) {
+		if x.req.Header.Get("Authorization") == "" {
+			x.req.Header.Set("Authorization", "Bearer token")
+		}
+		x.send()
+	}},
+	{name: "ignores the advice to retry", fails: `follows the advice`, exchange: func(x *exchange) {
+		x.send()
+		x.received = strings.ReplaceAll(x.received, `"retry":true`, `"retry":false`)
+	}},
+	{name: "omits retry_of", fails: `with retry_of`, exchange: func(x *exchange) {
+		x.body = regexp.MustCompile(`,"retry_of":"[^"]*"`).ReplaceAllString(x.body, "")
+		x.send()
+	}},
+	{name: "does not wait for undos", fails: `waits for the undos`, exchange: func(x *exchange) {
+		x.send()
+		x.received = strings.ReplaceAll(x.received, "before_commit", "")
+	}},
+	{name: "takes a step's rejected retry for final", fails: `step with an unknown outcome`, exchange: func(x *exchange) {
+		x.send()
+		x.received = strings.ReplaceAll(x.received, "UNAUTHENTICATED", "STEP_CONFLICT")
+	}},
+	{name: "sends no heartbeats", fails: `heartbeats`, exchange: omits("/heartbeat")},
+	{name: "never rolls back", fails: `failing function|own: local work is rolled back if`, exchange: omits("/rollback")},
+	{name: "does not wait for completion", fails: `wait for completion`, exchange: omits(`"wait":"completed"`)},
+	{name: "drops locks", fails: `a commit is reported`, request: eachOperation(func(op *operation) { op.Locks = nil })},
+	{name: "drops order keys", fails: `order keys`, request: eachOperation(func(op *operation) { op.Order = "" })},
+	{name: "drops NUL", fails: `text arrives`, request: eachOperation(func(op *operation) { op.Payload = bytes.ReplaceAll(op.Payload, []byte(`\u0000`), nil) })},
+	{name: "rounds numbers", fails: `huge integers`, request: eachOperation(func(op *operation) {
+		op.Payload = json.RawMessage(strings.ReplaceAll(string(op.Payload), "9007199254740993", "9007199254740992"))
+	})},
+	{name: "drops labels", fails: `labels`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Labels = nil }},
+	{name: "replaces the caller's id", fails: `the caller's (expired )?id`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Submit.ID = "" }},
+	{name: "tries once", fails: `wounded`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 1 }},
+	{name: "ignores the limit on tries", fails: `tries is limited`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 0 }},
+	{name: "ends at a rejected step", fails: `after a rejected step`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Run[0].Catch = false }},
+	{
+		name: "loses the local work", fails: `own: (local work commits|a transaction may|a hidden|a retry)`,
+		request: func(_ context.Context, _ *sql.DB, r *request) { r.Run[0] = step{} },
+	},
+	{
+		name: "works outside the branch", fails: `own: (.* no vote|the function cannot|nothing stays)|join:`,
+		request: func(ctx context.Context, db *sql.DB, r *request) {
+			if _, err := db.ExecContext(ctx, `INSERT INTO conformance_effect (marker, amount) VALUES ($1, 1)`, r.Run[0].Own.Marker); err == nil {
+				r.Run[0] = step{}
+			}
+		},
+	},
+}
