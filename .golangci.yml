@@ -94,6 +94,7 @@ linters:
             - github.com/assent-tx/assent/internal/typed # needs the standard library only
             - github.com/assent-tx/assent/internal/auth/signature # likewise
             - github.com/assent-tx/assent/internal/unanswered # likewise
+            - github.com/assent-tx/assent/internal/batch # likewise
           deny:
             - pkg: github.com/assent-tx/assent/internal
               desc: users compile this package; it must not need what they cannot import
@@ -197,7 +198,7 @@ linters:
       - std-error-handling
     rules:
       # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|cluster/([^/]+\.go|peer)|console|demo/(bench|ledger|localserver|serveproc|shop)|driver|findings/(cache|snapshot)|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed)|participant|discovery|rm|[^/]+\.go)
+      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|batch|cluster/([^/]+\.go|peer)|conformance|console|demo/(bench|ledger|localserver|serveproc|shop)|driver|findings/(cache|snapshot)|history|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed)|participant|discovery|rm|[^/]+\.go)
         linters: [forbidigo]
         text: outside the edges
       - path: _test\.go$

@@ -53,8 +53,8 @@ func connectMySQL(address string) (client, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &sqlDatabase{
-		db: sql.OpenDB(connector), dsnFormat: "mysql://root@%s/shop", placeholders: strings.NewReplacer("$1", "?", "$2", "?"),
+	d := &sqlDatabase{ // without TLS, which MySQL offers by default, so that a test's proxy can read the statements
+		db: sql.OpenDB(connector), dsnFormat: "mysql://root@%s/shop?tls=false", placeholders: strings.NewReplacer("$1", "?", "$2", "?"),
 		listPrepared: "XA RECOVER", preparedNames: 3,
 	}
 	d.db.SetMaxIdleConns(0) // as above

@@ -24,15 +24,18 @@ type Package struct {
 
 // Table lists every package of the module, keyed by directory.
 var Table = map[string]Package{
-	".":             {Ring: Public, Imports: []string{"discovery", "internal/unanswered"}},
-	"participant":   {Ring: Public, Imports: []string{"discovery", "internal/auth/signature", "internal/typed", "internal/unanswered"}},
+	".":             {Ring: Public, Imports: []string{"discovery", "internal/unanswered", "internal/home"}},
+	"participant":   {Ring: Public, Imports: []string{"discovery", "internal/auth/signature", "internal/typed", "internal/unanswered", "internal/batch"}},
 	"discovery":     {Ring: Public, Imports: []string{"internal/typed"}},
 	"api/assent/v1": {Ring: Public},
 
 	"internal/typed": {Ring: Public}, // needed by discovery; users do not call it
 
 	"internal/auth/signature": {Ring: Public, Imports: []string{"internal/typed"}}, // for participant
-	"internal/unanswered":     {Ring: Public},                                      // shared by the client and participant
+	"internal/batch":          {Ring: Public},                                      // shared by participant and the coordinator
+	"internal/home":           {Ring: Public},                                      // for the client
+	"sdk/sql":                 {Ring: Public},
+	"internal/unanswered":     {Ring: Public}, // shared by the client and participant
 
 	"internal/txnid":  {Ring: Pure},
 	"internal/trace":  {Ring: Pure},
@@ -55,6 +58,7 @@ var Table = map[string]Package{
 	"internal/test/sim":          {Ring: Quiet, Imports: []string{"internal/shard", "internal/txn"}},
 	"internal/test/sim/actions":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
 	"internal/test/sim/order":    {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
+	"internal/test/own":          {Ring: Quiet},
 	"internal/test/client":       {Ring: Quiet},
 	"internal/test/sim/single":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
 	"internal/test/sim/sessions": {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
@@ -68,13 +72,13 @@ var Table = map[string]Package{
 	"internal/replog":      {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
 	"internal/rm":          {Ring: Edge, Imports: []string{"internal/txnid"}},
 	"internal/rm/queue":    {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
-	"internal/rm/http":     {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed"}},
-	"rm/rmtest":            {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/auth/signature"}}, // imported by participants' tests only
+	"internal/rm/http":     {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed", "internal/batch"}},
+	"rm/rmtest":            {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/auth/signature", "internal/conformance", "internal/conformance/contract"}}, // imported by participants' tests only
 	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant", "internal/telemetry"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
-		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue",
+		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",
 	}},
 	"internal/telemetry":         {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid", "internal/typed"}},
 	"internal/cluster/placement": {Ring: Pure},
@@ -83,8 +87,9 @@ var Table = map[string]Package{
 	"internal/backup":            {Ring: Quiet},
 	"internal/cluster/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
 	"internal/cluster": {Ring: Edge, Imports: []string{
-		"internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire",
+		"internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire", "internal/history", "internal/lock",
 	}},
+	"internal/history":  {Ring: Edge, Imports: []string{"internal/reason", "internal/txnid", "internal/wire"}},
 	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
 
 	"internal/auth/access": {Ring: Quiet, Imports: []string{"internal/wire"}},
@@ -103,16 +108,25 @@ var Table = map[string]Package{
 
 	"internal/node": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/driver", "internal/cluster/peer", "internal/auth/pki", "internal/replog", "internal/server",
-		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire",
+		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire", "internal/history",
 	}},
 
-	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog"}}, // imported by users' tests only
+	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog", "internal/history"}}, // imported by users' tests only
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
 	"examples/stripe":   {Ring: Edge},
 
+	"examples/conformance/client":      {Ring: Edge, Imports: []string{"."}},
+	"examples/conformance/participant": {Ring: Edge, Imports: []string{"discovery", "participant"}},
+
+	"internal/conformance":                  {Ring: Edge},
+	"internal/conformance/contract":         {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/rm", "internal/rm/http"}},
+	"internal/conformance/database":         {Ring: Edge},
+	"internal/conformance/clientsuite":      {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/postgres", "internal/agent/sqlagent", "internal/conformance", "internal/conformance/database", "internal/demo/localserver", "internal/driver", "internal/node"}},
+	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/serveproc", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
+
 	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
-	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed", "internal/agent/sqlagent"}},
+	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed", "internal/agent/sqlagent", "sdk/sql"}},
 	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "participant", "internal/declare", "internal/typed", "internal/wire", "internal/yamlfile"}},
 	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/typed", "participant"}},
 	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/typed", "participant"}},
@@ -136,7 +150,7 @@ var Table = map[string]Package{
 	"internal/test/wiretest":    {Ring: Quiet},
 	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
 	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
-	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent"}},
+	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent", "internal/batch", "internal/history", "internal/server/rest", "internal/txn", "internal/wire"}},
 
 	"internal/auth/login/jwttest": {Ring: Edge},
 
@@ -149,8 +163,8 @@ var Table = map[string]Package{
 var Libraries = map[string][]string{
 	"github.com/hashicorp/raft":           {"internal/replog"},
 	"github.com/hashicorp/go-hclog":       {"internal/replog"},
-	"github.com/cockroachdb/pebble":       {"internal/replog"},
-	"database/sql":                        {"participant", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"github.com/cockroachdb/pebble":       {"internal/replog", "internal/history"}, // history uses only its file system interface
+	"database/sql":                        {".", "examples/conformance/...", "participant", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo/..."},
 	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo/..."},
 	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo/..."},
@@ -158,7 +172,7 @@ var Libraries = map[string][]string{
 	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/demo/..."},
 	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/cluster/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"internal/agent/...", "internal/test/publishtest", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
+	"github.com/prometheus/client_golang": {"internal/agent/...", "internal/conformance/clientsuite", "internal/test/publishtest", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
 	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
 	"github.com/tidwall/btree":            {"internal/driver", "internal/agent/kafka"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},

@@ -4,7 +4,7 @@
 //
 //	testdata/wire/current   as this version encodes it; go test -update rewrites it
 //	testdata/wire/1d35c22   as that released commit encoded it; never rewritten
-//	testdata/wire/7057185   likewise
+//	testdata/wire/COMMIT    likewise, for each later release
 //
 // A cluster is upgraded one node at a time, so compatibility must hold in both directions. This version
 // must decode a released version's messages without loss, and must still encode every field that a
