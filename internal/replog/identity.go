@@ -217,7 +217,7 @@ func claimDirectory(disk vfs.FS, cfg *Config) (identity, error) {
 		return id, rejectDir(dir, ErrOtherCluster, "correct the directory or the cluster id; never copy one cluster's directory into another",
 			"it belongs to cluster %s, expected %s", id.Cluster, cfg.ClusterID)
 	case id.Shards != uint32(len(cfg.Machines)):
-		return id, rejectDir(dir, ErrOtherShardCount, "the shard count is fixed when a cluster is created: start with the recorded count",
+		return id, rejectDir(dir, ErrOtherShardCount, "start with the recorded count, or change it with a backup and `assent restore --shards`",
 			"it was created with %d shards, but %d are configured", id.Shards, len(cfg.Machines))
 	}
 	return id, nil

@@ -157,9 +157,6 @@ func TestExpiredAnywhere(t *testing.T) {
 }
 
 func TestReshardKeepsServicesCountersAndTheTrail(t *testing.T) {
-	if Level < LevelOrder {
-		t.Skip("this binary has no order queues")
-	}
 	for _, shards := range []uint32{1, 5} {
 		old := bootedShards(t, 2)
 		old[0].apply(epochMs, AppendReplicas(nil, 5),
@@ -210,9 +207,6 @@ func TestReshardKeepsServicesCountersAndTheTrail(t *testing.T) {
 }
 
 func TestReshardRejectsUnfinishedWork(t *testing.T) {
-	if Level < LevelOrder {
-		t.Skip("this binary has no order queues")
-	}
 	own, other := testID(1).At(1, 2), testID(2).At(0, 2)
 	commit := AppendCommit(nil, Commit{ID: own, Enlisted: 1, Yes: []uint32{0}})
 	begin := AppendBegin(nil, beginOf(own, []string{"a"}))

@@ -110,6 +110,12 @@ var RawInputs = map[string]string{
 	"internal/typed":    "the reader itself",
 	"internal/yamlfile": "the reader itself",
 
+	"internal/history": "its own binary files",
+	"internal/conformance/participantsuite.shell": "the output of a command",
+	"examples/conformance/client":                 "variables that the conformance suite sets",
+	"examples/conformance/participant":            "variables that the conformance suite sets",
+
+	"cmd/assent.endsMidLine":        "the last byte of an export",
 	"cmd/assent.syncDirectory":      "opens a directory",
 	"cmd/assent.restoreCmd.Run":     "a backup is binary",
 	"cmd/assent.readInput":          "a file or standard input, decoded by typed.Text",

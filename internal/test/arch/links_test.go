@@ -127,7 +127,7 @@ func readRepository(t *testing.T, files fs.FS) *repository {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && (entry.Name() == "node_modules" || slices.Contains([]string{".git", ".cache", "bin", "dist"}, name)) {
+		if entry.IsDir() && (slices.Contains([]string{"node_modules", ".venv", "target"}, entry.Name()) || slices.Contains([]string{".git", ".cache", "bin", "dist"}, name)) {
 			return fs.SkipDir
 		}
 		r.exists[name] = true

@@ -177,7 +177,7 @@ var Libraries = map[string][]string{
 	"github.com/tidwall/btree":            {"internal/driver", "internal/agent/kafka"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
 	"go.yaml.in/yaml":                     {"internal/auth/login", "cmd/assent", "internal/config", "internal/yamlfile", "internal/agent/sqlagent"},
-	"math/rand":                           {"internal/demo/...", "internal/test/sim", "internal/agent/kafka", "internal/replog", "internal/driver", "internal/cluster", "participant", "discovery", ".", "cmd/assent"},
+	"math/rand":                           {"internal/demo/...", "internal/test/sim", "internal/agent/kafka", "internal/replog", "internal/driver", "internal/history", "internal/home", "internal/cluster", "internal/cluster/peer", "participant", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/test/check/linear"},
 	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test/..."},
 }
