@@ -1,0 +1,114 @@
+import { backoffMs } from "./deadline.js";
+import { OutcomeUnknown, Rejected, UsageError } from "./errors.js";
+import { isObject, parse, stringify } from "./json.js";
+import { Nodes, type Scope } from "./nodes.js";
+import type { ConnectionOptions } from "./settings.js";
+import type { Transaction } from "./transaction.js";
+import type { HttpResponse } from "./transport.js";
+
+/** Rejections that follow from the transaction's id or record, and so apply to earlier attempts too. */
+const FINAL = new Set(["INVALID_ID", "ID_CONFLICT", "ALREADY_COMMITTED", "ONE_PHASE_PENDING", "NOT_INTERACTIVE", "STEP_CONFLICT", "COMMIT_ASKED"]);
+/** The only reasons with a 5xx status which prove that an attempt had no effect. */
+const TURNED_AWAY = new Set(["OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "CLUSTER_HELD"]);
+const MAX_BACKOFF_MS = 500;
+
+export interface Call<T> {
+  method?: string;
+  path: string;
+  body?: object;
+  /**
+   * The transaction whose outcome is unknown if an attempt may have been accepted. Omit it if an unnoticed effect
+   * is harmless: the call then fails only with `Rejected`.
+   */
+  affects?: string;
+  /** Returns the call's value from the body of a 200, or undefined to repeat the request. */
+  accept(body: Record<string, unknown>): T | undefined;
+}
+
+/** Retries the coordinator's idempotent requests, and tracks whether a failed one may have taken effect. */
+export class Api {
+  readonly #nodes: Nodes;
+  #closed = false;
+
+  constructor(options: ConnectionOptions) {
+    this.#nodes = new Nodes(options);
+  }
+
+  async call<T>(scope: Scope, call: Call<T>): Promise<T> {
+    if (this.#closed) throw new UsageError("the client is closed");
+    const request = { method: call.method ?? "POST", path: call.path, body: call.body && stringify(call.body) };
+    let maybeAccepted = false;
+    let silences = 0;
+    let last: Rejected | string = "the call was canceled or its deadline had passed";
+    for (let attempt = 1; !scope.deadline.passed && !this.#closed; attempt++) {
+      const response = await this.#nodes.send(request, scope, silences);
+      let delayMs = 0;
+      if ("wrongCluster" in response) {
+        last = new Rejected("WRONG_CLUSTER", response.wrongCluster);
+        break;
+      } else if ("failure" in response) {
+        maybeAccepted ||= response.sent;
+        if (response.silent) silences++;
+        if (attempt === 1 || !scope.deadline.passed) last = response.failure;
+      } else if (response.status === 200) {
+        const body = parseObject(response.body);
+        const value = call.accept(body);
+        if (value !== undefined) return value;
+        maybeAccepted = true;
+        last = typeof body.state === "string" ? `the last reported state is ${body.state}` : "the response is not the expected one";
+      } else {
+        const { status } = response;
+        const rejected = readRejection(response);
+        const reason = rejected?.reason ?? "";
+        if (rejected && FINAL.has(reason)) throw rejected;
+        maybeAccepted ||= !rejected || (status >= 500 && !TURNED_AWAY.has(reason));
+        last = rejected ?? `status ${status} from something other than a coordinator`;
+        if (!([408, 425, 429].includes(status) || reason === "STEP_PENDING" || (status >= 500 && reason !== "INTERNAL"))) break;
+        // An election takes less than the second that a node without a leader asks for.
+        delayMs = Math.min(1000 * Number(response.headers["retry-after"]) || 0, status === 429 ? Infinity : 250);
+      }
+      await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
+    }
+    if (maybeAccepted && call.affects) throw new OutcomeUnknown(call.affects, typeof last === "string" ? last : last.message);
+    throw typeof last === "string" ? new Rejected("UNREACHABLE", last, {}, { cause: scope.deadline.signal?.reason }) : last;
+  }
+
+  get(scope: Scope, id: string): Promise<Transaction> {
+    return this.call(scope, { method: "GET", path: pathOf(id), accept: (body) => asTransaction(body, id) });
+  }
+
+  rollback(scope: Scope, id: string): Promise<Transaction> {
+    return this.call(scope, { path: `${pathOf(id)}/rollback`, affects: id, accept: (body) => asTransaction(body, id) });
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#nodes.close();
+  }
+}
+
+export const pathOf = (id: string): string => `/v1/transactions/${encodeURIComponent(id)}`;
+
+/** Returns `body` if it is the transaction `id`, in a state that satisfies `ready`. */
+export function asTransaction(body: unknown, id: string, ready?: (t: Transaction) => boolean): Transaction | undefined {
+  if (!isObject(body) || body.id !== id || typeof body.state !== "string") return undefined;
+  const t = body as unknown as Transaction;
+  return !ready || ready(t) ? t : undefined;
+}
+
+function parseObject(text: string): Record<string, unknown> {
+  try {
+    const value = parse(text);
+    return isObject(value) ? value : {};
+  } catch {
+    return {};
+  }
+}
+
+/** Reads a google.rpc.Status. It returns undefined for a proxy's response. */
+function readRejection(response: HttpResponse): Rejected | undefined {
+  const { message, details } = parseObject(response.body);
+  const info = Array.isArray(details) ? details.filter(isObject).find((detail) => detail.domain === "assent") : undefined;
+  if (typeof info?.reason !== "string") return undefined;
+  return new Rejected(info.reason, String(message), isObject(info.metadata) ? (info.metadata as Record<string, string>) : {});
+}

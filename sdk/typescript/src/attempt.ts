@@ -1,0 +1,143 @@
+import { type Api, asTransaction, pathOf } from "./api.js";
+import { Calls } from "./awaited.js";
+import { backoffMs, Deadline, ignore } from "./deadline.js";
+import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
+import type { Scope } from "./nodes.js";
+import { isAborted, isDecided, type Transaction } from "./transaction.js";
+import type { Steps } from "./tx.js";
+
+/** If a rollback takes longer, the coordinator's idle timeout ends the transaction instead. */
+const ROLLBACK_MS = 5000;
+const CANCELED_ROLLBACK_MS = 1000;
+/** An unavailable participant must not block the callers of `run`. */
+const COMPLETION_MS = 1000;
+/** Longer than the minute after which the coordinator reports an undo as stuck. */
+const UNDO_MS = 90_000;
+
+/** One interactive transaction, from its first step to its end. */
+export class Attempt implements Steps {
+  readonly id: string;
+  readonly #api: Api;
+  readonly #scope: Scope;
+  readonly #calls = new Calls();
+  #steps = 0;
+  #closed = false;
+  /** Why the transaction must not commit, even if the function catches the error. */
+  #doomed: Aborted | undefined;
+  /** The latest response that reported the abort. */
+  #aborted: Transaction | undefined;
+
+  constructor(api: Api, scope: Scope, id: string) {
+    this.#api = api;
+    this.#scope = scope;
+    this.id = id;
+  }
+
+  get trace(): Record<string, string> | undefined {
+    return this.#scope.trace;
+  }
+
+  step<T>(route: "operations" | "locks", body: { operations?: object[]; locks?: readonly object[] }, pick: (results: unknown[]) => T): Promise<T> {
+    if (this.#closed) throw new UsageError(`tx was used after the function of transaction ${this.id} returned`);
+    const results = this.send(route, { step: ++this.#steps, ...body }, body.operations?.length ?? 0);
+    return this.#calls.track(
+      results.then(pick, (error: unknown) => {
+        if (!(error instanceof OutcomeUnknown)) throw error;
+        // The step may still take effect, although the function sees it fail.
+        throw (this.#doomed ??= new Aborted(this.id, { reason: "CLIENT_ROLLBACK", message: "a step got no definite response" }, { cause: new Error(error.message) }));
+      }),
+    );
+  }
+
+  /** Sends a step, and returns its `count` results. */
+  async send(route: "operations" | "locks", body: object, count: number): Promise<unknown[]> {
+    if (this.#doomed) throw this.#doomed;
+    const { id } = this;
+    const { t, results } = await this.#api.call(this.#scope, {
+      path: `${pathOf(id)}/${route}`,
+      body,
+      affects: id,
+      accept(response) {
+        const found = asTransaction(route === "locks" ? response : response.transaction, id);
+        return found && { t: found, results: response.results_omitted ? undefined : (response.results ?? []) };
+      },
+    });
+    if (isAborted(t)) throw this.#noteAbort(t);
+    if (t.state !== "active" || !Array.isArray(results) || results.length !== count) throw new OutcomeUnknown(id, "the response lacks the results of the step");
+    return results as unknown[];
+  }
+
+  /** Calls the user's function, and throws unless the transaction may commit. */
+  async perform<T>(work: () => T | PromiseLike<T>): Promise<T> {
+    try {
+      const value = await work();
+      this.#calls.assertAwaited("step");
+      if (this.#doomed) throw this.#doomed;
+      this.#scope.deadline.signal?.throwIfAborted();
+      return value;
+    } finally {
+      this.#closed = true;
+    }
+  }
+
+  /** Sends heartbeats until the returned function is called. */
+  keepAlive(everyMs: number): () => void {
+    let sending: AbortController | undefined;
+    const timer = setInterval(() => {
+      if (sending || this.#aborted || this.#scope.deadline.passed) return;
+      sending = new AbortController();
+      const scope = { ...this.#scope, deadline: new Deadline(this.#scope.deadline.remainingMs, sending.signal) };
+      this.#api
+        .call(scope, { path: `${pathOf(this.id)}/heartbeat`, accept: (body) => asTransaction(body, this.id) })
+        .then((t) => isAborted(t) && this.#noteAbort(t), ignore)
+        .finally(() => (sending = undefined));
+    }, everyMs);
+    return () => {
+      clearInterval(timer);
+      sending?.abort();
+    };
+  }
+
+  /** Requests the commit. Unless `wait` is `decided`, it then gives the participants a moment to apply it. */
+  async commit(wait: "decided" | undefined): Promise<void> {
+    const { id } = this;
+    const request = (scope: Scope, until: string | undefined): Promise<Transaction> =>
+      this.#api.call(scope, { path: `${pathOf(id)}/commit`, body: { wait: until }, affects: id, accept: (body) => asTransaction(body, id, isDecided) });
+    const t = await request(this.#scope, wait);
+    if (isAborted(t)) throw this.#noteAbort(t);
+    if (t.state !== "committed" && !wait) await request(this.#within(COMPLETION_MS), "completed").catch(ignore);
+  }
+
+  /** Rolls back, and returns the aborted transaction, or undefined if the coordinator did not confirm that. */
+  async rollback(): Promise<Transaction | undefined> {
+    if (this.#aborted) return this.#aborted;
+    const deadline = new Deadline(this.#scope.deadline.passed ? CANCELED_ROLLBACK_MS : ROLLBACK_MS);
+    const t = await this.#api.rollback({ ...this.#scope, deadline }, this.id).catch(ignore);
+    return t && isAborted(t) ? t : undefined;
+  }
+
+  /** Waits until the actions of the aborted transaction are undone, which a retry could overtake. It returns whether they are. */
+  async undone(t: Transaction): Promise<boolean> {
+    const scope = this.#within(UNDO_MS);
+    for (let poll = 1; ; poll++) {
+      const branches = t.branches ?? [];
+      if (t.hazard || t.restored || branches.some((b) => b.state === "hazard")) return false;
+      if (branches.every((b) => b.when !== "before_commit" || ["undone", "refused", "not_contacted", "dropped"].includes(b.state))) return true;
+      await scope.deadline.sleep(backoffMs(poll, 250));
+      try {
+        t = await this.#api.get(scope, this.id);
+      } catch (error) {
+        return error instanceof Rejected && ["NOT_FOUND", "ID_EXPIRED"].includes(error.reason); // only ended transactions are forgotten
+      }
+    }
+  }
+
+  #within(ms: number): Scope {
+    return { ...this.#scope, deadline: new Deadline(ms, this.#scope.deadline.signal) };
+  }
+
+  #noteAbort(t: Transaction): Aborted {
+    this.#aborted = t;
+    return (this.#doomed = new Aborted(this.id, t.abort));
+  }
+}

@@ -1,0 +1,235 @@
+import { Api, asTransaction } from "./api.js";
+import { Attempt } from "./attempt.js";
+import { type Database, serverError, SPARE } from "./database.js";
+import { backoffMs, Deadline } from "./deadline.js";
+import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
+import { Ids } from "./ids.js";
+import type { Scope } from "./nodes.js";
+import { MaybePrepared, OwnBranches } from "./own.js";
+import type { ConnectionOptions } from "./settings.js";
+import { duration, encodeOperation, isAborted, isCommitted, type Lock, type Operation, type Transaction } from "./transaction.js";
+import { Tx } from "./tx.js";
+
+const SUBMIT_TIMEOUT_MS = 10_000;
+const RUN_TIMEOUT_MS = 60_000;
+const IDLE_TIMEOUT_MS = 10_000;
+/** How long a call keeps trying beyond its transaction's timeout. */
+const GRACE_MS = 10_000;
+
+export interface AssentOptions<Db> extends ConnectionOptions {
+  /** The application's database, for `tx.db` and `join`. `assent agent postgres` must serve it with the same role. */
+  own?: Database<Db>;
+  /** Adds the current W3C trace context. With OpenTelemetry: `(headers) => propagation.inject(context.active(), headers)`. */
+  trace?: (headers: Record<string, string>) => void;
+}
+
+export interface CallOptions {
+  /** Ends the call early. Without it, a call gives up 10 seconds after its transaction's timeout. */
+  signal?: AbortSignal;
+}
+
+export interface SubmitOptions extends CallOptions {
+  /** An id from `newId`. The same id with the same operations is executed once. */
+  id?: string;
+  /** The time allowed until the decision. Default: 10 seconds. */
+  timeoutMs?: number;
+  /** With `completed`, wait until every participant has applied the commit. At the deadline, the state is still `committing`. */
+  wait?: "decided" | "completed";
+  /** Names and values by which to find the transaction later. */
+  labels?: Record<string, string>;
+}
+
+export interface RunOptions extends CallOptions {
+  /** The time allowed for each try, until its decision. Default: 1 minute. */
+  timeoutMs?: number;
+  /** How long the coordinator waits for a client that has died. Default: 10 seconds. */
+  idleTimeoutMs?: number;
+  /** How often the function may be called. Default: 10. */
+  tries?: number;
+  /** With `decided`, do not wait up to a second for the participants to apply the commit. */
+  wait?: "decided";
+  /** Names and values by which to find the transaction later. */
+  labels?: Record<string, string>;
+}
+
+export interface OwnOptions extends CallOptions {
+  /** The keys that the own branch locks. `["/"]` is the whole database. */
+  locks: readonly Lock[];
+}
+
+/** The headers of a request, from `node:http` or the Fetch API. */
+export type IncomingHeaders = { get(name: string): string | null } | Record<string, string | string[] | undefined>;
+
+type Work<Arg, T> = (arg: Arg) => T | PromiseLike<T>;
+
+/** A client of a coordinator cluster. Create one and share it; it connects at its first call. */
+export class Assent<Db = never> {
+  readonly #api: Api;
+  readonly #ids = new Ids();
+  readonly #own: OwnBranches<Db> | undefined;
+  readonly #trace: AssentOptions<Db>["trace"];
+
+  constructor(options: AssentOptions<Db> = {}) {
+    this.#api = new Api(options);
+    this.#own = options.own && new OwnBranches(options.own);
+    this.#trace = options.trace;
+  }
+
+  /**
+   * Runs a one-shot transaction, and returns it once it is committed.
+   *
+   * @throws {Aborted | Rejected | OutcomeUnknown}
+   */
+  async submit(operations: readonly Operation[], options: SubmitOptions = {}): Promise<Transaction> {
+    const { timeoutMs, wait, labels } = options;
+    const scope = this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const body = { operations: operations.map(encodeOperation), timeout: duration(timeoutMs), wait, labels };
+    let committed: Transaction | undefined;
+    const send = (id: string): Promise<Transaction> =>
+      this.#api.call(scope, {
+        path: "/v1/transactions",
+        body: { id, ...body },
+        affects: id,
+        accept: (response) =>
+          asTransaction(response, id, (t) => {
+            if (isCommitted(t)) committed = t;
+            return isAborted(t) || (wait === "completed" ? t.state === "committed" : isCommitted(t));
+          }),
+      });
+    try {
+      const t = await (options.id === undefined ? this.#ids.use(undefined, send) : send(options.id));
+      if (isAborted(t)) throw new Aborted(t.id, t.abort);
+      return t;
+    } catch (error) {
+      if (committed) return committed;
+      // The caller may have used its id before, in a transaction that is now forgotten.
+      if (options.id && error instanceof Rejected && error.reason === "ID_EXPIRED") throw new OutcomeUnknown(options.id, error.message);
+      throw error;
+    }
+  }
+
+  /**
+   * Calls `work` in a transaction, commits that, and returns the function's value. With `locks`, the transaction
+   * has an own branch in `tx.db`. If `work` throws, the transaction is rolled back and the error is rethrown.
+   *
+   * After a conflict, `work` is called again in a new transaction, so it must have no other side effects.
+   *
+   * @throws {OutcomeUnknown} if the transaction may have committed. After any other error, it has not.
+   */
+  run<T>(work: Work<Tx, T>): Promise<T>;
+  run<T>(options: RunOptions & OwnOptions, work: Work<Tx<Db>, T>): Promise<T>;
+  run<T>(options: RunOptions, work: Work<Tx, T>): Promise<T>;
+  async run<T>(first: (RunOptions & Partial<OwnOptions>) | Work<Tx, T>, second?: Work<Tx, T> | Work<Tx<Db>, T>): Promise<T> {
+    const options = typeof first === "function" ? {} : first;
+    const work = (typeof first === "function" ? first : second) as Work<Tx<Db>, T>;
+    if (typeof work !== "function") throw new UsageError("run needs a function as its last argument");
+    const { locks, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = 10, labels } = options;
+    const own = locks && this.#ownBranches();
+    const begin = { timeout: duration(timeoutMs), idle_timeout: duration(idleTimeoutMs), labels };
+    let previous: Attempt | undefined;
+    let cluster: string | undefined;
+    for (let tried = 1; ; tried++) {
+      const scope: Scope = { ...this.#scope((timeoutMs ?? RUN_TIMEOUT_MS) + GRACE_MS, options), cluster };
+      const attempt = await this.#begin(scope, begin, previous?.id);
+      const stopHeartbeats = attempt.keepAlive(idleTimeoutMs / 3);
+      let commitRequested = false;
+      try {
+        const perform = (db?: Db): Promise<T> => attempt.perform(() => work(new Tx(attempt, db)));
+        const ticket = own && (await attempt.step("operations", { operations: [own.operation(locks)] }, ([result]) => result));
+        const value = await (own ? own.prepare(ticket, SPARE.run, scope.deadline, perform) : perform()).finally(stopHeartbeats);
+        commitRequested = true;
+        await attempt.commit(options.wait);
+        return value;
+      } catch (error) {
+        stopHeartbeats();
+        if (commitRequested && error instanceof OutcomeUnknown) throw error;
+        // The function may have seen a conflict only as the failure of a service that it called.
+        const t = await attempt.rollback();
+        if (!t || !(t.abort?.retry || serverError(error)?.sqlstate === "AS003")) throw error;
+        if (!t.abort?.retry || tried >= tries || options.signal?.aborted || !(await attempt.undone(t))) {
+          throw error instanceof Aborted && error.id === t.id && error.retry ? error : new Aborted(t.id, t.abort, { cause: error });
+        }
+      }
+      previous = attempt;
+      cluster = scope.cluster;
+      await scope.deadline.sleep(backoffMs(tried - 1, 25));
+    }
+  }
+
+  /**
+   * Calls `work` in an own branch of the caller's transaction, and prepares that. `headers` are those of the request,
+   * to which the caller has added `tx.headers()`. Respond only after this returns, because the caller then commits.
+   *
+   * If `work` throws, the transaction aborts even if the caller ignores the response, unless a retry joins first.
+   */
+  async join<T>(headers: IncomingHeaders, options: OwnOptions, work: Work<Db, T>): Promise<T> {
+    const own = this.#ownBranches();
+    const id = transactionIn(headers);
+    if (!Array.isArray(options.locks)) throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
+    const scope = this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options);
+    const attempt = new Attempt(this.#api, scope, id);
+    const step = { step_key: `own/${own.service}`, operations: [own.operation(options.locks)] };
+    const [ticket] = await attempt.send("operations", step, 1).catch((error: unknown) => {
+      if (!(error instanceof Rejected) || error.reason !== "STEP_CONFLICT") throw error;
+      throw new UsageError(`${own.service} has already joined transaction ${id}, and can do so only once`, { cause: error });
+    });
+    try {
+      return await own.prepare(ticket, SPARE.prepare, scope.deadline, work);
+    } catch (error) {
+      // A branch that is not prepared votes no, so only this failure could end in a commit.
+      if (error instanceof MaybePrepared && !(await attempt.rollback())) throw new OutcomeUnknown(id, error.message);
+      throw error;
+    }
+  }
+
+  /** Returns the state of a transaction. It throws `Rejected` with `NOT_FOUND` or `ID_EXPIRED` if there is no record of it. */
+  async get(id: string, options: CallOptions = {}): Promise<Transaction> {
+    return this.#api.get(this.#scope(GRACE_MS, options), id);
+  }
+
+  /** Aborts an undecided transaction, or ensures that it never begins. It throws `Rejected` with `ALREADY_COMMITTED` if it is too late. */
+  async rollback(id: string, options: CallOptions = {}): Promise<Transaction> {
+    return this.#api.rollback(this.#scope(GRACE_MS, options), id);
+  }
+
+  /** Closes the connections to the coordinator, which ends calls in progress. The own database stays open. */
+  close(): void {
+    this.#api.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  /** A begin that took effect unnoticed is harmless: it has no steps, and times out. */
+  async #begin(scope: Scope, body: object, retryOf: string | undefined): Promise<Attempt> {
+    const t = await this.#ids.use(retryOf, (id) =>
+      this.#api.call(scope, { path: "/v1/transactions:begin", body: { id, retry_of: retryOf, ...body }, accept: (response) => asTransaction(response, id) }),
+    );
+    return new Attempt(this.#api, scope, t.id);
+  }
+
+  #ownBranches(): OwnBranches<Db> {
+    if (!this.#own) throw new UsageError('an own branch needs a database, as in new Assent({ own: fromPg(pool, { service: "shop-db" }) })');
+    return this.#own;
+  }
+
+  #scope(ms: number, { signal }: CallOptions): Scope {
+    if (Number.isNaN(ms) || typeof ms !== "number") throw new UsageError("timeoutMs must be a number of milliseconds");
+    const deadline = new Deadline(ms, signal);
+    if (!this.#trace) return { deadline };
+    const injected: Record<string, string> = {};
+    this.#trace(injected);
+    // Tracing must not break a request.
+    const sendable = Object.entries(injected).filter(([name, value]) => /^trace(parent|state)$/i.test(name) && /^[ -~]{1,4096}$/.test(value));
+    return { deadline, trace: Object.fromEntries(sendable) };
+  }
+}
+
+function transactionIn(headers: IncomingHeaders): string {
+  const name = "assent-transaction";
+  const value = typeof headers.get === "function" ? headers.get(name) : Object.entries(headers).find(([key]) => key.toLowerCase() === name)?.[1];
+  const id = String(value ?? "").trim();
+  if (!/^[0-9a-f-]{36}$/.test(id)) throw new UsageError("the request needs one Assent-Transaction header with a transaction id: its sender must add tx.headers()");
+  return id;
+}

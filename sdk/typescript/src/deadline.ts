@@ -1,0 +1,53 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** A time limit, and the caller's signal. `AbortSignal.any` could combine them, but leaks memory in Node 20. */
+export class Deadline {
+  readonly signal: AbortSignal | undefined;
+  readonly #at: number;
+
+  constructor(ms: number, signal?: AbortSignal) {
+    this.#at = performance.now() + ms;
+    this.signal = signal;
+  }
+
+  get remainingMs(): number {
+    return this.signal?.aborted ? 0 : Math.max(this.#at - performance.now(), 0);
+  }
+
+  get passed(): boolean {
+    return this.remainingMs === 0;
+  }
+
+  /** Waits for `ms`, or until the deadline passes. */
+  async sleep(ms: number): Promise<void> {
+    await sleep(Math.min(ms, Math.ceil(this.remainingMs)), undefined, { signal: this.signal }).catch(ignore);
+  }
+
+  /** Calls `expire` after `ms`, or when the deadline passes. It returns a function that cancels the call. */
+  watch(ms: number, expire: () => void): () => void {
+    const longestTimerMs = 2 ** 31 - 1;
+    const timer = setTimeout(expire, Math.min(ms, Math.ceil(this.remainingMs), longestTimerMs));
+    this.signal?.addEventListener("abort", expire);
+    return () => {
+      clearTimeout(timer);
+      this.signal?.removeEventListener("abort", expire);
+    };
+  }
+
+  /** Returns the value of `promise`, or undefined if the deadline passes first. */
+  race<T>(promise: Promise<T>): Promise<T | undefined> {
+    return new Promise((resolve, reject) => {
+      const cancel = this.watch(Infinity, () => resolve(undefined));
+      promise.then(resolve, reject).finally(cancel);
+    });
+  }
+}
+
+/** The delay before a retry: exponential, with jitter. */
+export function backoffMs(attempt: number, maxMs: number): number {
+  return Math.min(5 * 2 ** attempt, maxMs) * (0.5 + Math.random() / 2);
+}
+
+export function ignore(): undefined {
+  return undefined;
+}

@@ -1,0 +1,58 @@
+import type { ExtractTablesWithRelations, Logger, RelationalSchemaConfig } from "drizzle-orm";
+import { type NodePgDatabase, NodePgSession, NodePgTransaction } from "drizzle-orm/node-postgres";
+import type { PgDialect } from "drizzle-orm/pg-core";
+import type { Pool, PoolClient } from "pg";
+import { forgottenAwait } from "./awaited.js";
+import type { Database, DatabaseOptions } from "./database.js";
+import { UsageError } from "./errors.js";
+import { fromPool } from "./pool.js";
+
+/** The handle: what Drizzle's own `db.transaction` passes to its function. */
+export type DrizzleTransaction<Schema extends Record<string, unknown>> = NodePgTransaction<Schema, ExtractTablesWithRelations<Schema>>;
+
+/** Adapts a database from `drizzle-orm/node-postgres`, with its schema, casing and logger. A nested `transaction` is a savepoint. */
+export function fromDrizzle<Schema extends Record<string, unknown>>(
+  db: NodePgDatabase<Schema> & { $client: Pool },
+  options: DatabaseOptions = {},
+): Database<DrizzleTransaction<Schema>> {
+  if (db.$cache) throw new UsageError("Drizzle's query cache would be invalidated before the commit, and then keep old rows: pass a database without a cache");
+  // Drizzle's `transaction` ends with COMMIT, so the handle is assembled from the same parts.
+  const { dialect, session } = db as unknown as {
+    dialect: PgDialect;
+    session: { logger: Logger; schema: RelationalSchemaConfig<ExtractTablesWithRelations<Schema>> | undefined };
+  };
+  return fromPool(db.$client, options, (client) => {
+    const ownDialect = Object.create(dialect) as PgDialect;
+    const ownSession = new NodePgSession<Schema, ExtractTablesWithRelations<Schema>>(client as PoolClient, ownDialect, session.schema, { logger: session.logger });
+    const tx: DrizzleTransaction<Schema> = new NodePgTransaction(ownDialect, ownSession, session.schema);
+    return { db: tx, verify: watchWrites(tx, ownDialect) };
+  });
+}
+
+/**
+ * Drizzle runs a statement only when it is awaited, so a forgotten `await` would commit without it. This counts the
+ * writes that were begun but never turned into SQL, and returns a function that throws if there are any.
+ */
+function watchWrites(tx: object, dialect: PgDialect): () => void {
+  let unsent = 0;
+  for (const name of ["insert", "update", "delete"]) afterCall(tx, name, () => unsent++);
+  for (const name of ["buildInsertQuery", "buildUpdateQuery", "buildDeleteQuery"]) afterCall(dialect, name, () => (unsent = Math.max(unsent - 1, 0)));
+  const unsentRaw = new Set<object>();
+  afterCall(tx, "execute", (raw) => {
+    unsentRaw.add(raw);
+    afterCall(raw, "execute", () => unsentRaw.delete(raw));
+  });
+  return () => {
+    if (unsent > 0 || unsentRaw.size > 0) throw forgottenAwait("Drizzle statement");
+  };
+}
+
+function afterCall(target: object, name: string, listener: (result: object) => unknown): void {
+  const methods = target as Record<string, (...args: unknown[]) => object>;
+  const method = methods[name]!;
+  methods[name] = (...args) => {
+    const result = method.apply(target, args);
+    listener(result);
+    return result;
+  };
+}

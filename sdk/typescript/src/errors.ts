@@ -1,0 +1,73 @@
+import type { Abort } from "./transaction.js";
+
+/** The transaction did not commit, and never will. */
+export class Aborted extends Error {
+  override readonly name = "Aborted";
+  readonly id: string;
+  /** A stable code, such as `VOTED_NO`. */
+  readonly reason: string;
+  /** The service that caused the abort, if one did. */
+  readonly service: string | undefined;
+  /** Whether the same work may succeed in a new transaction. */
+  readonly retry: boolean;
+
+  constructor(id: string, abort: Abort | undefined, options?: ErrorOptions) {
+    const { reason = "UNSPECIFIED", message = "", service, retry = false } = abort ?? {};
+    super(`transaction ${id} aborted: ${reason}${service ? ` at ${service}` : ""}${message && `: ${message}`}`, options);
+    this.id = id;
+    this.reason = reason;
+    this.service = service;
+    this.retry = retry;
+  }
+}
+
+/** The request changed nothing. */
+export class Rejected extends Error {
+  override readonly name = "Rejected";
+  /** The coordinator's stable code, or `UNREACHABLE` if no coordinator accepted the request in time. */
+  readonly reason: string;
+  /** What to do about it. */
+  readonly hint: string | undefined;
+  /** Further facts, such as the `field` or the `limit`. */
+  readonly details: Readonly<Record<string, string>>;
+
+  constructor(reason: string, message: string, details: Record<string, string> = {}, options?: ErrorOptions) {
+    super(`${reason}: ${message}${details.hint ? ` (${details.hint})` : ""}`, options);
+    this.reason = reason;
+    this.hint = details.hint;
+    this.details = details;
+  }
+}
+
+/** The transaction may have committed. Look it up with `get(id)`, or submit it again with the same id. */
+export class OutcomeUnknown extends Error {
+  override readonly name = "OutcomeUnknown";
+  readonly id: string;
+
+  constructor(id: string, why: string) {
+    super(`the outcome of transaction ${id} is unknown: ${why}`);
+    this.id = id;
+  }
+}
+
+/** Throw this from an operation or an action to abort its transaction. The client sees the message. */
+export class Refusal extends Error {
+  override readonly name = "Refusal";
+  /** Whether the client should run its function again. It applies to operations only. */
+  readonly retryable: boolean;
+
+  constructor(message: string, options?: ErrorOptions & { retryable?: boolean }) {
+    super(message, options);
+    this.retryable = options?.retryable ?? false;
+  }
+}
+
+/** The SDK was called or configured incorrectly. The message says how. */
+export class UsageError extends Error {
+  override readonly name = "UsageError";
+}
+
+export function messageOf(error: unknown): string {
+  if (error instanceof AggregateError && !error.message) return error.errors.map(messageOf).join("; ");
+  return error instanceof Error ? error.message : String(error);
+}

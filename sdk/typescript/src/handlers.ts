@@ -1,0 +1,116 @@
+import { Refusal, UsageError } from "./errors.js";
+import { isObject } from "./json.js";
+import { encodeLocks } from "./transaction.js";
+
+/** A validator that follows Standard Schema, such as one from Zod, Valibot or ArkType. */
+export interface Schema<Output> {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+  };
+}
+
+type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined }[] };
+
+/** The call that a handler serves. */
+export interface Call {
+  transaction: string;
+  branch: number;
+  /** The fencing token. It rises from one message of an order key to the next. */
+  token: string;
+  /** The request's headers, such as `traceparent`, with lowercase names. */
+  headers: Readonly<Record<string, string | undefined>>;
+}
+
+/** Does its work through `db`, and returns a JSON result or nothing. It throws `Refusal` to abort the transaction. */
+export type Handler<Db, Payload, Result = unknown> = (db: Db, payload: Payload, call: Call) => Result | PromiseLike<Result>;
+
+type ScalarType = "integer" | "number" | "string" | "uuid" | "boolean" | "json";
+
+/** Lets the coordinator derive the locks from each payload, so that clients name no keys. */
+export interface Declaration {
+  /** The members of the payload that the locks use. */
+  params?: Record<string, ScalarType | `${ScalarType}[]`>;
+  /** Templates such as `"accounts/{account}"`. */
+  locks?: readonly (string | { key: string; mode?: "exclusive" | "shared" })[];
+}
+
+export interface ActionOptions<Db, Payload, Result> extends Declaration {
+  /** The compensation. With it, the action runs before the decision, and may declare locks. It gets the result as JSON. */
+  undo?: (db: Db, payload: Payload, result: Result, call: Call) => unknown;
+  /** Checks the payload of an after-commit action before the decision, in addition to the schema. It throws `Refusal`. */
+  validate?: (payload: Payload) => unknown;
+}
+
+export interface Definition<Db> extends ActionOptions<Db, unknown, unknown> {
+  schema: Schema<unknown>;
+  handler: Handler<Db, unknown>;
+}
+
+/** A service's operations and actions. */
+export class Handlers<Db> {
+  readonly operations = new Map<string, Definition<Db>>();
+  readonly actions = new Map<string, Definition<Db>>();
+
+  add(kind: "operations" | "actions", name: string, definition: Definition<Db>): void {
+    const { schema, handler, params = {}, locks, undo } = definition;
+    if (this[kind].has(name)) throw new UsageError(`${name} is defined twice`);
+    if (kind === "actions") checkName("an action", name);
+    if (typeof schema?.["~standard"]?.validate !== "function" || typeof handler !== "function") {
+      throw new UsageError(`${name} needs a Standard Schema for its payload, such as one from Zod, and then a function`);
+    }
+    if (kind === "actions" && locks && !undo) throw new UsageError(`${name} runs after the commit and takes no locks, because it has no undo`);
+    for (const lock of locks ?? []) {
+      for (const [, param = ""] of (typeof lock === "string" ? lock : lock.key).matchAll(/\{([^}]*)\}/g)) {
+        if (!Object.hasOwn(params, param)) throw new UsageError(`a lock of ${name} uses {${param}}: declare its type, as in params: { ${param}: "integer" }`);
+      }
+    }
+    this[kind].set(name, definition);
+  }
+
+  /** Returns the operation that the payload's `op` names. A service with one operation needs no `op`. */
+  operationFor(payload: unknown): Definition<Db> {
+    const names = [...this.operations.keys()];
+    const op = (isObject(payload) ? payload.op : undefined) ?? (names.length === 1 ? names[0] : undefined);
+    const found = typeof op === "string" && this.operations.get(op);
+    if (!found) throw new Refusal(`the payload's "op" must be one of: ${names.join(", ")}`);
+    return found;
+  }
+
+  /** Returns the members of the registration that describe the handlers, which are served under `base`. */
+  describe(base: string): object {
+    const declare = ({ params, locks }: Declaration): object => ({ params, locks: encodeLocks(locks) });
+    const actions = [...this.actions].map(([name, action]) => {
+      const url = `${base}/actions/${name}`;
+      return [name, { do: `${url}/do`, validate: `${url}/validate`, ...(action.undo && { undo: `${url}/undo`, tombstone: true, ...declare(action) }) }];
+    });
+    const operations = [...this.operations];
+    return {
+      ...(actions.length > 0 && { actions: Object.fromEntries(actions) }),
+      ...(operations.length > 0 && {
+        http: { prepare: `${base}/prepare`, commit: `${base}/commit`, rollback: `${base}/rollback`, status: `${base}/status`, in_doubt: `${base}/in-doubt` },
+        capabilities: ["one_phase", "tombstone", "list_in_doubt"],
+      }),
+      // The coordinator rejects an undeclared `op`, so it is all or none. One without locks then locks the whole service.
+      ...(operations.some(([, op]) => op.locks) && { operations: Object.fromEntries(operations.map(([name, op]) => [name, declare(op)])) }),
+    };
+  }
+}
+
+export function checkName(what: string, name: string): void {
+  if (!/^[a-z0-9][a-z0-9._-]{0,62}$/.test(name)) {
+    throw new UsageError(`${JSON.stringify(name)} cannot name ${what}: use 1 to 63 lowercase letters, digits, ".", "_" and "-"`);
+  }
+}
+
+/** Returns the schema's output, or throws a `Refusal`. */
+export async function validate(schema: Schema<unknown>, payload: unknown): Promise<unknown> {
+  const result = await schema["~standard"].validate(payload);
+  if (!result.issues) return result.value;
+  const problems = result.issues.slice(0, 5).map(({ path = [], message }) => {
+    const member = path.map((segment) => String(typeof segment === "object" ? segment.key : segment)).join(".");
+    return member ? `${member}: ${message}` : message;
+  });
+  throw new Refusal(`invalid payload: ${problems.join("; ")}`);
+}

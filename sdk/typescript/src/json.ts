@@ -1,0 +1,65 @@
+// JSON with exact integers, and access to the source text of values. Node 20 has neither.
+import { randomUUID } from "node:crypto";
+
+const LONG_NUMBER = /(?:^|[\s:,[])-?\d{16}/;
+const BIGINT_TAG = randomUUID();
+const TAGGED_BIGINT = new RegExp(`"${BIGINT_TAG}(-?\\d+)"`, "g");
+
+/** Like `JSON.parse`, but returns a `bigint` for an integer that a `number` would round. */
+export function parse(text: string): unknown {
+  const value: unknown = JSON.parse(text);
+  return LONG_NUMBER.test(text) ? parseExactly(text.trim()) : value;
+}
+
+function parseExactly(text: string): unknown {
+  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
+  if (text.startsWith("[")) return split(text).map(parseExactly);
+  if (text.startsWith("{")) return Object.fromEntries([...members(text)].map(([name, value]) => [name, parseExactly(value)]));
+  return /^-?\d+$/.test(text) && !Number.isSafeInteger(Number(text)) ? BigInt(text) : JSON.parse(text);
+}
+
+/** Like `JSON.stringify`, but writes a `bigint` as a number, and rejects values that would silently become `null` or `{}`. */
+export function stringify(value: unknown): string {
+  let tagged = false;
+  const text = JSON.stringify(value, (name, member: unknown) => {
+    if (typeof member === "bigint") {
+      tagged = true;
+      return BIGINT_TAG + member;
+    }
+    if ((typeof member === "number" && !Number.isFinite(member)) || member instanceof Map || member instanceof Set || member instanceof Promise) {
+      throw new TypeError(`${name ? `"${name}"` : "the value"} is ${String(member)}, which JSON cannot represent`);
+    }
+    return member;
+  }) as string | undefined;
+  return tagged && text ? text.replace(TAGGED_BIGINT, "$1") : (text ?? "null");
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Returns the source text of each member of a valid JSON object. */
+export function members(text: string): Map<string, string> {
+  const parts = split(text);
+  const found = new Map<string, string>();
+  for (let i = 0; i < parts.length; i += 2) found.set(JSON.parse(parts[i]!) as string, parts[i + 1]!);
+  return found;
+}
+
+/** Returns the source text of the elements of a valid JSON array, or of the names and values of an object. */
+export function split(text: string): string[] {
+  const parts: string[] = [];
+  for (let i = 0, start = 0, depth = 0; i < text.length; i++) {
+    const c = text[i];
+    if (c === '"') {
+      for (i++; i < text.length && text[i] !== '"'; i++) if (text[i] === "\\") i++;
+    } else if (c === "{" || c === "[") {
+      if (depth++ === 0) start = i + 1;
+    } else if (c === "}" || c === "]" ? --depth === 0 : depth === 1 && (c === "," || c === ":")) {
+      const part = text.slice(start, i).trim();
+      if (part) parts.push(part);
+      start = i + 1;
+    }
+  }
+  return parts;
+}

@@ -1,0 +1,149 @@
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { Api } from "./api.js";
+import { Branches, type Setup } from "./branches.js";
+import { type Database, once } from "./database.js";
+import { UsageError } from "./errors.js";
+import { type ActionOptions, checkName, type Declaration, type Definition, type Handler, Handlers, type Schema } from "./handlers.js";
+import { dispatch, type Service } from "./protocol.js";
+import { instanceName, Registrar } from "./registrar.js";
+import { type Answer, HttpError, type IncomingCall, serveFetch, serveNode } from "./routes.js";
+import { type ConnectionOptions, env, isLoopback, lines, parseUrl, readSecret, reloading } from "./settings.js";
+import { parseKeys } from "./signature.js";
+
+const DENIAL_LOG_INTERVAL_MS = 60_000;
+
+export interface ParticipantOptions {
+  /** The URL under which the coordinator reaches this process's `node` or `fetch` handler. */
+  url: string;
+  /** The keys that verify the coordinator's calls, from `assent service key`. */
+  signingKeys?: readonly string[];
+  /** A file with one such key on each line, which is reloaded when it changes. Default: `ASSENT_SERVICE_KEY_FILE`. */
+  signingKeyFile?: string;
+  /** Accept unsigned calls from other hosts. Anyone who can reach the routes can then run operations. */
+  unsigned?: boolean;
+  /** The coordinator to register with. Default: from the environment, as for the client. */
+  coordinator?: ConnectionOptions;
+  /** The name of this process among the service's instances. Default: derived from `url`. */
+  instance?: string;
+  /** Bounds each wait of a handler for a database lock. Default: 2 seconds. */
+  lockTimeoutMs?: number;
+  /** Receives errors that no caller sees. Default: `console.error`. */
+  onError?: (message: string, error: unknown) => void;
+}
+
+/** Defines a service whose operations and actions run in `database`. */
+export function participant<Db>(name: string, database: Database<Db>, options: ParticipantOptions): Participant<Db> {
+  return new Participant(name, database, options);
+}
+
+/** A service that takes part in transactions. Define its handlers, mount `node` or `fetch`, listen, and then `register`. */
+export class Participant<Db> {
+  readonly #service: Service<Db>;
+  readonly #registrar: Registrar;
+  readonly #report: (message: string, error: unknown) => void;
+  readonly #localOnly: boolean;
+  #started = false;
+  #deniedAt = -Infinity;
+
+  /** @internal */
+  constructor(name: string, database: Database<Db>, options: ParticipantOptions) {
+    checkName("a service", name);
+    const url = parseUrl(options.url);
+    const keys = loadKeys(options);
+    this.#localOnly = !keys && !options.unsigned;
+    if (this.#localOnly && !isLoopback(url.hostname)) {
+      throw new UsageError(`${name} has no signing key, so anyone who can reach ${url.origin} could run its operations: set ASSENT_SERVICE_KEY_FILE, or unsigned: true`);
+    }
+    const { onError = console.error } = options;
+    const report = (this.#report = (message, error) => onError(`assent: ${name}: ${message}`, error));
+    const handlers = new Handlers<Db>();
+    const branches = new Branches(database, report);
+    const setup = (): Promise<Setup> => {
+      this.#started = true;
+      return branches.setup({ service: name, prepared: handlers.operations.size > 0, actions: handlers.actions.size > 0 });
+    };
+    this.#service = { name, handlers, branches, keys, lockTimeoutMs: options.lockTimeoutMs, setup: once(setup) };
+    this.#registrar = new Registrar(new Api(options.coordinator ?? {}), {
+      service: name,
+      instance: options.instance ?? instanceName(url),
+      body: () => handlers.describe(url.href.replace(/\/+$/, "")),
+      setup,
+      report,
+    });
+  }
+
+  /**
+   * Defines an operation, which the payload's `op` names. It runs in a local transaction that is prepared, and that
+   * commits with the distributed one. A `Refusal`, an invalid payload or a violated constraint votes no.
+   */
+  operation<Payload>(name: string, schema: Schema<Payload>, handler: Handler<Db, Payload>, declaration: Declaration = {}): this {
+    return this.#add("operations", name, { ...declaration, schema, handler } as Definition<Db>);
+  }
+
+  /**
+   * Defines an action, which commits at once and takes effect exactly once. Without an undo, it runs after the commit
+   * and is retried until it succeeds.
+   */
+  action<Payload, Result>(name: string, schema: Schema<Payload>, handler: Handler<Db, Payload, Result>, options: ActionOptions<Db, Payload, Result> = {}): this {
+    return this.#add("actions", name, { ...options, schema, handler } as Definition<Db>);
+  }
+
+  /** The routes, for `node:http`, Express and Connect. Mount them before any body parser. */
+  readonly node = (request: IncomingMessage, response: ServerResponse): void => void serveNode(this.#serve, request, response);
+
+  /** The routes, for Hono, Next.js and other users of the Fetch API. They take GET and POST. */
+  readonly fetch = (request: Request): Promise<Response> => serveFetch(this.#serve, request);
+
+  /**
+   * Checks the database, registers this instance, and keeps it registered until `close`. It waits for the database and
+   * the coordinator to become available, and throws if the configuration is wrong.
+   */
+  async register(): Promise<void> {
+    const { name, handlers } = this.#service;
+    if (handlers.operations.size + handlers.actions.size === 0) throw new UsageError(`${name} has no operations or actions: define them before register()`);
+    await this.#registrar.start();
+  }
+
+  /** Deregisters this instance. Call it before the server stops. The database stays open. */
+  close(): Promise<void> {
+    return this.#registrar.stop();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #add(kind: "operations" | "actions", name: string, definition: Definition<Db>): this {
+    if (this.#started) throw new UsageError(`${name} is defined too late: define all handlers before the participant registers or serves a call`);
+    this.#service.handlers.add(kind, name, definition);
+    return this;
+  }
+
+  readonly #serve = async (read: () => Promise<IncomingCall>): Promise<Answer> => {
+    try {
+      const call = await read();
+      // The routes often share a port that listens on every interface.
+      if (this.#localOnly && call.address && !isLoopback(call.address)) throw new HttpError(401, "the service has no signing key, and accepts only local calls");
+      return await dispatch(this.#service, call);
+    } catch (error) {
+      if (!(error instanceof HttpError)) {
+        this.#report("cannot serve a call", error);
+        return error instanceof UsageError ? failure(500, error.message) : failure(503, "the call failed: see the participant's log");
+      }
+      if (error.status === 401 && performance.now() - this.#deniedAt >= DENIAL_LOG_INTERVAL_MS) {
+        this.#deniedAt = performance.now();
+        this.#report("rejected an unauthenticated call, which is logged at most once a minute", error.message);
+      }
+      return failure(error.status, error.message);
+    }
+  };
+}
+
+const failure = (status: number, error: string): Answer => ({ status, body: JSON.stringify({ error }) });
+
+function loadKeys({ signingKeys, signingKeyFile }: ParticipantOptions): (() => Buffer[]) | undefined {
+  if (signingKeys && signingKeyFile) throw new UsageError("set only one of signingKeys and signingKeyFile");
+  if (signingKeys) return reloading(() => parseKeys(signingKeys));
+  const file = signingKeyFile ?? env("ASSENT_SERVICE_KEY_FILE");
+  return file === undefined ? undefined : reloading(() => parseKeys(lines(readSecret(file))));
+}

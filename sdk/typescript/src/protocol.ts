@@ -1,0 +1,130 @@
+import { createHash } from "node:crypto";
+import type { Branches, Setup } from "./branches.js";
+import { Refusal } from "./errors.js";
+import { type Call, type Definition, type Handlers, validate } from "./handlers.js";
+import { isObject, members, parse, split, stringify } from "./json.js";
+import { type Answer, HttpError, type IncomingCall } from "./routes.js";
+import { verifyBody, verifyHeaders, verifySubject } from "./signature.js";
+
+/** Matches the end of the path, because some frameworks remove the prefix under which a handler is mounted. */
+const ROUTE = /\/(?:(prepare|commit|rollback|status|in-doubt)|actions\/([^/]+)\/(do|undo|validate))$/;
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+export interface Service<Db> {
+  name: string;
+  handlers: Handlers<Db>;
+  branches: Branches<Db>;
+  lockTimeoutMs: number | undefined;
+  /** The signing keys, or undefined if calls need no signature. */
+  keys: (() => Buffer[]) | undefined;
+  setup(): Promise<Setup>;
+}
+
+/** Checks a call's signature and form, and passes it to the database. */
+export function dispatch<Db>(service: Service<Db>, call: IncomingCall): Promise<Answer> {
+  const [path = "", query] = call.url.split("?", 2);
+  const [, route, name = "", phase = ""] = ROUTE.exec(path) ?? [];
+  const action = service.handlers.actions.get(name);
+  if (route ? service.handlers.operations.size === 0 : !action || (phase === "undo" && !action.undo)) throw new HttpError(404, "no such route");
+  const method = route === "in-doubt" ? "GET" : "POST";
+  if (call.method !== method) throw new HttpError(405, `the method must be ${method}`);
+  if (service.keys) verifyBody(service.keys(), call);
+  if (route === "in-doubt") return list(service, call, new URLSearchParams(query));
+  if (!/^application\/json\s*(;|$)/i.test(call.headers["content-type"] ?? "")) throw new HttpError(415, "the content type must be application/json");
+  return action ? serveAction(service, call, name, action, phase) : serveBranch(service, call, route ?? "");
+}
+
+async function list<Db>(service: Service<Db>, call: IncomingCall, query: URLSearchParams): Promise<Answer> {
+  if (service.keys) verifySubject(call, "in-doubt", true);
+  await service.setup();
+  return service.branches.call("in_doubt", { service: service.name, limit: query.get("limit") ?? undefined, after: query.get("after") ?? undefined });
+}
+
+async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: string): Promise<Answer> {
+  const { text, value } = decode(call.body);
+  if (!isObject(value)) throw new HttpError(400, "the body is not a JSON object");
+  const { operations, ...fields } = value;
+  const branch = `${String(fields.transaction)}/${String(fields.branch)}`;
+  if (service.keys) verifySubject(call, `${branch}/${phase}`, phase === "prepare");
+  await service.setup();
+  const request = { service: service.name, phase, call: fields, lock_timeout_ms: service.lockTimeoutMs };
+  if (phase !== "prepare") return service.branches.call(phase === "status" ? "status" : "finish", request, branch);
+
+  if (!Array.isArray(operations) || !operations.every((op): op is { payload: unknown } => isObject(op) && "payload" in op)) {
+    throw new HttpError(400, "operations must be a list of objects with a payload");
+  }
+  const digest = digestOf(split(members(text).get("operations")!).map((op) => members(op).get("payload")!));
+  const context: Call = { transaction: String(fields.transaction), branch: Number(fields.branch), token: String(fields.token ?? ""), headers: call.headers };
+  return service.branches.work({ ...request, count: operations.length, digest }, branch, async (db) => {
+    const results = [];
+    for (const { payload } of operations) {
+      const { schema, handler } = service.handlers.operationFor(payload);
+      results.push(await handler(db, await validate(schema, payload), context));
+    }
+    return results;
+  });
+}
+
+async function serveAction<Db>(service: Service<Db>, call: IncomingCall, name: string, action: Definition<Db>, phase: string): Promise<Answer> {
+  const { headers } = call;
+  const key = headers["idempotency-key"] ?? "";
+  if (service.keys) {
+    verifyHeaders(service.keys(), call);
+    verifySubject(call, `${key}/${name.replaceAll(".", "%2E")}`, phase === "do" && !!action.undo && headers["assent-when"] !== "after_commit");
+  }
+  const [transaction = "", branch, keyPhase] = key.split("/");
+  if (keyPhase !== phase) throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
+  const { value } = decode(call.body);
+  const payload = phase !== "undo" ? value : isObject(value) ? value.payload : undefined;
+  if (payload === undefined) throw new HttpError(400, "the body has no payload");
+  const { identity } = await service.setup();
+  if (phase === "validate") {
+    if ((headers["assent-identity"] || identity) !== identity || (headers["assent-service"] || service.name) !== service.name) {
+      throw new HttpError(421, "the call is meant for another service or other data");
+    }
+    return validateAction(action, payload);
+  }
+
+  const request = {
+    service: service.name,
+    phase,
+    headers: Object.fromEntries(Object.entries(headers).filter(([header]) => /^(idempotency-key$|assent-(?!signature))/.test(header))),
+    undoable: !!action.undo,
+    digest: digestOf([call.body]),
+    lock_timeout_ms: service.lockTimeoutMs,
+  };
+  const context: Call = { transaction, branch: Number(branch), token: headers["assent-token"] ?? "", headers };
+  return service.branches.work(request, `${transaction}/${branch}`, async (db, stored) => {
+    const input = await validate(action.schema, payload);
+    if (phase === "do") return [await action.handler(db, input, context)];
+    await action.undo?.(db, input, parse(stored ?? "null"), context);
+    return [];
+  });
+}
+
+async function validateAction<Db>(action: Definition<Db>, payload: unknown): Promise<Answer> {
+  try {
+    const input = await validate(action.schema, payload);
+    await action.validate?.(input);
+    return { status: 200, body: "{}" };
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error;
+    return { status: 422, body: stringify({ reason: error.message }) };
+  }
+}
+
+function decode(body: Uint8Array): { text: string; value: unknown } {
+  try {
+    const text = utf8.decode(body);
+    return { text, value: parse(text) };
+  } catch {
+    throw new HttpError(400, "the body is not JSON in UTF-8");
+  }
+}
+
+/** The checksum of the payloads, each exactly as it was spelled. */
+function digestOf(payloads: (string | Uint8Array)[]): string {
+  let digest = Buffer.alloc(0);
+  for (const payload of payloads) digest = createHash("sha256").update(digest).update(payload).digest();
+  return digest.toString("hex");
+}

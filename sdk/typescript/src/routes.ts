@@ -1,0 +1,78 @@
+// Connects a participant to node:http and to the Fetch API.
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { UsageError } from "./errors.js";
+
+const MAX_BODY_BYTES = 20 << 20;
+const JSON_TYPE = { "content-type": "application/json" };
+
+/** A request from the coordinator. The names of its headers are in lowercase. */
+export interface IncomingCall {
+  method: string;
+  url: string;
+  headers: Record<string, string | undefined>;
+  body: Uint8Array;
+  /** The caller's address, if the server reveals it. */
+  address?: string;
+}
+
+export interface Answer {
+  status: number;
+  body: string;
+}
+
+/** A response that is neither a vote nor an outcome. */
+export class HttpError extends Error {
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Serves the call that `read` returns. It turns every error into an answer. */
+export type Serve = (read: () => Promise<IncomingCall>) => Promise<Answer>;
+
+/** Work is not canceled when the coordinator disconnects: its retry gets the recorded vote. */
+export async function serveNode(serve: Serve, request: IncomingMessage & { body?: unknown; rawBody?: unknown }, response: ServerResponse): Promise<void> {
+  const { status, body } = await serve(async () => ({
+    method: request.method ?? "",
+    url: request.url ?? "",
+    headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
+    address: request.socket.remoteAddress,
+    body: await (request.readableDidRead ? keptBody(request.rawBody ?? request.body) : readBody(request.iterator({ destroyOnReturn: false }))),
+  }));
+  if (response.headersSent) return; // a framework's timeout has responded
+  response.writeHead(status, { ...JSON_TYPE, "content-length": Buffer.byteLength(body) }).end(body);
+  request.resume();
+}
+
+export async function serveFetch(serve: Serve, request: Request): Promise<Response> {
+  const { status, body } = await serve(async () => ({
+    method: request.method,
+    url: request.url,
+    headers: Object.fromEntries(request.headers),
+    body: await (request.bodyUsed ? keptBody(undefined) : readBody(request.body ?? [])),
+  }));
+  return new Response(body, { status, headers: JSON_TYPE });
+}
+
+function keptBody(body: unknown): Uint8Array {
+  if (body instanceof Uint8Array) return body;
+  throw new UsageError("a body parser has consumed the request, but signatures and digests need its raw bytes: mount the participant before express.json() or its equivalent");
+}
+
+async function readBody(stream: AsyncIterable<Uint8Array> | Uint8Array[]): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = [];
+  let size = 0;
+  try {
+    for await (const chunk of stream) {
+      if ((size += chunk.length) > MAX_BODY_BYTES) break;
+      chunks.push(chunk);
+    }
+  } catch {
+    throw new HttpError(400, "the body is truncated");
+  }
+  if (size > MAX_BODY_BYTES) throw new HttpError(413, `the body has more than ${MAX_BODY_BYTES} bytes`);
+  return Buffer.concat(chunks);
+}

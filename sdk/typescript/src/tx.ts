@@ -1,0 +1,81 @@
+import { UsageError } from "./errors.js";
+import { encodeOperation, type Lock, type LockMode, type Operation } from "./transaction.js";
+
+/** Sends the steps of a transaction. */
+export interface Steps {
+  readonly id: string;
+  readonly trace: Record<string, string> | undefined;
+  /** Sends a step, and returns what `pick` makes of its results. */
+  step<T>(route: "operations" | "locks", body: { operations?: object[]; locks?: readonly object[] }, pick: (results: unknown[]) => T): Promise<T>;
+}
+
+export interface StepOptions {
+  /** The keys to lock first. An operation without keys locks its whole service, unless that declares its operations. */
+  locks?: readonly Lock[];
+}
+
+/**
+ * The transaction inside `run`. Await every step before the function returns.
+ *
+ * A step throws `Rejected` if it changed nothing, and the function may then continue. It throws `Aborted` if the
+ * transaction can no longer commit, and catching that changes nothing.
+ */
+export class Tx<Db = never> {
+  readonly #steps: Steps;
+  readonly #db: Db | undefined;
+
+  /** @internal */
+  constructor(steps: Steps, db?: Db) {
+    this.#steps = steps;
+    this.#db = db;
+  }
+
+  get id(): string {
+    return this.#steps.id;
+  }
+
+  /** The own branch. Work on any other connection is outside the transaction. */
+  get db(): Db {
+    if (this.#db === undefined) throw new UsageError('tx.db needs an own branch: name its keys, as in run({ locks: ["orders/1"] }, …)');
+    return this.#db;
+  }
+
+  /** The headers with which a called service can `join` this transaction. */
+  headers(): Record<string, string> {
+    return { ...this.#steps.trace, "Assent-Transaction": this.id };
+  }
+
+  /** Locks the keys, and schedules an operation to run at the commit. */
+  defer(service: string, payload: unknown, options?: StepOptions): Promise<void> {
+    return this.#add({ ...options, service, payload }, () => undefined);
+  }
+
+  /** Locks the keys, runs an operation now, and returns its result. The service needs an `execute` endpoint. */
+  now<Result = unknown>(service: string, payload: unknown, options?: StepOptions): Promise<Result> {
+    return this.#add({ ...options, service, payload, when: "now" }, ([result]) => result as Result);
+  }
+
+  /** Runs an action now, and returns its result. Its undo (compensation) runs if the transaction aborts. */
+  act<Result = unknown>(service: string, action: string, payload: unknown, options?: Pick<Operation, "locks" | "attempts">): Promise<Result> {
+    return this.#add({ ...options, service, action, payload, when: "now" }, ([result]) => result as Result);
+  }
+
+  /** Schedules an action to run after the commit. It is retried until it succeeds, and `run` does not wait for it. */
+  afterCommit(service: string, action: string, payload: unknown, options?: Pick<Operation, "order" | "delayMs">): Promise<void> {
+    return this.#add({ ...options, service, action, payload, when: "after_commit" }, () => undefined);
+  }
+
+  /** Adds several operations in one step. It returns one result for each, which is null for those that run later. */
+  do(operations: readonly Operation[]): Promise<unknown[]> {
+    return this.#steps.step("operations", { operations: operations.map(encodeOperation) }, (results) => results);
+  }
+
+  /** Locks keys without running an operation. */
+  lock(locks: readonly { service: string; key: string; mode?: LockMode }[]): Promise<void> {
+    return this.#steps.step("locks", { locks }, () => undefined);
+  }
+
+  #add<T>(operation: Operation, pick: (results: unknown[]) => T): Promise<T> {
+    return this.#steps.step("operations", { operations: [encodeOperation(operation)] }, pick);
+  }
+}

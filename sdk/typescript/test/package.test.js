@@ -1,0 +1,57 @@
+// Installs the tarball into an empty project, and follows the guide there.
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import { startCoordinator } from "@assent-tx/sdk/testing";
+import { createDatabase, listen, until } from "./support.js";
+
+const at = (path) => fileURLToPath(new URL(path, import.meta.url));
+const guide = readFileSync(at("../../../docs/guides/typescript.md"), "utf8");
+const blocks = (language) => [...guide.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, "gms"))].map(([, code]) => code);
+const commands = blocks("sh").join("").trim().split("\n").map((line) => line.split(" "));
+
+test("the guide's example works with the tarball", async (t) => {
+  const cleanups = [];
+  t.after(async () => {
+    for (const cleanup of cleanups.toReversed()) await cleanup();
+  });
+  const cwd = mkdtempSync(join(tmpdir(), "assent-guide-"));
+  cleanups.push(() => rmSync(cwd, { recursive: true }));
+  const run = ([command, ...args], env) => promisify(execFile)(command, args, { cwd, env }).catch((error) => assert.fail(`${error.message}${error.stdout}`));
+
+  await run([process.execPath, at("../scripts/pack.js"), "1.2.3-rc.1", cwd]);
+  // The lock file pins what the guide installs, and npm leaves out the rest of it.
+  const lock = JSON.parse(readFileSync(at("../package-lock.json"), "utf8"));
+  const names = commands.filter(([command]) => command === "npm").flatMap((words) => words.slice(3));
+  const dependencies = Object.fromEntries(names.map((name) => [name, lock.packages[`node_modules/${name}`].version]));
+  writeFileSync(join(cwd, "package.json"), JSON.stringify({ type: "module", dependencies }));
+  writeFileSync(join(cwd, "package-lock.json"), JSON.stringify({ lockfileVersion: 3, packages: { ...lock.packages, "": { dependencies } } }));
+  await run(["npm", "install", "--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts", "./assent-tx-sdk-1.2.3-rc.1.tgz"]);
+  assert.ok(existsSync(join(cwd, "node_modules/@assent-tx/sdk/LICENSE")));
+  for (const code of blocks("ts")) writeFileSync(join(cwd, /^\/\/ (\S+)/.exec(code)[1]), code);
+  await run(commands.find(([command]) => command === "npx"));
+
+  const [bank, shop] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
+  cleanups.push(bank.drop, shop.drop);
+  const coordinator = await startCoordinator();
+  cleanups.push(coordinator.stop);
+  await coordinator.startAgent("shop-db", shop.dsn);
+  const free = await listen();
+  free.close();
+  const env = { ASSENT_URL: coordinator.url, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, PORT: free.port };
+  const service = spawn(process.execPath, ["bank.js"], { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
+  const exited = once(service, "exit");
+  cleanups.push(() => service.kill("SIGKILL") && exited);
+  await until(async () => (await fetch(`${coordinator.url}/v1/services/bank`)).ok);
+
+  assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);
+  await until(async () => (await bank.prepared()).length + (await shop.prepared()).length === 0);
+  assert.equal(await bank.value("SELECT balance FROM account"), "70");
+  assert.equal(await shop.value("SELECT string_agg(id, ',') FROM orders"), "book");
+});

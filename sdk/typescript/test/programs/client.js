@@ -1,0 +1,65 @@
+// The program for `assent conformance client`.
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Aborted, Assent, OutcomeUnknown, Rejected } from "@assent-tx/sdk";
+import { parse, stringify } from "../../dist/json.js";
+import { database, perform } from "./effects.js";
+
+const steps = {
+  now: (tx, { service, payload, locks }) => tx.now(service, payload, { locks }),
+  defer: (tx, { service, payload, locks }) => tx.defer(service, payload, { locks }),
+  act: (tx, { service, action, payload, locks }) => tx.act(service, action, payload, { locks }),
+  after_commit: (tx, { service, action, payload, order }) => tx.afterCommit(service, action, payload, { order }),
+  lock: (tx, locks) => tx.lock(locks),
+  own: async (tx, payload) => void (await perform(tx.db, payload)),
+  sleep_ms: (_tx, ms) => sleep(ms),
+  throw: (_tx, message) => Promise.reject(new Error(message)),
+};
+
+async function take(tx, list) {
+  const results = [];
+  for (const { catch: caught, ...step } of list) {
+    const [[name, argument]] = Object.entries(step);
+    try {
+      results.push(await steps[name](tx, argument));
+    } catch (error) {
+      if (!caught) throw error;
+      results.push(null);
+    }
+  }
+  return results;
+}
+
+async function call(assent, request, progress) {
+  const signal = AbortSignal.timeout(request.deadline_ms);
+  const options = { signal, timeoutMs: request.timeout_ms, labels: request.labels };
+  const locks = request.own?.locks;
+  if (request.get) return { outcome: "ok", state: (await assent.get(request.get, { signal })).state };
+  if (request.rollback) return { outcome: "ok", state: (await assent.rollback(request.rollback, { signal })).state };
+  if (request.submit) return { outcome: "committed", id: (await assent.submit(request.submit.operations, { ...options, id: request.submit.id })).id };
+  if (request.join !== undefined) {
+    await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (db) => take({ db }, request.run));
+    return { outcome: "ok" };
+  }
+  return assent.run({ ...options, locks, idleTimeoutMs: request.idle_timeout_ms, tries: request.tries }, async (tx) => {
+    progress.tries++;
+    return { outcome: "committed", id: tx.id, results: await take(tx, request.run) };
+  });
+}
+
+function describe(error) {
+  const { id, reason, service, message } = error;
+  if (error instanceof Aborted) return { outcome: "aborted", id, reason, service, message };
+  if (error instanceof Rejected) return { outcome: "rejected", reason, message };
+  return error instanceof OutcomeUnknown ? { outcome: "unknown", id, message } : { outcome: "thrown", message };
+}
+
+console.log(stringify({ features: ["submit", "run", "get", "labels", "order", "big_integers", "own", "join"] }));
+createInterface({ input: process.stdin }).on("line", async (line) => {
+  const request = parse(line);
+  const assent = new Assent({ endpoints: request.endpoints, token: request.token, own: database });
+  const progress = { tries: 0 };
+  const response = await call(assent, request, progress).catch(describe);
+  assent.close();
+  console.log(stringify({ n: request.n, ...progress, ...response }));
+});

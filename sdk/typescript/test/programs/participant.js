@@ -1,0 +1,24 @@
+// The program for `assent conformance participant`.
+import { createServer } from "node:http";
+import { participant, Refusal } from "@assent-tx/sdk";
+import { z } from "zod";
+import { database, insert, operations, perform, pool } from "./effects.js";
+
+const port = Number(process.env.PORT);
+const schema = z.looseObject({ op: z.enum(Object.keys(operations)), marker: z.string() });
+const service = participant("effects", database, { url: `http://127.0.0.1:${port}/assent` });
+for (const name of Object.keys(operations)) service.operation(name, schema, perform);
+service.action("add", schema, perform, {
+  undo: (db, { marker }) => insert(db, marker, -1),
+  validate({ op }) {
+    if (op === "refuse") throw new Refusal("refused");
+  },
+});
+
+createServer(async (request, response) => {
+  if (request.url.startsWith("/assent/")) return service.node(request, response);
+  if (request.url === "/features") return response.end(JSON.stringify({ features: ["forget", "incarnations", "one_cluster"] }));
+  const marker = decodeURIComponent(request.url.slice("/effects/".length));
+  const { rows } = await pool.query("SELECT coalesce(sum(amount), 0) AS sum FROM conformance_effect WHERE marker = $1", [marker]);
+  return response.end(rows[0].sum);
+}).listen(port, "127.0.0.1", () => service.register());

@@ -1,0 +1,244 @@
+// What the conformance suites cannot see: the API's own shape, its guards, and registration with a real coordinator.
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { after, before, test } from "node:test";
+import { Assent, newId, participant, Refusal } from "@assent-tx/sdk";
+import { fromDrizzle } from "@assent-tx/sdk/drizzle";
+import { fromPg } from "@assent-tx/sdk/pg";
+import { startCoordinator } from "@assent-tx/sdk/testing";
+import { eq, sql } from "drizzle-orm";
+import { drizzle } from "drizzle-orm/node-postgres";
+import { integer, pgTable, text } from "drizzle-orm/pg-core";
+import express from "express";
+import { Client } from "pg";
+import { z } from "zod";
+import { Api } from "../dist/api.js";
+import { Registrar } from "../dist/registrar.js";
+import { createDatabase, listen, until } from "./support.js";
+
+const orders = pgTable("orders", { id: text(), unitPrice: integer() });
+const services = [];
+let coordinator, shop, bank, db, assent, plain, app, server;
+
+function define(name, path = `/${name}`) {
+  const service = participant(name, fromPg(bank.pool), { url: server.url + path, coordinator: { endpoints: coordinator.url } });
+  app.use(path, service.node);
+  services.push(service);
+  return service;
+}
+
+const log = (handle, entry) => handle.query("INSERT INTO log (entry) VALUES ($1)", [entry]).then(() => entry);
+const logged = (prefix) => bank.value("SELECT string_agg(entry, ',' ORDER BY n) FROM log WHERE starts_with(entry, $1)", prefix);
+const insert = (handle, id) => handle.query("INSERT INTO orders (id) VALUES ($1)", [id]);
+const exists = (id) => shop.value("SELECT EXISTS (SELECT FROM orders WHERE id = $1)", id);
+const settled = () => until(async () => (await shop.prepared()).length + (await bank.prepared()).length === 0);
+const serviceAt = async (name) => (await fetch(`${coordinator.url}/v1/services/${name}`)).json();
+const misuse = (message) => ({ name: "UsageError", message });
+
+before(async () => {
+  shop = await createDatabase("CREATE TABLE orders (id text PRIMARY KEY, unit_price int)", { max: 4 });
+  bank = await createDatabase("CREATE TABLE account (id int, balance int); INSERT INTO account VALUES (1, 100); CREATE TABLE log (n serial, entry text)");
+  coordinator = await startCoordinator();
+  await coordinator.startAgent("shop-db", shop.dsn);
+  db = drizzle(shop.pool, { schema: { orders }, casing: "snake_case" });
+  assent = new Assent({ endpoints: coordinator.url, own: fromDrizzle(db, { service: "shop-db" }) });
+  plain = new Assent({ endpoints: coordinator.url, own: fromPg(shop.pool, { service: "shop-db" }) });
+  app = express();
+  server = await listen(app);
+  await define("bank")
+    .operation("debit", z.object({ account: z.int(), amount: z.int().positive() }), async (handle, d) => {
+      const { rowCount } = await handle.query("UPDATE account SET balance = balance - $1 WHERE id = $2 AND balance >= $1", [d.amount, d.account]);
+      if (!rowCount) throw new Refusal("insufficient funds");
+    })
+    .register();
+  await define("mail")
+    .action("receipt", z.object({ to: z.string() }), (handle, { to }) => log(handle, to))
+    .action("seat.book", z.string(), log, { undo: (handle, _seat, result) => log(handle, `${result} undone`) })
+    .register();
+});
+
+after(async () => {
+  await Promise.all(services.map((service) => service.close()));
+  await coordinator?.stop();
+  server?.close();
+  await Promise.all([shop?.drop(), bank?.drop()]);
+});
+
+test("an order, its payment and its receipt commit together", async () => {
+  const place = (order) =>
+    assent.run({ locks: [`orders/${order.id}`] }, async (tx) => {
+      await tx.db.insert(orders).values(order);
+      await tx.defer("bank", { account: order.account, amount: order.price }, { locks: [`accounts/${order.account}`] });
+      await tx.afterCommit("mail", "receipt", { to: order.email });
+    });
+  await assert.rejects(place({ id: "piano", account: 1, price: 9000, email: "to:piano" }), { name: "Aborted", service: "bank", message: /insufficient funds/ });
+  await assert.rejects(place({ id: "gift", account: 1, price: -1, email: "to:gift" }), { reason: "VOTED_NO", message: /invalid payload: amount/ });
+  await assert.rejects(place({ id: "pen", account: 1, price: 1 }), { reason: "ACTION_REFUSED", message: /invalid payload: to/ });
+  await place({ id: "book", account: 1, price: 30, email: "to:book" });
+  await until(() => logged("to:"));
+  await settled();
+  assert.equal(await logged("to:"), "to:book");
+  assert.equal(await bank.value("SELECT balance FROM account"), 70);
+  assert.deepEqual(await Promise.all(["piano", "gift", "pen", "book"].map(exists)), [false, false, false, true]);
+});
+
+test("an undo gets the action's result, and run rethrows the function's error", async () => {
+  const failure = new Error("sold out");
+  const run = assent.run(async (tx) => {
+    assert.equal(await tx.act("mail", "seat.book", "seat 1"), "seat 1");
+    throw failure;
+  });
+  await assert.rejects(run, (error) => error === failure);
+  await until(async () => (await logged("seat")) === "seat 1,seat 1 undone");
+});
+
+test("the Drizzle handle has the schema, the casing and savepoints", async () => {
+  const found = await assent.run({ locks: ["orders/drizzle"] }, async (tx) => {
+    await tx.db.insert(orders).values({ id: "drizzle", unitPrice: 7 });
+    await assert.rejects(tx.db.transaction((inner) => inner.insert(orders).values({ id: "drizzle" })));
+    return tx.db.query.orders.findFirst({ where: eq(orders.id, "drizzle") });
+  });
+  assert.deepEqual(found, { id: "drizzle", unitPrice: 7 });
+  await until(() => exists("drizzle"));
+});
+
+for (const [what, forget] of Object.entries({
+  "a step": (tx) => void tx.defer("bank", { account: 1, amount: 1 }),
+  "a step that has been rejected": async (tx) => {
+    void tx.defer("unregistered", {});
+    await assert.rejects(tx.defer("unregistered", {}), { reason: "UNKNOWN_SERVICE" });
+  },
+  "a Drizzle write": (tx) => void tx.db.delete(orders),
+  "raw SQL in Drizzle": (tx) => void tx.db.execute(sql`DELETE FROM orders`),
+  "a running query": (tx) => void tx.db.delete(orders).catch(() => {}),
+})) {
+  test(`not awaiting ${what} rolls back`, async () => {
+    let id;
+    const run = assent.run({ locks: ["/"] }, async (tx) => {
+      id = tx.id;
+      await tx.db.insert(orders).values({ id });
+      await forget(tx);
+    });
+    await assert.rejects(run, misuse(/missing await/));
+    assert.equal((await assent.get(id)).abort.reason, "CLIENT_ROLLBACK");
+    assert.equal(await exists(id), false);
+  });
+}
+
+test("handles throw once their function has returned", async () => {
+  const tx = await plain.run({ locks: ["orders/late"] }, (handle) => handle);
+  assert.throws(() => insert(tx.db, "late"), misuse(/after its function returned/));
+  assert.throws(() => tx.defer("bank", {}), misuse(/after the function/));
+});
+
+for (const end of ["COMMIT", "ROLLBACK"]) {
+  test(`no statement commits by itself after a ${end}`, async () => {
+    const run = plain.run({ locks: ["orders"] }, (tx) => Promise.all([insert(tx.db, "before"), tx.db.query(end).catch(() => {}), insert(tx.db, "after")]));
+    await assert.rejects(run, misuse(/would commit by itself/));
+    assert.deepEqual([await exists("before"), await exists("after")], [false, false]);
+  });
+}
+
+test("a connection that breaks fails its transaction, but not the process", async () => {
+  const run = plain.run({ locks: ["orders/broken"] }, async (tx) => {
+    const { rows } = await tx.db.query("SELECT pg_backend_pid() AS pid");
+    await shop.value("SELECT pg_terminate_backend($1)", rows[0].pid);
+    await until(async () => !(await shop.value("SELECT count(*)::int FROM pg_stat_activity WHERE pid = $1", rows[0].pid)));
+  });
+  await assert.rejects(run, /connection/i);
+  await plain.run({ locks: ["orders/broken"] }, (tx) => insert(tx.db, "broken"));
+});
+
+test("more transactions than connections queue, and leave the pool usable", async () => {
+  const ids = Array.from({ length: 8 }, () => randomUUID());
+  await Promise.all(ids.map((id) => plain.run({ locks: [`orders/${id}`] }, async (tx) => (await exists(id)) || insert(tx.db, id))));
+  await settled();
+  assert.equal(await shop.value("SELECT count(*)::int FROM orders WHERE id = ANY ($1)", ids), ids.length);
+});
+
+test("a service joins once, through the caller's headers", async () => {
+  await assent.run(async (tx) => {
+    await plain.join(new Headers(tx.headers()), { locks: ["orders/joined"] }, (handle) => insert(handle, "joined"));
+    for (const key of ["orders/joined", "orders/other"]) await assert.rejects(plain.join(tx.headers(), { locks: [key] }, assert.fail), misuse(/already joined/));
+    assert.equal(await exists("joined"), false);
+  });
+  await until(() => exists("joined"));
+});
+
+test("a misconfigured client names the cause", async () => {
+  await assert.rejects(assent.run((tx) => tx.db), misuse(/name its keys/));
+  await assert.rejects(new Assent({ endpoints: coordinator.url }).run({ locks: ["a"] }, assert.fail), misuse(/needs a database/));
+  await assert.rejects(plain.join({}, { locks: ["a"] }, assert.fail), misuse(/Assent-Transaction/));
+  const elsewhere = new Assent({ endpoints: coordinator.url, own: fromPg(bank.pool, { service: "shop-db" }) });
+  await assert.rejects(elsewhere.run({ locks: ["a"] }, assert.fail), misuse(/not the database of the service shop-db/));
+  assert.throws(() => new Assent({ own: fromPg(shop.pool) }), misuse(/name of its agent/));
+  assert.throws(() => fromPg(new Client(shop.dsn)), misuse(/pg\.Pool/));
+  assert.throws(() => fromDrizzle(drizzle(shop.pool, { cache: {} })), misuse(/cache/));
+});
+
+test("a misconfigured participant names the cause", async () => {
+  const database = fromPg(bank.pool);
+  const options = { url: server.url, coordinator: { endpoints: coordinator.url } };
+  assert.throws(() => participant("x", database, { url: "http://bank.invalid/assent" }), misuse(/no signing key/));
+  assert.throws(() => participant("x", database, { ...options, signingKeys: ["secret"] }), misuse(/whsec_/));
+  assert.throws(() => participant("Bank", database, options), misuse(/cannot name a service/));
+  assert.throws(() => participant("x", database, options).operation("a", assert.fail), misuse(/Standard Schema/));
+  assert.throws(() => participant("x", database, options).operation("a", z.any(), assert.fail, { locks: ["a/{id}"] }), misuse(/declare its type/));
+  assert.throws(() => services[0].operation("late", z.any(), assert.fail), misuse(/too late/));
+  await assert.rejects(participant("x", database, options).register(), misuse(/no operations/));
+  await assert.rejects(participant("shop-db", database, options).operation("a", z.any(), assert.fail).register(), { reason: "IDENTITY_MISMATCH" });
+});
+
+test("a body that a framework has parsed is reported", async () => {
+  const errors = [];
+  const service = participant("parsed", fromPg(bank.pool), { url: server.url, onError: (_message, error) => errors.push(error) });
+  app.use("/parsed", express.json(), service.operation("a", z.any(), assert.fail).node);
+  const response = await fetch(`${server.url}/parsed/prepare`, { method: "POST", headers: { "content-type": "application/json" }, body: "{}" });
+  assert.equal(response.status, 500);
+  assert.match(await response.text(), /before express\.json/);
+  assert.equal(errors.length, 1);
+});
+
+test("the fetch handler serves declared operations, whose locks the coordinator derives", async () => {
+  const url = `${server.url}/fetched`;
+  const service = participant("fetched", fromPg(bank.pool), { url, coordinator: { endpoints: coordinator.url } })
+    .operation("echo", z.object({ n: z.bigint() }), (_db, { n }, call) => [n, call.transaction], { params: { n: "integer" }, locks: ["n/{n}"] })
+    .operation("other", z.any(), assert.fail);
+  services.push(service);
+  app.use("/fetched", async (request, response) => {
+    const { method, headers } = request;
+    const answer = await service.fetch(new Request(url + request.url, { method, headers, body: method === "POST" ? request : undefined, duplex: "half" }));
+    response.status(answer.status).type("json").send(await answer.text());
+  });
+  await service.register();
+  const id = newId();
+  const n = 2n ** 60n + 1n;
+  const t = await assent.submit([{ service: "fetched", payload: { op: "echo", n } }], { id, wait: "completed" });
+  assert.deepEqual(t.branches[0].results, [[n, id]]);
+  assert.ok(t.keys.some(({ key }) => key === `n/${n}`));
+});
+
+test("an instance deregisters when it is closed", async () => {
+  const [first, second] = ["/first", "/second"].map((path) => define("pair", path).operation("a", z.any(), () => {}));
+  await first.register();
+  await second.register();
+  assert.equal((await serviceAt("pair")).instances.length, 2);
+  await first.close();
+  assert.deepEqual((await serviceAt("pair")).instances.map(({ address }) => address.includes("/second/")), [true]);
+});
+
+test("an instance renews, and registers again once it is forgotten", async (t) => {
+  const requests = [];
+  const node = await listen((request, response) => {
+    if (request.method !== "GET") requests.push(request.method);
+    const forgotten = requests.length === 3;
+    response.writeHead(forgotten ? 404 : 200, { "assent-cluster": "a".repeat(32) });
+    response.end(JSON.stringify(forgotten ? { details: [{ domain: "assent", reason: "NOT_FOUND" }] } : { renew_after: "10ms" }));
+  });
+  const registration = { service: "s", instance: "i", body: () => ({}), setup: async () => ({ identity: "x", cluster: null }), report: assert.fail };
+  const registrar = new Registrar(new Api({ endpoints: node.url }), registration, 10);
+  t.after(() => registrar.stop().finally(node.close));
+  await registrar.start();
+  await until(() => requests.length >= 5);
+  assert.deepEqual(requests.slice(0, 5), ["PUT", "POST", "POST", "PUT", "POST"]);
+});
