@@ -16,12 +16,12 @@ import (
 // prefix starts the name of every environment variable of Assent.
 const prefix = "ASSENT_"
 
-// usedElsewhere lists the variables that belong to no flag. Package discovery reads the first eight, and test
-// builds read the rest.
+// usedElsewhere lists the variables that belong to no flag. Package discovery reads the first eight, the SDKs' test
+// fixtures read ASSENT_BIN, and test builds read the rest.
 var usedElsewhere = []string{
 	"ASSENT_ENDPOINTS", "ASSENT_ENDPOINTS_FILE", "ASSENT_URL", "ASSENT_ENDPOINTS_CA",
 	"ASSENT_TOKEN", "ASSENT_TOKEN_FILE", "ASSENT_CERT", "ASSENT_KEY",
-	"ASSENT_FAILPOINT", "ASSENT_HASH_CHECK_US", "ASSENT_CLOCK_AHEAD", "ASSENT_MUTANT",
+	"ASSENT_BIN", "ASSENT_FAILPOINT", "ASSENT_HASH_CHECK_US", "ASSENT_CLOCK_AHEAD", "ASSENT_MUTANT",
 }
 
 // kubernetes matches the variables that Kubernetes sets in every container for a Service whose name begins

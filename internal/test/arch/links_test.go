@@ -127,7 +127,7 @@ func readRepository(t *testing.T, files fs.FS) *repository {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && (slices.Contains([]string{"node_modules", ".venv", "target"}, entry.Name()) || slices.Contains([]string{".git", ".cache", "bin", "dist"}, name)) {
+		if entry.IsDir() && (buildOutput.MatchString(entry.Name()) || slices.Contains([]string{".git", ".cache", "bin"}, name)) {
 			return fs.SkipDir
 		}
 		r.exists[name] = true
@@ -278,3 +278,6 @@ func (r *repository) brokenReferences() (found []Finding) {
 	}
 	return found
 }
+
+// buildOutput matches the directories that package managers and compilers fill.
+var buildOutput = regexp.MustCompile(`^(node_modules|\.venv|\.m2|target|dist|__pycache__|\.\w+_cache)$`)
