@@ -5,6 +5,7 @@ set -eu
 cd "$(dirname "$0")"
 scripts/prepare.sh
 node_modules/.bin/oxlint --deny-warnings src test scripts
+node_modules/.bin/prettier --check src test scripts
 node_modules/.bin/publint --strict --pack false
 node --test --test-reporter=spec test/*.test.js
 for adapter in pg drizzle; do

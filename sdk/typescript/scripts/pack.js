@@ -8,7 +8,12 @@ const [version, out] = process.argv.slice(2);
 const at = (path) => new URL(`../${path}`, import.meta.url);
 const stage = mkdtempSync(join(tmpdir(), "assent-pack-"));
 try {
-  const manifest = { ...JSON.parse(readFileSync(at("package.json"), "utf8")), version, scripts: undefined, devDependencies: undefined };
+  const manifest = {
+    ...JSON.parse(readFileSync(at("package.json"), "utf8")),
+    version,
+    scripts: undefined,
+    devDependencies: undefined,
+  };
   writeFileSync(join(stage, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
   for (const name of ["dist", "LICENSE", "README.md"]) cpSync(at(name), join(stage, name), { recursive: true });
   mkdirSync(out, { recursive: true });

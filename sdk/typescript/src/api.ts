@@ -7,7 +7,15 @@ import type { Transaction } from "./transaction.js";
 import type { HttpResponse } from "./transport.js";
 
 /** Rejections that follow from the transaction's id or record, and so apply to earlier attempts too. */
-const FINAL = new Set(["INVALID_ID", "ID_CONFLICT", "ALREADY_COMMITTED", "ONE_PHASE_PENDING", "NOT_INTERACTIVE", "STEP_CONFLICT", "COMMIT_ASKED"]);
+const FINAL = new Set([
+  "INVALID_ID",
+  "ID_CONFLICT",
+  "ALREADY_COMMITTED",
+  "ONE_PHASE_PENDING",
+  "NOT_INTERACTIVE",
+  "STEP_CONFLICT",
+  "COMMIT_ASKED",
+]);
 /** The only reasons with a 5xx status which prove that an attempt had no effect. */
 const TURNED_AWAY = new Set(["OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "CLUSTER_HELD"]);
 const MAX_BACKOFF_MS = 500;
@@ -55,7 +63,8 @@ export class Api {
         const value = call.accept(body);
         if (value !== undefined) return value;
         maybeAccepted = true;
-        last = typeof body.state === "string" ? `the last reported state is ${body.state}` : "the response is not the expected one";
+        last =
+          typeof body.state === "string" ? `the last reported state is ${body.state}` : "the response is not the expected one";
       } else {
         const { status } = response;
         const rejected = readRejection(response);

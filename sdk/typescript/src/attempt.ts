@@ -37,14 +37,22 @@ export class Attempt implements Steps {
     return this.#scope.trace;
   }
 
-  step<T>(route: "operations" | "locks", body: { operations?: object[]; locks?: readonly object[] }, pick: (results: unknown[]) => T): Promise<T> {
+  step<T>(
+    route: "operations" | "locks",
+    body: { operations?: object[]; locks?: readonly object[] },
+    pick: (results: unknown[]) => T,
+  ): Promise<T> {
     if (this.#closed) throw new UsageError(`tx was used after the function of transaction ${this.id} returned`);
     const results = this.send(route, { step: ++this.#steps, ...body }, body.operations?.length ?? 0);
     return this.#calls.track(
       results.then(pick, (error: unknown) => {
         if (!(error instanceof OutcomeUnknown)) throw error;
         // The step may still take effect, although the function sees it fail.
-        throw (this.#doomed ??= new Aborted(this.id, { reason: "CLIENT_ROLLBACK", message: "a step got no definite response" }, { cause: new Error(error.message) }));
+        throw (this.#doomed ??= new Aborted(
+          this.id,
+          { reason: "CLIENT_ROLLBACK", message: "a step got no definite response" },
+          { cause: new Error(error.message) },
+        ));
       }),
     );
   }
@@ -63,7 +71,8 @@ export class Attempt implements Steps {
       },
     });
     if (isAborted(t)) throw this.#noteAbort(t);
-    if (t.state !== "active" || !Array.isArray(results) || results.length !== count) throw new OutcomeUnknown(id, "the response lacks the results of the step");
+    if (t.state !== "active" || !Array.isArray(results) || results.length !== count)
+      throw new OutcomeUnknown(id, "the response lacks the results of the step");
     return results as unknown[];
   }
 
@@ -102,7 +111,12 @@ export class Attempt implements Steps {
   async commit(wait: "decided" | undefined): Promise<void> {
     const { id } = this;
     const request = (scope: Scope, until: string | undefined): Promise<Transaction> =>
-      this.#api.call(scope, { path: `${pathOf(id)}/commit`, body: { wait: until }, affects: id, accept: (body) => asTransaction(body, id, isDecided) });
+      this.#api.call(scope, {
+        path: `${pathOf(id)}/commit`,
+        body: { wait: until },
+        affects: id,
+        accept: (body) => asTransaction(body, id, isDecided),
+      });
     const t = await request(this.#scope, wait);
     if (isAborted(t)) throw this.#noteAbort(t);
     if (t.state !== "committed" && !wait) await request(this.#within(COMPLETION_MS), "completed").catch(ignore);
@@ -122,7 +136,10 @@ export class Attempt implements Steps {
     for (let poll = 1; ; poll++) {
       const branches = t.branches ?? [];
       if (t.hazard || t.restored || branches.some((b) => b.state === "hazard")) return false;
-      if (branches.every((b) => b.when !== "before_commit" || ["undone", "refused", "not_contacted", "dropped"].includes(b.state))) return true;
+      if (
+        branches.every((b) => b.when !== "before_commit" || ["undone", "refused", "not_contacted", "dropped"].includes(b.state))
+      )
+        return true;
       await scope.deadline.sleep(backoffMs(poll, 250));
       try {
         t = await this.#api.get(scope, this.id);

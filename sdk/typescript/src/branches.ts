@@ -38,7 +38,8 @@ export class Branches<Db> {
   #cachedCharacters = 0;
 
   constructor(database: Database<Db>, report: (message: string, error: unknown) => void) {
-    if (database.size < 2) throw new UsageError("a participant needs a pool of at least 2 connections, because it keeps one free for commits");
+    if (database.size < 2)
+      throw new UsageError("a participant needs a pool of at least 2 connections, because it keeps one free for commits");
     this.#database = database;
     this.#report = report;
   }
@@ -53,7 +54,9 @@ export class Branches<Db> {
   /** Serves a call that runs no user code. */
   async call(name: "finish" | "status" | "in_doubt", request: object, branch = ""): Promise<Answer> {
     const text = stringify(request);
-    const answer = await this.#serve(SPARE.finish, FINISH_QUEUE_MS, async (connection) => reply(await connection.query(`SELECT assent_v1.${name}($1)`, [text])));
+    const answer = await this.#serve(SPARE.finish, FINISH_QUEUE_MS, async (connection) =>
+      reply(await connection.query(`SELECT assent_v1.${name}($1)`, [text])),
+    );
     if (name === "finish" && answer.status === 200) this.#forget(branch);
     return answer;
   }
@@ -84,7 +87,8 @@ export class Branches<Db> {
     } catch (error) {
       if (cached) this.#forget(branch);
       const server = serverError(error);
-      const failure = error instanceof Refusal ? { reason: error.message.toWellFormed(), retryable: error.retryable } : (server ?? {});
+      const failure =
+        error instanceof Refusal ? { reason: error.message.toWellFormed(), retryable: error.retryable } : (server ?? {});
       let refused: Reply | undefined;
       try {
         await connection.query("ROLLBACK");

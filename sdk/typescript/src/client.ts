@@ -103,7 +103,8 @@ export class Assent<Db = never> {
     } catch (error) {
       if (committed) return committed;
       // The caller may have used its id before, in a transaction that is now forgotten.
-      if (options.id && error instanceof Rejected && error.reason === "ID_EXPIRED") throw new OutcomeUnknown(options.id, error.message);
+      if (options.id && error instanceof Rejected && error.reason === "ID_EXPIRED")
+        throw new OutcomeUnknown(options.id, error.message);
       throw error;
     }
   }
@@ -147,7 +148,9 @@ export class Assent<Db = never> {
         const t = await attempt.rollback();
         if (!t || !(t.abort?.retry || serverError(error)?.sqlstate === "AS003")) throw error;
         if (!t.abort?.retry || tried >= tries || options.signal?.aborted || !(await attempt.undone(t))) {
-          throw error instanceof Aborted && error.id === t.id && error.retry ? error : new Aborted(t.id, t.abort, { cause: error });
+          throw error instanceof Aborted && error.id === t.id && error.retry
+            ? error
+            : new Aborted(t.id, t.abort, { cause: error });
         }
       }
       previous = attempt;
@@ -165,7 +168,8 @@ export class Assent<Db = never> {
   async join<T>(headers: IncomingHeaders, options: OwnOptions, work: Work<Db, T>): Promise<T> {
     const own = this.#ownBranches();
     const id = transactionIn(headers);
-    if (!Array.isArray(options.locks)) throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
+    if (!Array.isArray(options.locks))
+      throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
     const scope = this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options);
     const attempt = new Attempt(this.#api, scope, id);
     const step = { step_key: `own/${own.service}`, operations: [own.operation(options.locks)] };
@@ -204,13 +208,18 @@ export class Assent<Db = never> {
   /** A begin that took effect unnoticed is harmless: it has no steps, and times out. */
   async #begin(scope: Scope, body: object, retryOf: string | undefined): Promise<Attempt> {
     const t = await this.#ids.use(retryOf, (id) =>
-      this.#api.call(scope, { path: "/v1/transactions:begin", body: { id, retry_of: retryOf, ...body }, accept: (response) => asTransaction(response, id) }),
+      this.#api.call(scope, {
+        path: "/v1/transactions:begin",
+        body: { id, retry_of: retryOf, ...body },
+        accept: (response) => asTransaction(response, id),
+      }),
     );
     return new Attempt(this.#api, scope, t.id);
   }
 
   #ownBranches(): OwnBranches<Db> {
-    if (!this.#own) throw new UsageError('an own branch needs a database, as in new Assent({ own: fromPg(pool, { service: "shop-db" }) })');
+    if (!this.#own)
+      throw new UsageError('an own branch needs a database, as in new Assent({ own: fromPg(pool, { service: "shop-db" }) })');
     return this.#own;
   }
 
@@ -221,15 +230,23 @@ export class Assent<Db = never> {
     const injected: Record<string, string> = {};
     this.#trace(injected);
     // Tracing must not break a request.
-    const sendable = Object.entries(injected).filter(([name, value]) => /^trace(parent|state)$/i.test(name) && /^[ -~]{1,4096}$/.test(value));
+    const sendable = Object.entries(injected).filter(
+      ([name, value]) => /^trace(parent|state)$/i.test(name) && /^[ -~]{1,4096}$/.test(value),
+    );
     return { deadline, trace: Object.fromEntries(sendable) };
   }
 }
 
 function transactionIn(headers: IncomingHeaders): string {
   const name = "assent-transaction";
-  const value = typeof headers.get === "function" ? headers.get(name) : Object.entries(headers).find(([key]) => key.toLowerCase() === name)?.[1];
+  const value =
+    typeof headers.get === "function"
+      ? headers.get(name)
+      : Object.entries(headers).find(([key]) => key.toLowerCase() === name)?.[1];
   const id = String(value ?? "").trim();
-  if (!/^[0-9a-f-]{36}$/.test(id)) throw new UsageError("the request needs one Assent-Transaction header with a transaction id: its sender must add tx.headers()");
+  if (!/^[0-9a-f-]{36}$/.test(id))
+    throw new UsageError(
+      "the request needs one Assent-Transaction header with a transaction id: its sender must add tx.headers()",
+    );
   return id;
 }

@@ -39,7 +39,8 @@ export const SPARE = { finish: 0, prepare: 1, run: 2 } as const;
 /** Returns the error that the server sent. ORMs wrap it, and their messages contain the statement's parameters. */
 export function serverError(error: unknown): { sqlstate: string; message: string } | undefined {
   for (let depth = 0; isObject(error) && depth < 8; error = error.cause, depth++) {
-    if (typeof error.code === "string" && typeof error.severity === "string") return { sqlstate: error.code, message: String(error.message) };
+    if (typeof error.code === "string" && typeof error.severity === "string")
+      return { sqlstate: error.code, message: String(error.message) };
   }
   return undefined;
 }
@@ -55,7 +56,10 @@ export async function install(connection: Connection<unknown>): Promise<void> {
     await connection.query(SCHEMA);
   } catch (error) {
     if (serverError(error)?.sqlstate !== "42501") throw error;
-    throw new UsageError('this role may not create the schema assent_v1: run the output of "assent schema postgres" as an administrator', { cause: error });
+    throw new UsageError(
+      'this role may not create the schema assent_v1: run the output of "assent schema postgres" as an administrator',
+      { cause: error },
+    );
   }
 }
 

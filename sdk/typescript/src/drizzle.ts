@@ -8,14 +8,20 @@ import { UsageError } from "./errors.js";
 import { fromPool } from "./pool.js";
 
 /** The handle: what Drizzle's own `db.transaction` passes to its function. */
-export type DrizzleTransaction<Schema extends Record<string, unknown>> = NodePgTransaction<Schema, ExtractTablesWithRelations<Schema>>;
+export type DrizzleTransaction<Schema extends Record<string, unknown>> = NodePgTransaction<
+  Schema,
+  ExtractTablesWithRelations<Schema>
+>;
 
 /** Adapts a database from `drizzle-orm/node-postgres`, with its schema, casing and logger. A nested `transaction` is a savepoint. */
 export function fromDrizzle<Schema extends Record<string, unknown>>(
   db: NodePgDatabase<Schema> & { $client: Pool },
   options: DatabaseOptions = {},
 ): Database<DrizzleTransaction<Schema>> {
-  if (db.$cache) throw new UsageError("Drizzle's query cache would be invalidated before the commit, and then keep old rows: pass a database without a cache");
+  if (db.$cache)
+    throw new UsageError(
+      "Drizzle's query cache would be invalidated before the commit, and then keep old rows: pass a database without a cache",
+    );
   // Drizzle's `transaction` ends with COMMIT, so the handle is assembled from the same parts.
   const { dialect, session } = db as unknown as {
     dialect: PgDialect;
@@ -23,7 +29,12 @@ export function fromDrizzle<Schema extends Record<string, unknown>>(
   };
   return fromPool(db.$client, options, (client) => {
     const ownDialect = Object.create(dialect) as PgDialect;
-    const ownSession = new NodePgSession<Schema, ExtractTablesWithRelations<Schema>>(client as PoolClient, ownDialect, session.schema, { logger: session.logger });
+    const ownSession = new NodePgSession<Schema, ExtractTablesWithRelations<Schema>>(
+      client as PoolClient,
+      ownDialect,
+      session.schema,
+      { logger: session.logger },
+    );
     const tx: DrizzleTransaction<Schema> = new NodePgTransaction(ownDialect, ownSession, session.schema);
     return { db: tx, verify: watchWrites(tx, ownDialect) };
   });
@@ -36,7 +47,8 @@ export function fromDrizzle<Schema extends Record<string, unknown>>(
 function watchWrites(tx: object, dialect: PgDialect): () => void {
   let unsent = 0;
   for (const name of ["insert", "update", "delete"]) afterCall(tx, name, () => unsent++);
-  for (const name of ["buildInsertQuery", "buildUpdateQuery", "buildDeleteQuery"]) afterCall(dialect, name, () => (unsent = Math.max(unsent - 1, 0)));
+  for (const name of ["buildInsertQuery", "buildUpdateQuery", "buildDeleteQuery"])
+    afterCall(dialect, name, () => (unsent = Math.max(unsent - 1, 0)));
   const unsentRaw = new Set<object>();
   afterCall(tx, "execute", (raw) => {
     unsentRaw.add(raw);

@@ -11,7 +11,12 @@ export interface Schema<Output> {
 
 type Validation<Output> =
   | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined }[] };
+  | {
+      readonly issues: readonly {
+        readonly message: string;
+        readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+      }[];
+    };
 
 /** The call that a handler serves. */
 export interface Call {
@@ -60,10 +65,12 @@ export class Handlers<Db> {
     if (typeof schema?.["~standard"]?.validate !== "function" || typeof handler !== "function") {
       throw new UsageError(`${name} needs a Standard Schema for its payload, such as one from Zod, and then a function`);
     }
-    if (kind === "actions" && locks && !undo) throw new UsageError(`${name} runs after the commit and takes no locks, because it has no undo`);
+    if (kind === "actions" && locks && !undo)
+      throw new UsageError(`${name} runs after the commit and takes no locks, because it has no undo`);
     for (const lock of locks ?? []) {
       for (const [, param = ""] of (typeof lock === "string" ? lock : lock.key).matchAll(/\{([^}]*)\}/g)) {
-        if (!Object.hasOwn(params, param)) throw new UsageError(`a lock of ${name} uses {${param}}: declare its type, as in params: { ${param}: "integer" }`);
+        if (!Object.hasOwn(params, param))
+          throw new UsageError(`a lock of ${name} uses {${param}}: declare its type, as in params: { ${param}: "integer" }`);
       }
     }
     this[kind].set(name, definition);
@@ -83,17 +90,32 @@ export class Handlers<Db> {
     const declare = ({ params, locks }: Declaration): object => ({ params, locks: encodeLocks(locks) });
     const actions = [...this.actions].map(([name, action]) => {
       const url = `${base}/actions/${name}`;
-      return [name, { do: `${url}/do`, validate: `${url}/validate`, ...(action.undo && { undo: `${url}/undo`, tombstone: true, ...declare(action) }) }];
+      return [
+        name,
+        {
+          do: `${url}/do`,
+          validate: `${url}/validate`,
+          ...(action.undo && { undo: `${url}/undo`, tombstone: true, ...declare(action) }),
+        },
+      ];
     });
     const operations = [...this.operations];
     return {
       ...(actions.length > 0 && { actions: Object.fromEntries(actions) }),
       ...(operations.length > 0 && {
-        http: { prepare: `${base}/prepare`, commit: `${base}/commit`, rollback: `${base}/rollback`, status: `${base}/status`, in_doubt: `${base}/in-doubt` },
+        http: {
+          prepare: `${base}/prepare`,
+          commit: `${base}/commit`,
+          rollback: `${base}/rollback`,
+          status: `${base}/status`,
+          in_doubt: `${base}/in-doubt`,
+        },
         capabilities: ["one_phase", "tombstone", "list_in_doubt"],
       }),
       // The coordinator rejects an undeclared `op`, so it is all or none. One without locks then locks the whole service.
-      ...(operations.some(([, op]) => op.locks) && { operations: Object.fromEntries(operations.map(([name, op]) => [name, declare(op)])) }),
+      ...(operations.some(([, op]) => op.locks) && {
+        operations: Object.fromEntries(operations.map(([name, op]) => [name, declare(op)])),
+      }),
     };
   }
 }

@@ -29,7 +29,8 @@ export class Ids {
       try {
         return await begin(idAt(Date.now() + (this.#aheadMs.get(home % this.#shards) ?? 0), digits));
       } catch (error) {
-        if (attempt === 3 || !(error instanceof Rejected) || !["ID_EXPIRED", "ID_FROM_FUTURE"].includes(error.reason)) throw error;
+        if (attempt === 3 || !(error instanceof Rejected) || !["ID_EXPIRED", "ID_FROM_FUTURE"].includes(error.reason))
+          throw error;
         const now = Number(error.details.coordinator_time_ms);
         const shards = Number(error.details.shards);
         if (!Number.isSafeInteger(now) || !(shards >= 1)) throw error;

@@ -1,9 +1,26 @@
-export { Assent, type AssentOptions, type CallOptions, type IncomingHeaders, type OwnOptions, type RunOptions, type SubmitOptions } from "./client.js";
+export {
+  Assent,
+  type AssentOptions,
+  type CallOptions,
+  type IncomingHeaders,
+  type OwnOptions,
+  type RunOptions,
+  type SubmitOptions,
+} from "./client.js";
 export type { Database, DatabaseOptions } from "./database.js";
 export { Aborted, OutcomeUnknown, Refusal, Rejected, UsageError } from "./errors.js";
 export type { ActionOptions, Call, Declaration, Handler, Schema } from "./handlers.js";
 export { newId } from "./ids.js";
 export { participant, type Participant, type ParticipantOptions } from "./participant.js";
 export type { ConnectionOptions } from "./settings.js";
-export { type Abort, type Branch, isAborted, isCommitted, type Lock, type LockMode, type Operation, type Transaction } from "./transaction.js";
+export {
+  type Abort,
+  type Branch,
+  isAborted,
+  isCommitted,
+  type Lock,
+  type LockMode,
+  type Operation,
+  type Transaction,
+} from "./transaction.js";
 export type { StepOptions, Tx } from "./tx.js";

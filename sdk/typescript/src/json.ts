@@ -26,7 +26,12 @@ export function stringify(value: unknown): string {
       tagged = true;
       return BIGINT_TAG + member;
     }
-    if ((typeof member === "number" && !Number.isFinite(member)) || member instanceof Map || member instanceof Set || member instanceof Promise) {
+    if (
+      (typeof member === "number" && !Number.isFinite(member)) ||
+      member instanceof Map ||
+      member instanceof Set ||
+      member instanceof Promise
+    ) {
       throw new TypeError(`${name ? `"${name}"` : "the value"} is ${String(member)}, which JSON cannot represent`);
     }
     return member;

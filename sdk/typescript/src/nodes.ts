@@ -81,12 +81,15 @@ export class Nodes {
     this.#reload();
     const deadline = new Deadline(patienceMs);
     const attempts = this.#nodes.map((node) => this.#identify(node, patienceMs, deadline));
-    await Promise.any(attempts.map(async (attempt) => ((await attempt) ? Promise.reject(new Error("unreachable")) : undefined))).catch(ignore);
+    await Promise.any(
+      attempts.map(async (attempt) => ((await attempt) ? Promise.reject(new Error("unreachable")) : undefined)),
+    ).catch(ignore);
     const failures = await new Deadline(STRAGGLER_MS).race(Promise.all(attempts));
     const known = this.#nodes.filter((node) => node.cluster);
     const chosen = known[Math.floor(Math.random() * known.length)];
     if (!chosen) return failures?.[0];
-    if (known.some((node) => node.cluster !== chosen.cluster)) return { wrongCluster: `the endpoints belong to different clusters: ${describe(known)}` };
+    if (known.some((node) => node.cluster !== chosen.cluster))
+      return { wrongCluster: `the endpoints belong to different clusters: ${describe(known)}` };
     this.#cluster = chosen.cluster;
     this.#current = this.#nodes.indexOf(chosen);
     return undefined;
@@ -97,7 +100,8 @@ export class Nodes {
     const response = await this.#transport.send(node.url, { method: "GET", path: "/v1/cluster" }, patienceMs, deadline);
     if ("failure" in response) return { ...response, sent: false };
     const cluster = clusterOf(response);
-    if (!cluster) return { failure: `${node.url.origin}: status ${response.status}, without an Assent-Cluster header`, sent: false };
+    if (!cluster)
+      return { failure: `${node.url.origin}: status ${response.status}, without an Assent-Cluster header`, sent: false };
     node.cluster = cluster;
     return undefined;
   }

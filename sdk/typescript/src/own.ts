@@ -16,7 +16,8 @@ export class OwnBranches<Db> {
   readonly #install = once(install);
 
   constructor(database: Database<Db>) {
-    if (!database.service) throw new UsageError('the own database needs the name of its agent, as in fromPg(pool, { service: "shop-db" })');
+    if (!database.service)
+      throw new UsageError('the own database needs the name of its agent, as in fromPg(pool, { service: "shop-db" })');
     this.service = database.service;
     this.#database = database;
   }
@@ -36,7 +37,9 @@ export class OwnBranches<Db> {
       const value = await connection.lend(work);
       const { prepare } = JSON.parse(await connection.query("SELECT assent_v1.seal()").catch(explain)) as { prepare: string };
       await connection.query(prepare).catch((error: unknown) => {
-        throw isStatementError(error) ? error : new MaybePrepared(`could not prepare the branch of ${this.service}: ${messageOf(error)}`, { cause: error });
+        throw isStatementError(error)
+          ? error
+          : new MaybePrepared(`could not prepare the branch of ${this.service}: ${messageOf(error)}`, { cause: error });
       });
       return value;
     } catch (error) {
@@ -50,6 +53,10 @@ export class OwnBranches<Db> {
 
 function explain(error: unknown): never {
   const { sqlstate = "", message = "" } = serverError(error) ?? {};
-  if (sqlstate === "25P02") throw new UsageError("the function ignored an SQL error, which aborted its local transaction: rethrow it, or use a savepoint", { cause: error });
+  if (sqlstate === "25P02")
+    throw new UsageError(
+      "the function ignored an SQL error, which aborted its local transaction: rethrow it, or use a savepoint",
+      { cause: error },
+    );
   throw ["AS002", "AS004", "AS005"].includes(sqlstate) ? new UsageError(message, { cause: error }) : error;
 }

@@ -3,7 +3,15 @@ import { Api } from "./api.js";
 import { Branches, type Setup } from "./branches.js";
 import { type Database, once } from "./database.js";
 import { UsageError } from "./errors.js";
-import { type ActionOptions, checkName, type Declaration, type Definition, type Handler, Handlers, type Schema } from "./handlers.js";
+import {
+  type ActionOptions,
+  checkName,
+  type Declaration,
+  type Definition,
+  type Handler,
+  Handlers,
+  type Schema,
+} from "./handlers.js";
 import { dispatch, type Service } from "./protocol.js";
 import { instanceName, Registrar } from "./registrar.js";
 import { type Answer, HttpError, type IncomingCall, serveFetch, serveNode } from "./routes.js";
@@ -52,7 +60,9 @@ export class Participant<Db> {
     const keys = loadKeys(options);
     this.#localOnly = !keys && !options.unsigned;
     if (this.#localOnly && !isLoopback(url.hostname)) {
-      throw new UsageError(`${name} has no signing key, so anyone who can reach ${url.origin} could run its operations: set ASSENT_SERVICE_KEY_FILE, or unsigned: true`);
+      throw new UsageError(
+        `${name} has no signing key, so anyone who can reach ${url.origin} could run its operations: set ASSENT_SERVICE_KEY_FILE, or unsigned: true`,
+      );
     }
     const { onError = console.error } = options;
     const report = (this.#report = (message, error) => onError(`assent: ${name}: ${message}`, error));
@@ -84,7 +94,12 @@ export class Participant<Db> {
    * Defines an action, which commits at once and takes effect exactly once. Without an undo, it runs after the commit
    * and is retried until it succeeds.
    */
-  action<Payload, Result>(name: string, schema: Schema<Payload>, handler: Handler<Db, Payload, Result>, options: ActionOptions<Db, Payload, Result> = {}): this {
+  action<Payload, Result>(
+    name: string,
+    schema: Schema<Payload>,
+    handler: Handler<Db, Payload, Result>,
+    options: ActionOptions<Db, Payload, Result> = {},
+  ): this {
     return this.#add("actions", name, { ...options, schema, handler } as Definition<Db>);
   }
 
@@ -100,7 +115,8 @@ export class Participant<Db> {
    */
   async register(): Promise<void> {
     const { name, handlers } = this.#service;
-    if (handlers.operations.size + handlers.actions.size === 0) throw new UsageError(`${name} has no operations or actions: define them before register()`);
+    if (handlers.operations.size + handlers.actions.size === 0)
+      throw new UsageError(`${name} has no operations or actions: define them before register()`);
     await this.#registrar.start();
   }
 
@@ -114,7 +130,8 @@ export class Participant<Db> {
   }
 
   #add(kind: "operations" | "actions", name: string, definition: Definition<Db>): this {
-    if (this.#started) throw new UsageError(`${name} is defined too late: define all handlers before the participant registers or serves a call`);
+    if (this.#started)
+      throw new UsageError(`${name} is defined too late: define all handlers before the participant registers or serves a call`);
     this.#service.handlers.add(kind, name, definition);
     return this;
   }
@@ -123,12 +140,15 @@ export class Participant<Db> {
     try {
       const call = await read();
       // The routes often share a port that listens on every interface.
-      if (this.#localOnly && call.address && !isLoopback(call.address)) throw new HttpError(401, "the service has no signing key, and accepts only local calls");
+      if (this.#localOnly && call.address && !isLoopback(call.address))
+        throw new HttpError(401, "the service has no signing key, and accepts only local calls");
       return await dispatch(this.#service, call);
     } catch (error) {
       if (!(error instanceof HttpError)) {
         this.#report("cannot serve a call", error);
-        return error instanceof UsageError ? failure(500, error.message) : failure(503, "the call failed: see the participant's log");
+        return error instanceof UsageError
+          ? failure(500, error.message)
+          : failure(503, "the call failed: see the participant's log");
       }
       if (error.status === 401 && performance.now() - this.#deniedAt >= DENIAL_LOG_INTERVAL_MS) {
         this.#deniedAt = performance.now();

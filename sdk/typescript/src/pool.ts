@@ -14,8 +14,13 @@ type Wrap<Db> = (client: Queryable) => { db: Db; verify?: () => void };
 const ISOLATION_LEVELS = ["read committed", "repeatable read", "serializable"];
 const admissions = new WeakMap<Pool, Admission>();
 
-export function fromPool<Db>(pool: Pool, { service, isolation = "read committed" }: DatabaseOptions, wrap: Wrap<Db>): Database<Db> {
-  if (typeof pool?.totalCount !== "number") throw new UsageError("the database must use a pg.Pool, because each branch needs a connection of its own");
+export function fromPool<Db>(
+  pool: Pool,
+  { service, isolation = "read committed" }: DatabaseOptions,
+  wrap: Wrap<Db>,
+): Database<Db> {
+  if (typeof pool?.totalCount !== "number")
+    throw new UsageError("the database must use a pg.Pool, because each branch needs a connection of its own");
   if (!ISOLATION_LEVELS.includes(isolation)) throw new UsageError(`isolation must be one of: ${ISOLATION_LEVELS.join(", ")}`);
   const size = pool.options.max;
   const admission = admissions.get(pool) ?? new Admission(size);
@@ -91,12 +96,18 @@ class PoolConnection<Db> implements Connection<Db> {
   }
 
   begin(enter: string, argument: string): Promise<string> {
-    return this.query(`BEGIN ISOLATION LEVEL ${this.#isolation}; SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)})`);
+    return this.query(
+      `BEGIN ISOLATION LEVEL ${this.#isolation}; SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)})`,
+    );
   }
 
   async query(text: string, values?: (string | null)[]): Promise<string> {
     try {
-      const results: QueryResult<unknown[]> | QueryResult<unknown[]>[] = await this.#client.query({ text, values, rowMode: "array" });
+      const results: QueryResult<unknown[]> | QueryResult<unknown[]>[] = await this.#client.query({
+        text,
+        values,
+        rowMode: "array",
+      });
       return String([results].flat().at(-1)?.rows[0]?.[0] ?? "");
     } catch (error) {
       if (!isStatementError(error)) this.#broken = true; // which includes 25006, from a standby
@@ -113,13 +124,18 @@ class PoolConnection<Db> implements Connection<Db> {
     const send = (args: unknown[]): unknown => {
       if (!lent) throw new UsageError("the statement was not sent, because its function has returned");
       if (client.getTransactionStatus() === "I") {
-        throw new UsageError("the function ended its local transaction, so this statement would commit by itself: remove the COMMIT or ROLLBACK");
+        throw new UsageError(
+          "the function ended its local transaction, so this statement would commit by itself: remove the COMMIT or ROLLBACK",
+        );
       }
       return Reflect.apply(client.query, client, args);
     };
     const query = (...args: unknown[]): Promise<unknown> => {
-      if (!lent) throw new UsageError("db was used after its function returned, when its connection may serve another transaction");
-      if (args.some((arg) => typeof arg === "function" || typeof (arg as { submit?: unknown } | undefined)?.submit === "function")) {
+      if (!lent)
+        throw new UsageError("db was used after its function returned, when its connection may serve another transaction");
+      if (
+        args.some((arg) => typeof arg === "function" || typeof (arg as { submit?: unknown } | undefined)?.submit === "function")
+      ) {
         throw new UsageError("db.query returns a promise, and supports neither callbacks nor cursors");
       }
       const result = queue.then(() => send(args));

@@ -25,19 +25,25 @@ export function dispatch<Db>(service: Service<Db>, call: IncomingCall): Promise<
   const [path = "", query] = call.url.split("?", 2);
   const [, route, name = "", phase = ""] = ROUTE.exec(path) ?? [];
   const action = service.handlers.actions.get(name);
-  if (route ? service.handlers.operations.size === 0 : !action || (phase === "undo" && !action.undo)) throw new HttpError(404, "no such route");
+  if (route ? service.handlers.operations.size === 0 : !action || (phase === "undo" && !action.undo))
+    throw new HttpError(404, "no such route");
   const method = route === "in-doubt" ? "GET" : "POST";
   if (call.method !== method) throw new HttpError(405, `the method must be ${method}`);
   if (service.keys) verifyBody(service.keys(), call);
   if (route === "in-doubt") return list(service, call, new URLSearchParams(query));
-  if (!/^application\/json\s*(;|$)/i.test(call.headers["content-type"] ?? "")) throw new HttpError(415, "the content type must be application/json");
+  if (!/^application\/json\s*(;|$)/i.test(call.headers["content-type"] ?? ""))
+    throw new HttpError(415, "the content type must be application/json");
   return action ? serveAction(service, call, name, action, phase) : serveBranch(service, call, route ?? "");
 }
 
 async function list<Db>(service: Service<Db>, call: IncomingCall, query: URLSearchParams): Promise<Answer> {
   if (service.keys) verifySubject(call, "in-doubt", true);
   await service.setup();
-  return service.branches.call("in_doubt", { service: service.name, limit: query.get("limit") ?? undefined, after: query.get("after") ?? undefined });
+  return service.branches.call("in_doubt", {
+    service: service.name,
+    limit: query.get("limit") ?? undefined,
+    after: query.get("after") ?? undefined,
+  });
 }
 
 async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: string): Promise<Answer> {
@@ -54,7 +60,12 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
     throw new HttpError(400, "operations must be a list of objects with a payload");
   }
   const digest = digestOf(split(members(text).get("operations")!).map((op) => members(op).get("payload")!));
-  const context: Call = { transaction: String(fields.transaction), branch: Number(fields.branch), token: String(fields.token ?? ""), headers: call.headers };
+  const context: Call = {
+    transaction: String(fields.transaction),
+    branch: Number(fields.branch),
+    token: String(fields.token ?? ""),
+    headers: call.headers,
+  };
   return service.branches.work({ ...request, count: operations.length, digest }, branch, async (db) => {
     const results = [];
     for (const { payload } of operations) {
@@ -65,12 +76,22 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
   });
 }
 
-async function serveAction<Db>(service: Service<Db>, call: IncomingCall, name: string, action: Definition<Db>, phase: string): Promise<Answer> {
+async function serveAction<Db>(
+  service: Service<Db>,
+  call: IncomingCall,
+  name: string,
+  action: Definition<Db>,
+  phase: string,
+): Promise<Answer> {
   const { headers } = call;
   const key = headers["idempotency-key"] ?? "";
   if (service.keys) {
     verifyHeaders(service.keys(), call);
-    verifySubject(call, `${key}/${name.replaceAll(".", "%2E")}`, phase === "do" && !!action.undo && headers["assent-when"] !== "after_commit");
+    verifySubject(
+      call,
+      `${key}/${name.replaceAll(".", "%2E")}`,
+      phase === "do" && !!action.undo && headers["assent-when"] !== "after_commit",
+    );
   }
   const [transaction = "", branch, keyPhase] = key.split("/");
   if (keyPhase !== phase) throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
@@ -88,7 +109,9 @@ async function serveAction<Db>(service: Service<Db>, call: IncomingCall, name: s
   const request = {
     service: service.name,
     phase,
-    headers: Object.fromEntries(Object.entries(headers).filter(([header]) => /^(idempotency-key$|assent-(?!signature))/.test(header))),
+    headers: Object.fromEntries(
+      Object.entries(headers).filter(([header]) => /^(idempotency-key$|assent-(?!signature))/.test(header)),
+    ),
     undoable: !!action.undo,
     digest: digestOf([call.body]),
     lock_timeout_ms: service.lockTimeoutMs,

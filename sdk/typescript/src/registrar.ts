@@ -12,7 +12,8 @@ const FIRST_RENEWAL_MS = 30_000;
 /** A renewal shows only that the name is known, but a restore may have brought back an earlier registration. */
 const FULL_RENEWAL_MS = 600_000;
 /** Rejections that a later attempt would get too. */
-const PERMANENT = /^(INVALID_|UNKNOWN_(FIELD|HOST)$|IDENTITY_MISMATCH$|WRONG_CLUSTER$|REQUEST_TOO_LARGE$|UNAUTHENTICATED$|PERMISSION_DENIED$)/;
+const PERMANENT =
+  /^(INVALID_|UNKNOWN_(FIELD|HOST)$|IDENTITY_MISMATCH$|WRONG_CLUSTER$|REQUEST_TOO_LARGE$|UNAUTHENTICATED$|PERMISSION_DENIED$)/;
 
 export interface Registration {
   service: string;
@@ -76,7 +77,12 @@ export class Registrar {
     const { identity, cluster } = await setup();
     // Another cluster could not finish the branches in a database that is bound.
     const scope = { deadline: new Deadline(ATTEMPT_MS, this.#stop.signal), cluster: cluster ?? undefined };
-    const service = await this.#api.call(scope, { method: "PUT", path: this.#path, body: { ...body(), identity, instance }, accept: (response) => response });
+    const service = await this.#api.call(scope, {
+      method: "PUT",
+      path: this.#path,
+      body: { ...body(), identity, instance },
+      accept: (response) => response,
+    });
     this.#cluster = scope.cluster;
     if (service.state === "draining") throw new Error("the service is being removed, and will be registered again afterwards");
   }
@@ -117,12 +123,18 @@ function isPermanent(error: unknown): boolean {
 /** Reads a duration such as `1m30s`. It returns 0 for anything else. */
 function parseDuration(text: unknown): number {
   const units: Record<string, number> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
-  return [...String(text).matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/g)].reduce((ms, [, amount, unit = ""]) => ms + Number(amount) * (units[unit] ?? 0), 0);
+  return [...String(text).matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/g)].reduce(
+    (ms, [, amount, unit = ""]) => ms + Number(amount) * (units[unit] ?? 0),
+    0,
+  );
 }
 
 /** Derives the name of an instance from its address, so that a restarted process keeps it. */
 export function instanceName(url: URL): string {
   const host = url.host.replace(/^[^a-z0-9]+|[^a-z0-9._:-]+/g, "").slice(0, 100);
   if (host === url.host && /^\/(assent\/?)?$/.test(url.pathname)) return host;
-  return `${host || "host"}-${createHash("sha256").update(url.host + url.pathname).digest("hex").slice(0, 8)}`;
+  return `${host || "host"}-${createHash("sha256")
+    .update(url.host + url.pathname)
+    .digest("hex")
+    .slice(0, 8)}`;
 }

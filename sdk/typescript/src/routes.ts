@@ -34,13 +34,19 @@ export class HttpError extends Error {
 export type Serve = (read: () => Promise<IncomingCall>) => Promise<Answer>;
 
 /** Work is not canceled when the coordinator disconnects: its retry gets the recorded vote. */
-export async function serveNode(serve: Serve, request: IncomingMessage & { body?: unknown; rawBody?: unknown }, response: ServerResponse): Promise<void> {
+export async function serveNode(
+  serve: Serve,
+  request: IncomingMessage & { body?: unknown; rawBody?: unknown },
+  response: ServerResponse,
+): Promise<void> {
   const { status, body } = await serve(async () => ({
     method: request.method ?? "",
     url: request.url ?? "",
     headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
     address: request.socket.remoteAddress,
-    body: await (request.readableDidRead ? keptBody(request.rawBody ?? request.body) : readBody(request.iterator({ destroyOnReturn: false }))),
+    body: await (request.readableDidRead
+      ? keptBody(request.rawBody ?? request.body)
+      : readBody(request.iterator({ destroyOnReturn: false }))),
   }));
   if (response.headersSent) return; // a framework's timeout has responded
   response.writeHead(status, { ...JSON_TYPE, "content-length": Buffer.byteLength(body) }).end(body);
@@ -59,7 +65,9 @@ export async function serveFetch(serve: Serve, request: Request): Promise<Respon
 
 function keptBody(body: unknown): Uint8Array {
   if (body instanceof Uint8Array) return body;
-  throw new UsageError("a body parser has consumed the request, but signatures and digests need its raw bytes: mount the participant before express.json() or its equivalent");
+  throw new UsageError(
+    "a body parser has consumed the request, but signatures and digests need its raw bytes: mount the participant before express.json() or its equivalent",
+  );
 }
 
 async function readBody(stream: AsyncIterable<Uint8Array> | Uint8Array[]): Promise<Uint8Array> {

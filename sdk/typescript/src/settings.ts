@@ -34,7 +34,8 @@ export function loadSettings(options: ConnectionOptions): Settings {
       : { token: env("ASSENT_TOKEN"), tokenFile: env("ASSENT_TOKEN_FILE"), certFile: env("ASSENT_CERT") };
   const keyFile = options.keyFile ?? (certFile && env("ASSENT_KEY"));
   const caFile = options.caFile ?? env("ASSENT_ENDPOINTS_CA");
-  if (token && tokenFile) throw new UsageError("both a token (ASSENT_TOKEN) and a token file (ASSENT_TOKEN_FILE) are set: specify only one");
+  if (token && tokenFile)
+    throw new UsageError("both a token (ASSENT_TOKEN) and a token file (ASSENT_TOKEN_FILE) are set: specify only one");
   if (!certFile !== !keyFile) throw new UsageError("a certificate (ASSENT_CERT) and its key (ASSENT_KEY) must be set together");
 
   const given = options.endpoints?.toString();
@@ -42,15 +43,23 @@ export function loadSettings(options: ConnectionOptions): Settings {
   const listed = given || env("ASSENT_ENDPOINTS") || (file ? "" : (env("ASSENT_URL") ?? "http://127.0.0.1:7070"));
   return {
     endpoints: reloading(() => {
-      const urls = [listed, ...(file ? lines(readFileSync(file, "utf8")) : [])].join(",").split(/[\s,]+/).filter(Boolean).map(parseUrl);
+      const urls = [listed, ...(file ? lines(readFileSync(file, "utf8")) : [])]
+        .join(",")
+        .split(/[\s,]+/)
+        .filter(Boolean)
+        .map(parseUrl);
       if (urls.length === 0) throw new UsageError("the list of endpoints is empty");
       const exposed = (token || tokenFile) && urls.find((url) => url.protocol === "http:" && !isLoopback(url.hostname));
-      if (exposed) throw new UsageError(`will not send a token to ${exposed.origin} over an unencrypted connection: use https://, or omit the token`);
+      if (exposed)
+        throw new UsageError(
+          `will not send a token to ${exposed.origin} over an unencrypted connection: use https://, or omit the token`,
+        );
       return urls;
     }),
     token: reloading(() => {
       const text = (tokenFile ? readSecret(tokenFile) : token || undefined)?.trim().replace(/^Bearer +/i, "");
-      if (text !== undefined && !/^[!-~]+$/.test(text)) throw new UsageError("the token must be one word of printable ASCII characters");
+      if (text !== undefined && !/^[!-~]+$/.test(text))
+        throw new UsageError("the token must be one word of printable ASCII characters");
       return text;
     }),
     tls: reloading(() => ({
@@ -65,7 +74,11 @@ export function loadSettings(options: ConnectionOptions): Settings {
 export const env = (name: string): string | undefined => process.env[name]?.trim() || undefined;
 
 /** Returns the lines of a file, without comments and blank lines. */
-export const lines = (text: string): string[] => text.split("\n").map((line) => line.replace(/#.*/, "").trim()).filter(Boolean);
+export const lines = (text: string): string[] =>
+  text
+    .split("\n")
+    .map((line) => line.replace(/#.*/, "").trim())
+    .filter(Boolean);
 
 export function parseUrl(text: string): URL {
   const url = URL.canParse(text) ? new URL(text) : undefined;
@@ -81,7 +94,8 @@ export function isLoopback(host: string): boolean {
 }
 
 export function readSecret(path: string): string {
-  if (process.platform !== "win32" && statSync(path).mode & 0o004) throw new UsageError(`${path} is world-readable: run chmod o-r on it`);
+  if (process.platform !== "win32" && statSync(path).mode & 0o004)
+    throw new UsageError(`${path} is world-readable: run chmod o-r on it`);
   return readFileSync(path, "utf8");
 }
 

@@ -25,7 +25,10 @@ export interface TestCoordinator extends AsyncDisposable {
 }
 
 /** Starts `assent serve` on a free port, with a temporary directory. A database stays bound to its first coordinator, so use a new one. */
-export async function startCoordinator({ binary = env("ASSENT_BIN") ?? "assent", args = [] }: CoordinatorOptions = {}): Promise<TestCoordinator> {
+export async function startCoordinator({
+  binary = env("ASSENT_BIN") ?? "assent",
+  args = [],
+}: CoordinatorOptions = {}): Promise<TestCoordinator> {
   const data = mkdtempSync(join(tmpdir(), "assent-"));
   const inherited = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("ASSENT_")));
   const children: { child: ChildProcess; closed: Promise<unknown> }[] = [];
@@ -45,8 +48,15 @@ export async function startCoordinator({ binary = env("ASSENT_BIN") ?? "assent",
   }
 
   /** Starts a command, and polls `ready` with the end of its log until that returns a value. */
-  async function start(command: string[], variables: Record<string, string>, ready: (log: string) => Promise<string | undefined>): Promise<string> {
-    const child = spawn(binary, [...command, "--log-format=json"], { env: { ...inherited, ...variables }, stdio: ["ignore", "ignore", "pipe"] });
+  async function start(
+    command: string[],
+    variables: Record<string, string>,
+    ready: (log: string) => Promise<string | undefined>,
+  ): Promise<string> {
+    const child = spawn(binary, [...command, "--log-format=json"], {
+      env: { ...inherited, ...variables },
+      stdio: ["ignore", "ignore", "pipe"],
+    });
     let log = "";
     let ended = false;
     child.stderr.on("data", (chunk: Buffer) => (log = (log + chunk.toString()).slice(-MAX_LOG_CHARACTERS)));
@@ -65,7 +75,9 @@ export async function startCoordinator({ binary = env("ASSENT_BIN") ?? "assent",
       return address && (await get(`http://${address}/readyz`)) && `http://${address}`;
     });
     async function startAgent(service: string, dsn: string): Promise<void> {
-      await start(["agent", "postgres", `--service=${service}`, `--coordinator=${url}`], { ASSENT_AGENT_DSN: dsn }, () => get(`${url}/v1/services/${service}`));
+      await start(["agent", "postgres", `--service=${service}`, `--coordinator=${url}`], { ASSENT_AGENT_DSN: dsn }, () =>
+        get(`${url}/v1/services/${service}`),
+      );
     }
     return { url, startAgent, stop, [Symbol.asyncDispose]: stop };
   } catch (error) {

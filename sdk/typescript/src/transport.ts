@@ -38,7 +38,12 @@ export class Transport {
     if (Object.values(tls()).some(Boolean)) this.#secureAgent(); // reports invalid files at once
   }
 
-  send(base: URL, { method, path, headers, body }: HttpRequest, timeoutMs: number, deadline: Deadline): Promise<HttpResponse | Failure> {
+  send(
+    base: URL,
+    { method, path, headers, body }: HttpRequest,
+    timeoutMs: number,
+    deadline: Deadline,
+  ): Promise<HttpResponse | Failure> {
     return new Promise((resolve) => {
       const secure = base.protocol === "https:";
       const request = (secure ? https : http).request({

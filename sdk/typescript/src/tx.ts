@@ -6,7 +6,11 @@ export interface Steps {
   readonly id: string;
   readonly trace: Record<string, string> | undefined;
   /** Sends a step, and returns what `pick` makes of its results. */
-  step<T>(route: "operations" | "locks", body: { operations?: object[]; locks?: readonly object[] }, pick: (results: unknown[]) => T): Promise<T>;
+  step<T>(
+    route: "operations" | "locks",
+    body: { operations?: object[]; locks?: readonly object[] },
+    pick: (results: unknown[]) => T,
+  ): Promise<T>;
 }
 
 export interface StepOptions {
@@ -36,7 +40,8 @@ export class Tx<Db = never> {
 
   /** The own branch. Work on any other connection is outside the transaction. */
   get db(): Db {
-    if (this.#db === undefined) throw new UsageError('tx.db needs an own branch: name its keys, as in run({ locks: ["orders/1"] }, …)');
+    if (this.#db === undefined)
+      throw new UsageError('tx.db needs an own branch: name its keys, as in run({ locks: ["orders/1"] }, …)');
     return this.#db;
   }
 
@@ -56,7 +61,12 @@ export class Tx<Db = never> {
   }
 
   /** Runs an action now, and returns its result. Its undo (compensation) runs if the transaction aborts. */
-  act<Result = unknown>(service: string, action: string, payload: unknown, options?: Pick<Operation, "locks" | "attempts">): Promise<Result> {
+  act<Result = unknown>(
+    service: string,
+    action: string,
+    payload: unknown,
+    options?: Pick<Operation, "locks" | "attempts">,
+  ): Promise<Result> {
     return this.#add({ ...options, service, action, payload, when: "now" }, ([result]) => result as Result);
   }
 

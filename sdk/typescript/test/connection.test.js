@@ -64,14 +64,23 @@ test("TLS verifies the node, and presents the client's certificate", async (t) =
 
   const failed = new AbortController();
   server.on("tlsClientError", () => failed.abort());
-  await assert.rejects(new Assent({ endpoints, certFile, keyFile }).get(newId(), { signal: failed.signal }), { name: "Rejected", reason: "UNREACHABLE" });
+  await assert.rejects(new Assent({ endpoints, certFile, keyFile }).get(newId(), { signal: failed.signal }), {
+    name: "Rejected",
+    reason: "UNREACHABLE",
+  });
 });
 
 test("only valid trace headers are sent", async (t) => {
   const node = await fakeNode(t);
   const traceparent = `00-${"1".repeat(32)}-${"2".repeat(16)}-01`;
-  await new Assent({ endpoints: node.url, trace: (headers) => Object.assign(headers, { traceparent, tracestate: "a\nb", baggage: "user=1" }) }).get(newId());
-  assert.deepEqual([node.headers.traceparent, node.headers.tracestate, node.headers.baggage], [traceparent, undefined, undefined]);
+  await new Assent({
+    endpoints: node.url,
+    trace: (headers) => Object.assign(headers, { traceparent, tracestate: "a\nb", baggage: "user=1" }),
+  }).get(newId());
+  assert.deepEqual(
+    [node.headers.traceparent, node.headers.tracestate, node.headers.baggage],
+    [traceparent, undefined, undefined],
+  );
 });
 
 test("only new calls follow the endpoints to another cluster", async (t) => {
@@ -87,7 +96,10 @@ test("only new calls follow the endpoints to another cluster", async (t) => {
 test("a submission that was never sent is rejected, not unknown", async (t) => {
   const node = await fakeNode(t);
   const assent = new Assent({ endpoints: node.url });
-  await assert.rejects(assent.submit([{ service: "bank", payload: 1 }], { signal: AbortSignal.abort() }), { name: "Rejected", reason: "UNREACHABLE" });
+  await assert.rejects(assent.submit([{ service: "bank", payload: 1 }], { signal: AbortSignal.abort() }), {
+    name: "Rejected",
+    reason: "UNREACHABLE",
+  });
   assert.equal(node.headers, undefined);
 });
 

@@ -3,8 +3,13 @@ import { test } from "node:test";
 import { members, parse, split, stringify } from "../dist/json.js";
 
 test("only integers that a number would round become bigints", () => {
-  const text = ' { "a" : [9007199254740991, -9007199254740993, 1234567890123456.5, 1e3], "b": ":12345678901234567890", "c": {} } ';
-  assert.deepEqual(parse(text), { a: [9007199254740991, -9007199254740993n, 1234567890123456.5, 1000], b: ":12345678901234567890", c: {} });
+  const text =
+    ' { "a" : [9007199254740991, -9007199254740993, 1234567890123456.5, 1e3], "b": ":12345678901234567890", "c": {} } ';
+  assert.deepEqual(parse(text), {
+    a: [9007199254740991, -9007199254740993n, 1234567890123456.5, 1000],
+    b: ":12345678901234567890",
+    c: {},
+  });
   assert.equal(parse("9007199254740993"), 9007199254740993n);
   assert.throws(() => parse("[9007199254740993,]"), SyntaxError);
 });
@@ -15,11 +20,18 @@ test("a member named __proto__ stays a member", () => {
 
 test("values keep their source text", () => {
   assert.deepEqual(split('[ 1.50 ,"\\\\","\\",]",{"a":[1,2]},[]]'), ["1.50", '"\\\\"', '"\\",]"', '{"a":[1,2]}', "[]"]);
-  assert.deepEqual([...members('{"\\u0061":-0.0,"":{ }}')], [["a", "-0.0"], ["", "{ }"]]);
+  assert.deepEqual(
+    [...members('{"\\u0061":-0.0,"":{ }}')],
+    [
+      ["a", "-0.0"],
+      ["", "{ }"],
+    ],
+  );
   assert.deepEqual(split("[ ]"), []);
 });
 
 test("stringify loses nothing silently", () => {
   assert.equal(stringify({ n: [-(2n ** 64n)], s: "1" }), '{"n":[-18446744073709551616],"s":"1"}');
-  for (const amount of [NaN, Infinity, new Map(), new Set(), Promise.resolve()]) assert.throws(() => stringify({ amount }), /"amount" is .* JSON cannot represent/);
+  for (const amount of [NaN, Infinity, new Map(), new Set(), Promise.resolve()])
+    assert.throws(() => stringify({ amount }), /"amount" is .* JSON cannot represent/);
 });

@@ -14,7 +14,11 @@ import { createDatabase, listen, until } from "./support.js";
 const at = (path) => fileURLToPath(new URL(path, import.meta.url));
 const guide = readFileSync(at("../../../docs/guides/typescript.md"), "utf8");
 const blocks = (language) => [...guide.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, "gms"))].map(([, code]) => code);
-const commands = blocks("sh").join("").trim().split("\n").map((line) => line.split(" "));
+const commands = blocks("sh")
+  .join("")
+  .trim()
+  .split("\n")
+  .map((line) => line.split(" "));
 
 test("the guide's example works with the tarball", async (t) => {
   const cleanups = [];
@@ -23,7 +27,8 @@ test("the guide's example works with the tarball", async (t) => {
   });
   const cwd = mkdtempSync(join(tmpdir(), "assent-guide-"));
   cleanups.push(() => rmSync(cwd, { recursive: true }));
-  const run = ([command, ...args], env) => promisify(execFile)(command, args, { cwd, env }).catch((error) => assert.fail(`${error.message}${error.stdout}`));
+  const run = ([command, ...args], env) =>
+    promisify(execFile)(command, args, { cwd, env }).catch((error) => assert.fail(`${error.message}${error.stdout}`));
 
   await run([process.execPath, at("../scripts/pack.js"), "1.2.3-rc.1", cwd]);
   // The lock file pins what the guide installs, and npm leaves out the rest of it.
@@ -31,8 +36,19 @@ test("the guide's example works with the tarball", async (t) => {
   const names = commands.filter(([command]) => command === "npm").flatMap((words) => words.slice(3));
   const dependencies = Object.fromEntries(names.map((name) => [name, lock.packages[`node_modules/${name}`].version]));
   writeFileSync(join(cwd, "package.json"), JSON.stringify({ type: "module", dependencies }));
-  writeFileSync(join(cwd, "package-lock.json"), JSON.stringify({ lockfileVersion: 3, packages: { ...lock.packages, "": { dependencies } } }));
-  await run(["npm", "install", "--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts", "./assent-tx-sdk-1.2.3-rc.1.tgz"]);
+  writeFileSync(
+    join(cwd, "package-lock.json"),
+    JSON.stringify({ lockfileVersion: 3, packages: { ...lock.packages, "": { dependencies } } }),
+  );
+  await run([
+    "npm",
+    "install",
+    "--prefer-offline",
+    "--no-audit",
+    "--no-fund",
+    "--ignore-scripts",
+    "./assent-tx-sdk-1.2.3-rc.1.tgz",
+  ]);
   assert.ok(existsSync(join(cwd, "node_modules/@assent-tx/sdk/LICENSE")));
   for (const code of blocks("ts")) writeFileSync(join(cwd, /^\/\/ (\S+)/.exec(code)[1]), code);
   await run(commands.find(([command]) => command === "npx"));

@@ -1,6 +1,7 @@
 // What the conformance suites cannot see: the API's own shape, its guards, and registration with a real coordinator.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
 import { Assent, newId, participant, Refusal } from "@assent-tx/sdk";
 import { fromDrizzle } from "@assent-tx/sdk/drizzle";
@@ -37,7 +38,9 @@ const misuse = (message) => ({ name: "UsageError", message });
 
 before(async () => {
   shop = await createDatabase("CREATE TABLE orders (id text PRIMARY KEY, unit_price int)", { max: 4 });
-  bank = await createDatabase("CREATE TABLE account (id int, balance int); INSERT INTO account VALUES (1, 100); CREATE TABLE log (n serial, entry text)");
+  bank = await createDatabase(
+    "CREATE TABLE account (id int, balance int); INSERT INTO account VALUES (1, 100); CREATE TABLE log (n serial, entry text)",
+  );
   coordinator = await startCoordinator();
   await coordinator.startAgent("shop-db", shop.dsn);
   db = drizzle(shop.pool, { schema: { orders }, casing: "snake_case" });
@@ -47,7 +50,10 @@ before(async () => {
   server = await listen(app);
   await define("bank")
     .operation("debit", z.object({ account: z.int(), amount: z.int().positive() }), async (handle, d) => {
-      const { rowCount } = await handle.query("UPDATE account SET balance = balance - $1 WHERE id = $2 AND balance >= $1", [d.amount, d.account]);
+      const { rowCount } = await handle.query("UPDATE account SET balance = balance - $1 WHERE id = $2 AND balance >= $1", [
+        d.amount,
+        d.account,
+      ]);
       if (!rowCount) throw new Refusal("insufficient funds");
     })
     .register();
@@ -71,8 +77,15 @@ test("an order, its payment and its receipt commit together", async () => {
       await tx.defer("bank", { account: order.account, amount: order.price }, { locks: [`accounts/${order.account}`] });
       await tx.afterCommit("mail", "receipt", { to: order.email });
     });
-  await assert.rejects(place({ id: "piano", account: 1, price: 9000, email: "to:piano" }), { name: "Aborted", service: "bank", message: /insufficient funds/ });
-  await assert.rejects(place({ id: "gift", account: 1, price: -1, email: "to:gift" }), { reason: "VOTED_NO", message: /invalid payload: amount/ });
+  await assert.rejects(place({ id: "piano", account: 1, price: 9000, email: "to:piano" }), {
+    name: "Aborted",
+    service: "bank",
+    message: /insufficient funds/,
+  });
+  await assert.rejects(place({ id: "gift", account: 1, price: -1, email: "to:gift" }), {
+    reason: "VOTED_NO",
+    message: /invalid payload: amount/,
+  });
   await assert.rejects(place({ id: "pen", account: 1, price: 1 }), { reason: "ACTION_REFUSED", message: /invalid payload: to/ });
   await place({ id: "book", account: 1, price: 30, email: "to:book" });
   await until(() => logged("to:"));
@@ -133,7 +146,9 @@ test("handles throw once their function has returned", async () => {
 
 for (const end of ["COMMIT", "ROLLBACK"]) {
   test(`no statement commits by itself after a ${end}`, async () => {
-    const run = plain.run({ locks: ["orders"] }, (tx) => Promise.all([insert(tx.db, "before"), tx.db.query(end).catch(() => {}), insert(tx.db, "after")]));
+    const run = plain.run({ locks: ["orders"] }, (tx) =>
+      Promise.all([insert(tx.db, "before"), tx.db.query(end).catch(() => {}), insert(tx.db, "after")]),
+    );
     await assert.rejects(run, misuse(/would commit by itself/));
     assert.deepEqual([await exists("before"), await exists("after")], [false, false]);
   });
@@ -151,7 +166,9 @@ test("a connection that breaks fails its transaction, but not the process", asyn
 
 test("more transactions than connections queue, and leave the pool usable", async () => {
   const ids = Array.from({ length: 8 }, () => randomUUID());
-  await Promise.all(ids.map((id) => plain.run({ locks: [`orders/${id}`] }, async (tx) => (await exists(id)) || insert(tx.db, id))));
+  await Promise.all(
+    ids.map((id) => plain.run({ locks: [`orders/${id}`] }, async (tx) => (await exists(id)) || insert(tx.db, id))),
+  );
   await settled();
   assert.equal(await shop.value("SELECT count(*)::int FROM orders WHERE id = ANY ($1)", ids), ids.length);
 });
@@ -159,14 +176,18 @@ test("more transactions than connections queue, and leave the pool usable", asyn
 test("a service joins once, through the caller's headers", async () => {
   await assent.run(async (tx) => {
     await plain.join(new Headers(tx.headers()), { locks: ["orders/joined"] }, (handle) => insert(handle, "joined"));
-    for (const key of ["orders/joined", "orders/other"]) await assert.rejects(plain.join(tx.headers(), { locks: [key] }, assert.fail), misuse(/already joined/));
+    for (const key of ["orders/joined", "orders/other"])
+      await assert.rejects(plain.join(tx.headers(), { locks: [key] }, assert.fail), misuse(/already joined/));
     assert.equal(await exists("joined"), false);
   });
   await until(() => exists("joined"));
 });
 
 test("a misconfigured client names the cause", async () => {
-  await assert.rejects(assent.run((tx) => tx.db), misuse(/name its keys/));
+  await assert.rejects(
+    assent.run((tx) => tx.db),
+    misuse(/name its keys/),
+  );
   await assert.rejects(new Assent({ endpoints: coordinator.url }).run({ locks: ["a"] }, assert.fail), misuse(/needs a database/));
   await assert.rejects(plain.join({}, { locks: ["a"] }, assert.fail), misuse(/Assent-Transaction/));
   const elsewhere = new Assent({ endpoints: coordinator.url, own: fromPg(bank.pool, { service: "shop-db" }) });
@@ -183,17 +204,42 @@ test("a misconfigured participant names the cause", async () => {
   assert.throws(() => participant("x", database, { ...options, signingKeys: ["secret"] }), misuse(/whsec_/));
   assert.throws(() => participant("Bank", database, options), misuse(/cannot name a service/));
   assert.throws(() => participant("x", database, options).operation("a", assert.fail), misuse(/Standard Schema/));
-  assert.throws(() => participant("x", database, options).operation("a", z.any(), assert.fail, { locks: ["a/{id}"] }), misuse(/declare its type/));
+  assert.throws(
+    () => participant("x", database, options).operation("a", z.any(), assert.fail, { locks: ["a/{id}"] }),
+    misuse(/declare its type/),
+  );
   assert.throws(() => services[0].operation("late", z.any(), assert.fail), misuse(/too late/));
   await assert.rejects(participant("x", database, options).register(), misuse(/no operations/));
-  await assert.rejects(participant("shop-db", database, options).operation("a", z.any(), assert.fail).register(), { reason: "IDENTITY_MISMATCH" });
+  await assert.rejects(participant("shop-db", database, options).operation("a", z.any(), assert.fail).register(), {
+    reason: "IDENTITY_MISMATCH",
+  });
+});
+
+test("without a key, a call from another host is rejected", async () => {
+  const service = participant("local", fromPg(bank.pool), { url: server.url, onError: () => {} }).operation(
+    "a",
+    z.any(),
+    assert.fail,
+  );
+  const request = Object.assign(Readable.from([]), {
+    method: "GET",
+    url: "/in-doubt",
+    headers: {},
+    socket: { remoteAddress: "192.0.2.1" },
+  });
+  const status = await new Promise((resolve) => service.node(request, { writeHead: (code) => ({ end: () => resolve(code) }) }));
+  assert.equal(status, 401);
 });
 
 test("a body that a framework has parsed is reported", async () => {
   const errors = [];
   const service = participant("parsed", fromPg(bank.pool), { url: server.url, onError: (_message, error) => errors.push(error) });
   app.use("/parsed", express.json(), service.operation("a", z.any(), assert.fail).node);
-  const response = await fetch(`${server.url}/parsed/prepare`, { method: "POST", headers: { "content-type": "application/json" }, body: "{}" });
+  const response = await fetch(`${server.url}/parsed/prepare`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: "{}",
+  });
   assert.equal(response.status, 500);
   assert.match(await response.text(), /before express\.json/);
   assert.equal(errors.length, 1);
@@ -202,13 +248,21 @@ test("a body that a framework has parsed is reported", async () => {
 test("the fetch handler serves declared operations, whose locks the coordinator derives", async () => {
   const url = `${server.url}/fetched`;
   const service = participant("fetched", fromPg(bank.pool), { url, coordinator: { endpoints: coordinator.url } })
-    .operation("echo", z.object({ n: z.bigint() }), (_db, { n }, call) => [n, call.transaction], { params: { n: "integer" }, locks: ["n/{n}"] })
+    .operation("echo", z.object({ n: z.bigint() }), (_db, { n }, call) => [n, call.transaction], {
+      params: { n: "integer" },
+      locks: ["n/{n}"],
+    })
     .operation("other", z.any(), assert.fail);
   services.push(service);
   app.use("/fetched", async (request, response) => {
     const { method, headers } = request;
-    const answer = await service.fetch(new Request(url + request.url, { method, headers, body: method === "POST" ? request : undefined, duplex: "half" }));
-    response.status(answer.status).type("json").send(await answer.text());
+    const answer = await service.fetch(
+      new Request(url + request.url, { method, headers, body: method === "POST" ? request : undefined, duplex: "half" }),
+    );
+    response
+      .status(answer.status)
+      .type("json")
+      .send(await answer.text());
   });
   await service.register();
   const id = newId();
@@ -224,7 +278,10 @@ test("an instance deregisters when it is closed", async () => {
   await second.register();
   assert.equal((await serviceAt("pair")).instances.length, 2);
   await first.close();
-  assert.deepEqual((await serviceAt("pair")).instances.map(({ address }) => address.includes("/second/")), [true]);
+  assert.deepEqual(
+    (await serviceAt("pair")).instances.map(({ address }) => address.includes("/second/")),
+    [true],
+  );
 });
 
 test("an instance renews, and registers again once it is forgotten", async (t) => {
@@ -235,7 +292,13 @@ test("an instance renews, and registers again once it is forgotten", async (t) =
     response.writeHead(forgotten ? 404 : 200, { "assent-cluster": "a".repeat(32) });
     response.end(JSON.stringify(forgotten ? { details: [{ domain: "assent", reason: "NOT_FOUND" }] } : { renew_after: "10ms" }));
   });
-  const registration = { service: "s", instance: "i", body: () => ({}), setup: async () => ({ identity: "x", cluster: null }), report: assert.fail };
+  const registration = {
+    service: "s",
+    instance: "i",
+    body: () => ({}),
+    setup: async () => ({ identity: "x", cluster: null }),
+    report: assert.fail,
+  };
   const registrar = new Registrar(new Api({ endpoints: node.url }), registration, 10);
   t.after(() => registrar.stop().finally(node.close));
   await registrar.start();

@@ -13,7 +13,9 @@ import { createDatabase, listen } from "../support.js";
 const CLIENTS = 16;
 const UPDATE = "UPDATE account SET balance = balance + $1 WHERE id = $2";
 const SCHEMA = `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL); INSERT INTO account SELECT generate_series(0, ${CLIENTS}), 0`;
-const { values: flags } = parseArgs({ options: { seconds: { type: "string", default: "5" }, rounds: { type: "string", default: "5" }, memory: { type: "string" } } });
+const { values: flags } = parseArgs({
+  options: { seconds: { type: "string", default: "5" }, rounds: { type: "string", default: "5" }, memory: { type: "string" } },
+});
 
 const coordinator = await startCoordinator();
 const shop = await createDatabase(SCHEMA, { max: CLIENTS + 2 });
@@ -24,7 +26,11 @@ async function withSdk() {
   const server = await listen();
   servers.push(server);
   const service = participant("bank-sdk", fromPg(bank.pool), { url: server.url, coordinator: { endpoints: coordinator.url } });
-  service.operation("credit", z.object({ account: z.int(), amount: z.int() }), async (db, { account, amount }) => void (await db.query(UPDATE, [amount, account])));
+  service.operation(
+    "credit",
+    z.object({ account: z.int(), amount: z.int() }),
+    async (db, { account, amount }) => void (await db.query(UPDATE, [amount, account])),
+  );
   server.server.on("request", service.node);
   await service.register();
   const assent = new Assent({ endpoints: coordinator.url, own: fromPg(shop.pool, { service: "shop-db" }) });
@@ -45,7 +51,9 @@ const readJson = (message) =>
 
 async function send(path, body, method = "POST") {
   const response = await new Promise((resolve, reject) => {
-    request(coordinator.url + path, { method, agent, headers: { "content-type": "application/json" } }, resolve).on("error", reject).end(JSON.stringify(body));
+    request(coordinator.url + path, { method, agent, headers: { "content-type": "application/json" } }, resolve)
+      .on("error", reject)
+      .end(JSON.stringify(body));
   });
   const value = await readJson(response);
   if (response.statusCode !== 200) throw new Error(`${path}: ${value.message}`);
@@ -54,13 +62,19 @@ async function send(path, body, method = "POST") {
 
 const replyOf = (result) => JSON.parse(Object.values([result].flat().at(-1).rows[0])[0]);
 const begin = async (db, enter, argument) =>
-  replyOf(await db.query(`BEGIN ISOLATION LEVEL READ COMMITTED; SELECT assent_v1.${enter}(${escapeLiteral(JSON.stringify(argument))})`));
+  replyOf(
+    await db.query(`BEGIN ISOLATION LEVEL READ COMMITTED; SELECT assent_v1.${enter}(${escapeLiteral(JSON.stringify(argument))})`),
+  );
 
 async function step(db, { operations, ...call }) {
   const argument = { service: "bank-hand", phase: call.phase, call };
   if (call.phase !== "prepare") return replyOf(await db.query("SELECT assent_v1.finish($1)", [JSON.stringify(argument)]));
   const [{ payload }] = operations;
-  let reply = await begin(db, "enter", { ...argument, count: 1, digest: createHash("sha256").update(JSON.stringify(payload)).digest("hex") });
+  let reply = await begin(db, "enter", {
+    ...argument,
+    count: 1,
+    digest: createHash("sha256").update(JSON.stringify(payload)).digest("hex"),
+  });
   if (reply.work) {
     await db.query(UPDATE, [payload.amount, payload.account]);
     reply = replyOf(await db.query("SELECT assent_v1.seal($1)", [null]));
@@ -79,11 +93,17 @@ async function byHand() {
       for (const statement of reply.after) await db.query(statement);
     } while (!reply.status);
     db.release();
-    response.writeHead(reply.status, { "content-type": "application/json", "content-length": Buffer.byteLength(reply.body) }).end(reply.body);
+    response
+      .writeHead(reply.status, { "content-type": "application/json", "content-length": Buffer.byteLength(reply.body) })
+      .end(reply.body);
   });
   servers.push(server);
   const { identity } = replyOf(await bank.pool.query(`SELECT assent_v1.setup('{"service":"bank-hand"}')`));
-  await send("/v1/services/bank-hand", { identity, http: { prepare: server.url, commit: server.url, rollback: server.url } }, "PUT");
+  await send(
+    "/v1/services/bank-hand",
+    { identity, http: { prepare: server.url, commit: server.url, rollback: server.url } },
+    "PUT",
+  );
   return async (account) => {
     const id = newId();
     const path = `/v1/transactions/${id}`;
@@ -94,7 +114,10 @@ async function byHand() {
     try {
       await begin(db, "enter_own", results[0]);
       await db.query(UPDATE, [-1, account]);
-      await send(`${path}/operations`, { step: 2, operations: [{ service: "bank-hand", payload: { account, amount: 1 }, locks }] });
+      await send(`${path}/operations`, {
+        step: 2,
+        operations: [{ service: "bank-hand", payload: { account, amount: 1 }, locks }],
+      });
       await db.query(replyOf(await db.query("SELECT assent_v1.seal()")).prepare);
     } finally {
       db.release();
@@ -139,11 +162,16 @@ try {
     const ratios = [];
     for (let round = 0; round <= Number(flags.rounds); round++) {
       const rates = {};
-      for (const side of round % 2 ? ["sdk", "hand"] : ["hand", "sdk"]) rates[side] = await load(sides[side], (_, ms) => ms < 1000 * Number(flags.seconds));
-      console.log(`${round ? `round ${round}` : "warm-up"}: SDK ${rates.sdk.toFixed(0)}/s, hand-written ${rates.hand.toFixed(0)}/s`);
+      for (const side of round % 2 ? ["sdk", "hand"] : ["hand", "sdk"])
+        rates[side] = await load(sides[side], (_, ms) => ms < 1000 * Number(flags.seconds));
+      console.log(
+        `${round ? `round ${round}` : "warm-up"}: SDK ${rates.sdk.toFixed(0)}/s, hand-written ${rates.hand.toFixed(0)}/s`,
+      );
       if (round) ratios.push(rates.sdk / rates.hand);
     }
-    console.log(`median ratio at ${CLIENTS} clients: ${ratios.toSorted((a, b) => a - b)[ratios.length >> 1].toFixed(2)} (target 0.8)`);
+    console.log(
+      `median ratio at ${CLIENTS} clients: ${ratios.toSorted((a, b) => a - b)[ratios.length >> 1].toFixed(2)} (target 0.8)`,
+    );
   }
 } finally {
   await coordinator.stop();

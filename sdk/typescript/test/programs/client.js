@@ -36,9 +36,15 @@ async function call(assent, request, progress) {
   const locks = request.own?.locks;
   if (request.get) return { outcome: "ok", state: (await assent.get(request.get, { signal })).state };
   if (request.rollback) return { outcome: "ok", state: (await assent.rollback(request.rollback, { signal })).state };
-  if (request.submit) return { outcome: "committed", id: (await assent.submit(request.submit.operations, { ...options, id: request.submit.id })).id };
+  if (request.submit)
+    return {
+      outcome: "committed",
+      id: (await assent.submit(request.submit.operations, { ...options, id: request.submit.id })).id,
+    };
   if (request.join !== undefined) {
-    await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (db) => take({ db }, request.run));
+    await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (db) =>
+      take({ db }, request.run),
+    );
     return { outcome: "ok" };
   }
   return assent.run({ ...options, locks, idleTimeoutMs: request.idle_timeout_ms, tries: request.tries }, async (tx) => {

@@ -10,7 +10,8 @@ const adapters = {
     const { fromPg } = await import("@assent-tx/sdk/pg");
     return {
       database: fromPg(pool, { service: "shop-db" }),
-      insert: (db, marker, amount) => db.query("INSERT INTO conformance_effect (marker, amount) VALUES ($1, $2)", [marker, amount]),
+      insert: (db, marker, amount) =>
+        db.query("INSERT INTO conformance_effect (marker, amount) VALUES ($1, $2)", [marker, amount]),
       execute: (db, statement) => db.query(statement),
     };
   },

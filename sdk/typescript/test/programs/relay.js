@@ -18,7 +18,10 @@ async function apply(db, kind, { transfer, account, amount }) {
 }
 
 const service = participant(SERVICE, database, { url: `http://127.0.0.1:${PORT}/assent` });
-service.operation("apply", entry, (db, e) => apply(db, "operation", e), { params: { account: "integer" }, locks: ["account/{account}"] });
+service.operation("apply", entry, (db, e) => apply(db, "operation", e), {
+  params: { account: "integer" },
+  locks: ["account/{account}"],
+});
 
 async function run({ join, defer, ...own }) {
   const { transfer } = own;
@@ -27,11 +30,17 @@ async function run({ join, defer, ...own }) {
       await apply(tx.db, "own", own);
       for (const { url, account, amount } of join ?? []) {
         const headers = { ...tx.headers(), "content-type": "application/json" };
-        const response = await fetch(url, { method: "POST", headers, body: JSON.stringify({ transfer, account, amount }), signal: AbortSignal.timeout(30_000) });
+        const response = await fetch(url, {
+          method: "POST",
+          headers,
+          body: JSON.stringify({ transfer, account, amount }),
+          signal: AbortSignal.timeout(30_000),
+        });
         const text = await response.text();
         if (response.status !== 200) throw new Error(`${url}: ${response.status} ${text}`);
       }
-      for (const { service: name, account, amount } of defer ?? []) await tx.defer(name, { op: "apply", transfer, account, amount });
+      for (const { service: name, account, amount } of defer ?? [])
+        await tx.defer(name, { op: "apply", transfer, account, amount });
     });
     return { outcome: "committed" };
   } catch (error) {
