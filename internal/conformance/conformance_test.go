@@ -49,7 +49,7 @@ func TestReport(t *testing.T) {
 	var text strings.Builder
 	results, err := Run(t.Context(), []Case{
 		{Name: "a passes", Run: func(*T) {}},
-		{Name: "a fails", Doc: "page.md#rule", Run: func(c *T) {
+		{Name: "a fails", Doc: "reference/conformance.md#operations", Run: func(c *T) {
 			c.Logf("> request\n< <response>")
 			c.Fatalf("got 1; want 2")
 		}},
@@ -61,7 +61,7 @@ func TestReport(t *testing.T) {
 	}
 	report := &Report{Results: results, Log: "panic \x00"}
 	report.Summarize(&text)
-	for _, want := range []string{"ok    a passes", "got 1; want 2", "docs/page.md#rule", "< <response>", "a is skipped: needs x", "panic", "1 passed, 1 failed, 1 skipped"} {
+	for _, want := range []string{"ok    a passes", "got 1; want 2", "docs/reference/conformance.md#operations", "< <response>", "a is skipped: needs x", "panic", "1 passed, 1 failed, 1 skipped"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("%q is not in:\n%s", want, &text)
 		}

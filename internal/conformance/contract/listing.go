@@ -34,15 +34,21 @@ var listingCases = []branchCase{
 		// Branch 10 follows branch 2, although its text is lower.
 		first := e.branch(e.suite.target.Succeed)
 		branches := []*branch{first, e.branch(e.suite.target.Succeed)}
-		for _, number := range []uint32{10, 2} {
-			b := e.branch(e.suite.target.Succeed)
-			b.id, b.number = first.id, number
-			branches = append(branches, b)
-		}
 		for _, b := range branches {
 			b.expect("prepare", "yes")
 		}
-		listed := e.listAll(2)
+		for _, number := range []uint32{10, 2} {
+			b := e.branch(e.suite.target.Succeed)
+			b.id, b.number = first.id, number
+			// At SERIALIZABLE, a branch may conflict with the prepared ones, even on unrelated rows.
+			if vote := b.expect("prepare", "yes", "no"); vote.kind() == "no" && vote.Retryable {
+				b.expect("rollback", "done")
+			} else {
+				e.check(vote, "prepare", "yes")
+				branches = append(branches, b)
+			}
+		}
+		listed := e.listAll(len(branches) / 2) // at least two pages
 		for i := 1; i < len(listed); i++ {
 			if a, b := listed[i-1], listed[i]; cmp.Or(cmp.Compare(a.Transaction, b.Transaction), cmp.Compare(a.Branch, b.Branch)) >= 0 {
 				e.Fatalf("%s/%d is listed after %s/%d", b.Transaction, b.Branch, a.Transaction, a.Branch)
