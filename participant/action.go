@@ -91,7 +91,7 @@ func (p *Participant) newActionRunner() *Participant {
 	a := &Participant{
 		cfg: p.cfg, log: p.log, identity: p.identity, bind: p.bind, mysql: p.mysql,
 		runsActions: true, table: actionTable, scopeBase: p.scopeBase + actionScopeOffset,
-		writer: p.writer, waiting: p.waiting,
+		writer: p.writer, waiting: p.waiting, shares: p.shares,
 		working: p.working, bookkeeping: p.bookkeeping, background: p.background,
 	}
 	if a.cfg.Dialect.prepared { // actions never use prepared transactions
@@ -191,6 +191,9 @@ func (p *Participant) undoIn(ctx context.Context, tx *sql.Tx, c *Call) error {
 	}
 	ctx, err = ContextWithTransaction(ctx, c.Transaction)
 	if err != nil {
+		return err
+	}
+	if err := p.forbidCommit(ctx, tx); err != nil {
 		return err
 	}
 	if err := c.action.Undo(ctx, tx, c.Operations[0], result); err != nil {

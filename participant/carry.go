@@ -106,7 +106,14 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 			p.jobs.end(t, j, a.err)
 			done <- a
 		}()
-		if a.value, a.err = work(j.ctx); a.err != nil && j.ctx.Err() != nil {
+		release, err := p.takeCallSlot(j.ctx, c)
+		if err != nil {
+			a.err = err
+		} else {
+			defer release()
+			a.value, a.err = work(j.ctx)
+		}
+		if a.err != nil && j.ctx.Err() != nil {
 			a.err = fmt.Errorf("%w: %w", errEndedConcurrently, a.err)
 		}
 	}()

@@ -16,6 +16,7 @@ type Dialect struct {
 	schema        []string
 	singleWriter  bool // one write transaction at a time: queue in the process instead of polling for the lock
 	mayEndTxEarly bool // the database may end a local transaction in the middle of the work; see guard.go
+	commitGuard   bool // a cursor keeps the work from committing; see postgres_guard.go
 	prepared      bool // branches are held by the database's own prepared transactions
 	mysql         bool // local transactions need a mysqlServer
 	inbox         inboxQueries

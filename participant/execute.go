@@ -209,6 +209,9 @@ func (p *Participant) openAndRun(ctx context.Context, c *Call, b *openBranch) (E
 	if below, err := p.isForgotten(work, b.transaction, c); err != nil || below {
 		return *refusedExecution(ReasonBranchEnded, forgottenReason), err
 	}
+	if err := p.forbidCommit(work, b.transaction); err != nil {
+		return Execution{}, err
+	}
 	return p.run(work, c, b)
 }
 
@@ -282,7 +285,7 @@ func (p *Participant) run(ctx context.Context, c *Call, b *openBranch) (Executio
 		}
 	}()
 	x, err := p.runAll(ctx, c, b)
-	if err == nil && x.Executed && p.cfg.Dialect.mayEndTxEarly { // otherwise it is enough to check at prepare
+	if err == nil && x.Executed && p.cfg.Dialect.mayEndTxEarly { // on PostgreSQL, executeOne has checked
 		err = p.checkTxOpen(ctx, b.transaction, c, stateRefused)
 	}
 	err = b.guard.explain(ctx, err)

@@ -54,6 +54,9 @@ func (p *Participant) finish(ctx context.Context, c *Call) (Outcome, error) {
 			return false, err
 		}
 		if found {
+			if err := p.forbidCommit(ctx, tx); err != nil {
+				return false, err
+			}
 			if err := work(ctx, tx, c.branch(operations)); err != nil {
 				return false, fmt.Errorf("%s handler: %w", c.Phase, err)
 			}

@@ -106,7 +106,7 @@ func hookCommits(raw any, refused func() bool) {
 // explain wraps an error of the work in errTxEndedEarly if it was caused by the premature end of the
 // local transaction, unless ctx has ended.
 func (g *guard) explain(ctx context.Context, err error) error {
-	if ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || err != nil && g != nil && g.tripped.Load()) {
+	if ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || isCommitGuardError(err) || err != nil && g != nil && g.tripped.Load()) {
 		return fmt.Errorf("%w: %w", errTxEndedEarly, err)
 	}
 	return err
@@ -117,7 +117,7 @@ var errTxEndedEarly = errors.New("the local transaction ended during the service
 	"caused by RAISE(ROLLBACK), ON CONFLICT ROLLBACK, an interrupted statement, a full disk, an ignored deadlock, or a COMMIT or ROLLBACK issued by the service")
 
 // checkTxOpen returns errTxEndedEarly unless tx is still the transaction in which the package wrote
-// state to the branch's row before calling the service.
+// state to the branch's row before calling the service. On PostgreSQL it also undoes forbidCommit.
 func (p *Participant) checkTxOpen(ctx context.Context, tx *sql.Tx, c *Call, state string) error {
 	inside, err := p.cfg.Dialect.txOpen(ctx, tx, p.table, c, state)
 	switch {
@@ -132,14 +132,6 @@ func (p *Participant) checkTxOpen(ctx context.Context, tx *sql.Tx, c *Call, stat
 func sqliteTxOpen(ctx context.Context, tx *sql.Tx, table string, c *Call, state string) (inside bool, err error) {
 	err = tx.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM `+table+` WHERE txn = ? AND branch = ? AND state = ?)`,
 		c.Transaction, c.Branch, state).Scan(&inside)
-	return inside, err
-}
-
-// postgresTxOpen does not read the row, because at SERIALIZABLE that would conflict with branches whose
-// rows are adjacent. It checks for a transaction id instead: a transaction that has written has one,
-// and a standalone statement that has not written has none.
-func postgresTxOpen(ctx context.Context, tx *sql.Tx, _ string, _ *Call, _ string) (inside bool, err error) {
-	err = tx.QueryRowContext(ctx, `SELECT pg_current_xact_id_if_assigned() IS NOT NULL`).Scan(&inside)
 	return inside, err
 }
 

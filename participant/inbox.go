@@ -130,13 +130,17 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 			return err == nil && in.cfg.Dialect.mysql, err // see mysqlInbox
 		}
 		// If the database ends the transaction and the handler ignores the error, the savepoint is gone.
-		if _, err := tx.ExecContext(ctx, `SAVEPOINT `+inboxSavepoint); err != nil {
+		before, after := `SAVEPOINT `+inboxSavepoint, `RELEASE SAVEPOINT `+inboxSavepoint
+		if in.cfg.Dialect.commitGuard { // so is the cursor, which also keeps the handler from committing
+			before, after = declareCommitGuard, closeCommitGuard
+		}
+		if _, err := tx.ExecContext(ctx, before); err != nil {
 			return false, err
 		}
 		if err := handler(ctx, tx); err != nil {
 			return false, err
 		}
-		if _, err := tx.ExecContext(ctx, `RELEASE SAVEPOINT `+inboxSavepoint); err != nil {
+		if _, err := tx.ExecContext(ctx, after); err != nil {
 			return false, fmt.Errorf("the transaction ended or failed in the handler, which returned no error: %w", err)
 		}
 		return true, nil

@@ -27,6 +27,9 @@ import (
 // The participant keeps one connection of Config.DB until Close, and the pool must allow at least four.
 // It restores the session variables that it changes. The service must not change them, release the
 // session's user-level locks, or run statements that commit implicitly, such as DDL and LOCK TABLES.
+//
+// These servers cannot reject a commit outside an XA transaction. If a Handler or an action commits, explicitly
+// or implicitly, its work so far persists and counts as a success, even if it then returns an error.
 func MySQL() Dialect {
 	return Dialect{
 		name:          "MySQL",

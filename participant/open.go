@@ -55,6 +55,7 @@ type openBranch struct {
 	ended       context.Context    //nolint:containedctx // canceled by stop
 	discardConn context.CancelFunc // discards the connection
 	release     func()             // releases Participant.writer
+	releaseSlot func()             // releases its share of the pool
 	guard       *guard             // guards conn; may be nil
 	id          string             // identifies this execution to the coordinator
 	localID     string             // the database's id of the local transaction; see insertRow
@@ -196,6 +197,9 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *C
 	ctx, cancel := b.workContext(ctx)
 	defer cancel()
 	var err error
+	if b.releaseSlot, err = o.p.takeOpenSlot(ctx); err != nil {
+		return err
+	}
 	if o.p.mysql != nil {
 		if b.mysql, err = o.p.beginMySQL(ctx, o.p.opened, c); err == nil {
 			b.transaction = b.mysql.tx
@@ -306,7 +310,10 @@ func (o *openBranches) endTransaction(b *openBranch) {
 	if b.release != nil {
 		b.release()
 	}
-	b.transaction, b.conn, b.guard, b.discardConn, b.release, b.localID = nil, nil, nil, nil, nil, ""
+	if b.releaseSlot != nil {
+		b.releaseSlot()
+	}
+	b.transaction, b.conn, b.guard, b.discardConn, b.release, b.releaseSlot, b.localID = nil, nil, nil, nil, nil, nil, ""
 }
 
 // checkIdle runs when the idle timer fires. It ends a branch that has been idle for too long, or has it

@@ -25,6 +25,9 @@ func (p *Participant) prepareOpen(ctx context.Context, c *Call, b *openBranch) (
 	switch {
 	case err == nil:
 		v, ended, err = p.workOpen(ctx, c, b)
+		if p.usesCommitGuard() && b.ended.Err() == nil {
+			err = b.guard.explain(ctx, err)
+		}
 	case errors.Is(err, errReplayDiverged):
 		err = nil
 	default: // the branch stays suspended
@@ -84,7 +87,7 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v V
 
 // settle updates the branch's initial row to its prepared state r.
 func (p *Participant) settle(ctx context.Context, b *openBranch, c *Call, r *row) error {
-	if p.mysql != nil { // after a deadlock, the row may be another call's
+	if p.mysql != nil || p.cfg.Dialect.commitGuard { // on MySQL, after a deadlock, the row may be another call's
 		if err := p.checkTxOpen(ctx, b.transaction, c, stateRefused); err != nil {
 			return err
 		}

@@ -56,12 +56,23 @@ func (r Request) Decode(v any) error {
 }
 
 // dispatcher is the Handler, Preparer and Executor of a service that has Config.Operations.
-type dispatcher map[string]Operation
+type dispatcher struct {
+	operations map[string]Operation
+	guarded    bool // see Dialect.commitGuard
+}
+
+// checkBetween runs between two operations, because the second would autocommit if the first has ended tx.
+func (d dispatcher) checkBetween(ctx context.Context, tx *sql.Tx, isFirst bool) error {
+	if isFirst || !d.guarded {
+		return nil
+	}
+	return checkGuard(ctx, tx)
+}
 
 // check rejects operations that do not fit the dialect. The coordinator checks types and templates.
 func (d dispatcher) check(dialect *Dialect) error {
-	for _, name := range slices.Sorted(maps.Keys(d)) {
-		op := d[name]
+	for _, name := range slices.Sorted(maps.Keys(d.operations)) {
+		op := d.operations[name]
 		switch hasFinish := op.Commit != nil || op.Rollback != nil; {
 		case name == "":
 			return errors.New("Config.Operations: a name is empty")
@@ -80,11 +91,11 @@ func (d dispatcher) check(dialect *Dialect) error {
 
 // declarations returns what the service registers, or nil if it has no operations.
 func (d dispatcher) declarations() map[string]Declaration {
-	if len(d) == 0 {
+	if len(d.operations) == 0 {
 		return nil
 	}
-	declared := make(map[string]Declaration, len(d))
-	for name, op := range d { // in any order: the result is a map
+	declared := make(map[string]Declaration, len(d.operations))
+	for name, op := range d.operations { // in any order: the result is a map
 		declared[name] = Declaration{Params: maps.Clone(op.Params), Locks: slices.Clone(op.Locks)}
 	}
 	return declared
@@ -98,12 +109,12 @@ func (d dispatcher) find(b Branch, index int) (Operation, Request, error) {
 	var name string
 	problem := `the payload must be an object whose "op" names an operation`
 	if json.Unmarshal(r.Payload, &fields) == nil && json.Unmarshal(fields["op"], &name) == nil {
-		if op, ok := d[name]; ok {
+		if op, ok := d.operations[name]; ok {
 			return op, r, nil
 		}
 		problem = fmt.Sprintf("unknown operation %q", clip(name, 64))
 	}
-	return Operation{}, r, No(problem + "; the service has: " + strings.Join(slices.Sorted(maps.Keys(d)), ", "))
+	return Operation{}, r, No(problem + "; the service has: " + strings.Join(slices.Sorted(maps.Keys(d.operations)), ", "))
 }
 
 // Prepare implements Handler and Preparer.
@@ -118,6 +129,9 @@ func (d dispatcher) Prepare(ctx context.Context, tx *sql.Tx, b Branch) (results 
 			vote = nil
 		}
 		if i >= b.Executed {
+			if err := d.checkBetween(ctx, tx, i == b.Executed); err != nil {
+				return nil, err
+			}
 			result, err := op.prepare(ctx, tx, r)
 			if err != nil {
 				return nil, err
@@ -149,6 +163,9 @@ func (op *Operation) prepare(ctx context.Context, tx *sql.Tx, r Request) (json.R
 func (d dispatcher) Commit(ctx context.Context, tx *sql.Tx, b Branch) error {
 	for i := range b.Operations {
 		op, r, err := d.find(b, i)
+		if err == nil {
+			err = d.checkBetween(ctx, tx, i == 0)
+		}
 		if err == nil && !op.ReadOnly {
 			err = op.Commit(ctx, tx, r)
 		}
@@ -163,6 +180,9 @@ func (d dispatcher) Commit(ctx context.Context, tx *sql.Tx, b Branch) error {
 func (d dispatcher) Rollback(ctx context.Context, tx *sql.Tx, b Branch) error {
 	for i := range slices.Backward(b.Operations) {
 		op, r, err := d.find(b, i)
+		if err == nil {
+			err = d.checkBetween(ctx, tx, i == len(b.Operations)-1)
+		}
 		if err == nil && !op.ReadOnly {
 			err = op.Rollback(ctx, tx, r)
 		}

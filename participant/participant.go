@@ -51,9 +51,14 @@ type Config struct {
 	// MySQL. The default is the session's setting.
 	StatementTimeout time.Duration
 
+	// PoolSize is the number of connections that DB can get, if something other than its MaxOpenConns limits
+	// them, such as a pgxpool or PgBouncer. Prepares, executes and actions leave one connection of a bounded pool
+	// free for commits and rollbacks, which they may be waiting for.
+	PoolSize int
+
 	// MaxOpenBranches bounds the branches that keep a local transaction open between calls (see
 	// Executor). Calls that would open more get a 503. Each open branch holds a connection of DB, and on
-	// SQLite the only write lock. The default is 32 or half of DB's MaxOpenConns, whichever is less,
+	// SQLite the only write lock. The default is 32 or half of the pool's size, whichever is less,
 	// and at least 1.
 	MaxOpenBranches int
 	// OpenIdle is how long an open branch waits for its next call. After that it is rolled back and
@@ -84,6 +89,7 @@ type Participant struct {
 	scripts   scripts          // set only with native
 	writer    chan struct{}    // semaphore for this process's single write transaction; nil if not needed
 	waiting   *atomic.Int64    // number of calls waiting for writer
+	shares    *poolShares      // shared with actions
 	forget    forgetter
 	noStandby atomic.Bool // noStandbyCondition, as of the last local transaction
 
@@ -138,7 +144,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		bookkeeping: txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts},
 		background:  txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts, background: true},
 	}
-	p.waiting, p.table, p.mysql = new(atomic.Int64), outcomeTable, mysql
+	p.waiting, p.shares, p.table, p.mysql = new(atomic.Int64), new(poolShares), outcomeTable, mysql
 	if cfg.Handler != nil {
 		p.preparer = cfg.Handler
 	}
@@ -207,7 +213,8 @@ func (p *Participant) createTables(ctx context.Context, schema []string) error {
 
 // complete checks the configuration and fills in its defaults.
 func (cfg *Config) complete() error {
-	if operations := dispatcher(cfg.Operations); len(operations) > 0 {
+	if len(cfg.Operations) > 0 {
+		operations := dispatcher{operations: cfg.Operations, guarded: cfg.Dialect.commitGuard}
 		if cfg.Handler != nil || cfg.Preparer != nil {
 			return errors.New("Config.Operations takes the place of Config.Handler and Config.Preparer: set only one of them")
 		}
@@ -258,7 +265,7 @@ func (cfg *Config) complete() error {
 	}
 	if cfg.MaxOpenBranches <= 0 {
 		cfg.MaxOpenBranches = defaultMaxOpenBranches
-		if conns := cfg.DB.Stats().MaxOpenConnections; conns > 0 {
+		if conns := cfg.poolSize(); conns > 0 {
 			cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, max(conns/2, 1))
 		}
 	}

@@ -20,6 +20,10 @@ import (
 // vote: the call gets a 503 and is retried. A deferred constraint that fails when a prepare commits is
 // a no vote.
 //
+// If the service commits its local transaction, that fails and rolls it back, and the vote is no. This
+// relies on a cursor, so the service must not run CLOSE ALL. Statements that it sends after ignoring that
+// error, or after a ROLLBACK of its own, run outside any transaction and persist.
+//
 // With synchronous standbys, a yes vote and a commit wait for them, regardless of the role's or
 // session's synchronous_commit. If that wait is canceled, the server reports success with a warning,
 // which database/sql does not expose, so the package waits a second time. To be sure never to miss a
@@ -40,6 +44,7 @@ func PostgreSQL() Dialect {
 		retryable:     postgresRetryable,
 		lockTimeout:   func(err error) bool { return sqlState(err) == lockNotAvailable },
 		refusalReason: postgresRefusalReason,
+		commitGuard:   true,
 		txOpen:        postgresTxOpen,
 		probe:         `SELECT ` + keepDurable,
 		standby:       `SELECT pg_is_in_recovery()`,
@@ -62,6 +67,7 @@ const (
 	outOfSlots           = "53200"
 	objectInUse          = "55000"
 	undefinedObject      = "42704"
+	invalidCursorName    = "34000"
 	integrityClass       = "23"
 )
 

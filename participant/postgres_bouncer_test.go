@@ -33,6 +33,7 @@ func TestPgBouncer(t *testing.T) {
 			if n := one(t, db, `SELECT count(*) FROM entry`); n != 4 {
 				t.Errorf("%d entries, want 4", n)
 			}
+			checkWorkCannotCommit(t, db, way)
 		})
 	}
 }

@@ -35,6 +35,9 @@ const ownRole = `set_config('session_authorization', current_setting('assent.ses
 func (n *native) conclude(ctx context.Context, tx *sql.Tx, c *Call, mark string, r *row, isNew bool) (commit bool, err error) {
 	text := `SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL search_path = pg_catalog, pg_temp; ` +
 		`SELECT 1 / (pg_current_xact_id()::xid = '` + mark + `'::xid)::int, ` + ownRole + `, ` + keepDurable
+	if n.p.usesCommitGuard() {
+		text = closeCommitGuard + "; " + text
+	}
 	if isNew {
 		update, err := n.settle(c, r)
 		if err != nil {

@@ -63,6 +63,9 @@ func TestPostgreSQL(t *testing.T) {
 		{"unsafe servers are refused", unsafeServers},
 		{"no free slot is a no", noFreeSlot},
 		{"a service ends the local transaction", mayEndTxEarly},
+		{"the work cannot commit", testWorkCannotCommit},
+		{"no operation runs after the end", testNoOperationAfterTheEnd},
+		{"a commit overtakes waiting work", testCommitOvertakesWaitingWork},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(t, s) })
 	}

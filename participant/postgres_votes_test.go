@@ -55,7 +55,7 @@ func databaseVotes(t *testing.T, s *postgres) {
 		{"a rollback of its own", func(ctx context.Context, tx *sql.Tx) error {
 			_, err := tx.ExecContext(ctx, `ROLLBACK`)
 			return err
-		}, "prepare", false, "division by zero"},
+		}, "prepare", false, "ended during"},
 	} {
 		t.Run(fmt.Sprintf("%s, %s, one_phase=%t", c.name, c.way, c.onePhase), func(t *testing.T) {
 			db := openPostgres(t, s.database(t))

@@ -109,6 +109,9 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 			v = r.vote()
 			return true, nil
 		}
+		if err := p.forbidCommit(ctx, tx); err != nil {
+			return false, err
+		}
 		v, ended, err = p.vote(ctx, tx, c)
 		if err != nil || ended != nil {
 			return false, err
@@ -244,6 +247,9 @@ func (p *Participant) handle(ctx context.Context, tx *sql.Tx, c *Call) ([]json.R
 		results = nil
 	}
 	if err == nil && c.OnePhase && p.cfg.Handler != nil {
+		if err := p.checkStillGuarded(ctx, tx); err != nil {
+			return nil, err
+		}
 		b.Executed = 0
 		if err := p.cfg.Handler.Commit(ctx, tx, b); err != nil {
 			// Not wrapped, so that an error from Commit is never taken for a vote.

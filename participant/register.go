@@ -128,7 +128,7 @@ func (p *Participant) Registration(baseURL string) Registration {
 	if p.preparer == (onlyActions{}) {
 		r.HTTP, r.Capabilities = Endpoints{}, nil
 	}
-	r.Operations = dispatcher(p.cfg.Operations).declarations()
+	r.Operations = dispatcher{operations: p.cfg.Operations}.declarations()
 	for name, endpoints := range r.Actions { // in any order: the entries are independent
 		endpoints.Params, endpoints.Locks = maps.Clone(p.cfg.Actions[name].Params), slices.Clone(p.cfg.Actions[name].Locks)
 		r.Actions[name] = endpoints

@@ -136,6 +136,9 @@ func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error 
 	} else if below {
 		return fmt.Errorf("%w: %s", errReplayDiverged, forgottenReason)
 	}
+	if err := p.forbidCommit(work, b.transaction); err != nil {
+		return err
+	}
 	for i := range b.operations {
 		result, err := p.executeOne(work, c, b, b.operations[:i+1])
 		if err != nil {
@@ -156,6 +159,9 @@ func (p *Participant) executeOne(ctx context.Context, c *Call, b *openBranch, op
 	branch := c.branch(operations)
 	branch.OnePhase, branch.Executed = false, len(operations)-1
 	result, err := p.executor.Execute(ctx, b.transaction, branch)
+	if err == nil {
+		err = p.checkStillGuarded(ctx, b.transaction)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("execute: %w", err)
 	}

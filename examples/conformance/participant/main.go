@@ -44,7 +44,6 @@ func serve(ctx context.Context) error {
 	p, err := participant.New(ctx, participant.Config{ // reads ASSENT_SERVICE_KEY_FILE
 		Service: service, DB: db, Dialect: participant.PostgreSQLPrepared(), Isolation: sql.LevelReadCommitted,
 		Operations: operations(), Actions: map[string]participant.Action{"add": action()},
-		Limits: participant.Limits{MaxInFlight: 8}, // below the size of the pool, so that prepares leave connections for commits
 	})
 	if err != nil {
 		return err
@@ -124,6 +123,8 @@ func perform(ctx context.Context, tx *sql.Tx, raw json.RawMessage) (json.RawMess
 		_, err = tx.ExecContext(ctx, `DO $$ BEGIN RAISE lock_not_available; END $$`)
 	case "swallow":
 		_, _ = tx.ExecContext(ctx, `SELECT 1/0`)
+	case "commit":
+		_ = tx.Commit()
 	default:
 		err = participant.No("refused")
 	}
@@ -143,8 +144,7 @@ func operations() map[string]participant.Operation {
 			return count, err
 		},
 	}}
-	// commit is not declared: the Go SDK forbids an operation to commit its *sql.Tx, but does not prevent it.
-	for _, name := range []string{"add", "refuse", "throw", "slow", "violate", "conflict", "swallow"} {
+	for _, name := range []string{"add", "refuse", "throw", "slow", "violate", "conflict", "swallow", "commit"} {
 		ops[name] = participant.Operation{
 			Params: params, Locks: locks,
 			Prepare: func(ctx context.Context, tx *sql.Tx, r participant.Request) (json.RawMessage, error) {

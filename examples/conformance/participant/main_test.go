@@ -30,7 +30,7 @@ func TestGoSDKConforms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	undeclared := []string{"", "needs the feature terms", "needs the feature tokens", "needs the operation commit"}
+	undeclared := []string{"", "needs the feature terms", "needs the feature tokens"}
 	for _, r := range report.Results {
 		if r.Failure != "" || !slices.Contains(undeclared, r.Skip) {
 			t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())

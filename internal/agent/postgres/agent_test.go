@@ -55,6 +55,7 @@ func TestAgent(t *testing.T) {
 		"roles": roles, "sessions": sessions, "reads count": readsCount,
 		"conflicts are waited out": conflictsAreWaitedOut, "conflicts do not deadlock": conflictsDoNotDeadlock,
 		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
+		"a commit overtakes prepares": commitOvertakesPrepares,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -74,6 +74,8 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	cfg := s.Config(env, d.db)
 	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), &worker{d.metrics, d.catalog}
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
+	// Not SetMaxOpenConns: at that limit, database/sql would pass a session to the next caller without resetSession.
+	cfg.PoolSize = s.MaxConnections
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
 		err = d.allowOwnBranches(ctx)

@@ -89,6 +89,9 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 	return sqlagent.VoteResults(results), nil
 }
 
+// RejectsCommits tells the SDK that no statement can end the local transaction, so it needs no guard against that.
+func (*worker) RejectsCommits() {}
+
 // Execute runs the statements of the last operation. It classifies errors in the same way as Prepare.
 func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
 	op, err := decode(ctx, w.catalog, b.Operations[b.Executed], b.Executed)
