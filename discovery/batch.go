@@ -19,6 +19,9 @@ import (
 
 // Batching replaces only the HTTP exchange of an attempt. Choosing a node, failover, and the checks of the
 // cluster and of the credentials still happen for each request.
+//
+// No submission travels in a batch before a probe has shown that the node's lines arrive while its response is
+// still open. Behind a proxy that buffers, every caller would wait for the slowest line of its batch.
 
 const (
 	batchPath        = "/v1/transactions:batch"
@@ -37,6 +40,11 @@ const (
 	// batchEndWait is how long the end of a response may take after its last line. Only a response that
 	// is read to its end leaves a reusable connection.
 	batchEndWait = time.Second
+
+	// A node responds to probeLine with readyLine, and keeps the response open for longer than batchProbeTimeout.
+	probeLine         = `{"probe":true}` + "\n"
+	readyLine         = `{"ready":true}` + "\n"
+	batchProbeTimeout = 2 * time.Second
 )
 
 // batcher queues the submissions to one endpoint.
@@ -45,7 +53,10 @@ type batcher struct {
 	inFlight   int     // submissions, whether queued, batched or single
 	queue      []*line // submissions that have not been sent
 	sending    bool    // a goroutine is emptying the queue
-	pausedTill time.Time
+	usable     bool    // a probe has succeeded, and no batch has failed since
+	probing    bool
+	backoff    time.Duration // the pause after the latest probe; 0 if it succeeded
+	pausedTill time.Time     // no probe starts earlier
 }
 
 // line is a submission in a queue or a batch. It refers to nothing that its caller may change, because the
@@ -84,14 +95,18 @@ func (n *Nodes) exchange(ctx context.Context, e *endpoint, r *Request, cluster s
 	q := &e.batcher
 	q.mu.Lock()
 	q.inFlight++
-	busy := q.inFlight > batchAbove && !time.Now().Before(q.pausedTill)
+	busy, usable := q.inFlight > batchAbove, q.usable
+	if busy && !usable && !q.probing && !time.Now().Before(q.pausedTill) {
+		q.probing = true
+		go n.probeBatches(e, cluster) //nolint:contextcheck // the result is for later callers
+	}
 	q.mu.Unlock()
 	defer func() {
 		q.mu.Lock()
 		q.inFlight--
 		q.mu.Unlock()
 	}()
-	if !busy || !r.fitsLine() {
+	if !busy || !usable || !r.fitsLine() {
 		return n.send(ctx, e, r, cluster, begun)
 	}
 	if err := ctx.Err(); err != nil {
@@ -174,7 +189,57 @@ func (q *batcher) finish(b *batch, result lineResult, lines ...*line) int {
 func (q *batcher) pause() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pausedTill = time.Now().Add(unbatchedFor)
+	q.usable, q.pausedTill = false, time.Now().Add(unbatchedFor)
+}
+
+// suspend sends further submissions as single requests until a new probe succeeds.
+func (q *batcher) suspend() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.usable = false
+}
+
+// probeBatches enables batches if the node serves them, and otherwise backs off. A node that is busy or starting
+// fails a probe too, so the first pause is short.
+func (n *Nodes) probeBatches(e *endpoint, cluster string) {
+	err := n.sendBatchProbe(e, cluster)
+	q := &e.batcher
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.probing, q.usable = false, err == nil; q.usable {
+		q.backoff = 0
+		return
+	}
+	q.backoff = min(max(2*q.backoff, time.Second), unbatchedFor)
+	q.pausedTill = time.Now().Add(q.backoff)
+}
+
+func (n *Nodes) sendBatchProbe(e *endpoint, cluster string) (err error) {
+	n.mu.Lock()
+	if n.closed {
+		n.mu.Unlock()
+		return ErrClosed
+	}
+	n.wg.Add(1)
+	n.mu.Unlock()
+	defer n.wg.Done()
+	defer func() {
+		if err != nil {
+			n.log.Debug("assent: a node does not serve batches, or a proxy buffers them", "node", e.name, "error", err)
+		}
+	}()
+	ctx, cancel := context.WithTimeout(n.ctx, batchProbeTimeout)
+	defer cancel()
+	resp, err := n.roundTrip(ctx, e, &Request{Method: http.MethodPost, Path: batchPath, Body: []byte(probeLine)}, cluster)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = resp.Body.Close() }() // the disconnect ends the response
+	text, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(readyLine))))
+	if err == nil && (resp.StatusCode != http.StatusOK || string(text) != readyLine) {
+		return fmt.Errorf("unexpected response with status %d", resp.StatusCode)
+	}
+	return err
 }
 
 // sendQueued sends batches until the queue is empty. It waits neither for submissions nor for responses: a
@@ -236,6 +301,9 @@ func (n *Nodes) sendBatch(ctx context.Context, e *endpoint, b *batch) lineResult
 	}
 	resp, err := n.roundTrip(ctx, e, &Request{Method: http.MethodPost, Path: batchPath, Body: bytes.Join(texts, nil)}, b.lines[0].cluster)
 	if err != nil {
+		if ctx.Err() == nil { // a proxy may have begun to drop batches
+			e.batcher.suspend()
+		}
 		return lineResult{err: err}
 	}
 	defer func() { _ = resp.Body.Close() }() // the body was read or is not needed
@@ -245,6 +313,9 @@ func (n *Nodes) sendBatch(ctx context.Context, e *endpoint, b *batch) lineResult
 			return lineResult{err: err}
 		}
 		if whole.concernsEveryLine() {
+			if whole.fromProxy() {
+				e.batcher.suspend()
+			}
 			return lineResult{response: whole}
 		}
 		// An older node, or a proxy that does not pass batches.

@@ -54,7 +54,7 @@ func newBatchBed(t *testing.T, serve http.HandlerFunc) *batchBed {
 	}
 	t.Cleanup(b.n.Close)
 	b.e = b.n.seeds[0]
-	b.e.batcher.inFlight, b.e.batcher.sending = batchAbove, true
+	b.e.batcher.inFlight, b.e.batcher.sending, b.e.batcher.usable = batchAbove, true, true
 	return b
 }
 
@@ -168,6 +168,60 @@ func TestResponsesToABatch(t *testing.T) {
 				t.Errorf("got %q and paused %v, want %q, %q and %v", got, b.paused(), c.first, c.second, c.paused)
 			}
 		})
+	}
+}
+
+func TestNoBatchBeforeAProbeSucceeds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		serve  http.HandlerFunc
+		usable bool
+	}{
+		"a node": {func(w http.ResponseWriter, r *http.Request) {
+			streamLines(w, `{"ready":true}`)
+			<-r.Context().Done()
+		}, true},
+		"a proxy that buffers":             {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, false},
+		"a proxy that drops the request":   {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, false},
+		"a proxy that has no such backend": {func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }, false},
+		"a released node":                  {http.NotFound, false},
+		"another response":                 {func(w http.ResponseWriter, _ *http.Request) { streamLines(w, okLine(1)) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBatchBed(t, c.serve)
+			q := &b.e.batcher
+			q.usable = false
+			// The queue is held, so a request that joined it would never be sent.
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			defer cancel()
+			r := submission("a")
+			if a, err := b.n.Do(ctx, r); err != nil || string(a.Body) != `"single"` || r.MaybeTaken() {
+				t.Fatalf("the submission was not sent as a single request: %v", err)
+			}
+			for poll := time.Tick(5 * time.Millisecond); ; <-poll {
+				q.mu.Lock()
+				probing, usable := q.probing, q.usable
+				q.mu.Unlock()
+				if probing {
+					continue
+				}
+				if usable != c.usable || b.paused() == c.usable {
+					t.Errorf("usable %v, paused %v; the node received %q", usable, b.paused(), b.received())
+				}
+				return
+			}
+		})
+	}
+}
+
+func TestABrokenBatchNeedsANewProbe(t *testing.T) {
+	b := newBatchBed(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	b.run("a", "b")
+	b.e.batcher.mu.Lock()
+	defer b.e.batcher.mu.Unlock()
+	if b.e.batcher.usable {
+		t.Error("the retries would travel in a batch again")
 	}
 }
 

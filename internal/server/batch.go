@@ -27,6 +27,14 @@ var batchMethods = []method{
 // maxBatchLines limits the lines of a batch, including blank ones.
 const maxBatchLines = 1000
 
+// A body that consists of probeLine tests whether lines reach the client while a response is open. It gets
+// readyLine, and the response then stays open for probeHold, so a proxy that buffers delays the line by that much.
+const (
+	probeLine = `{"probe":true}` + "\n"
+	readyLine = `{"ready":true}` + "\n"
+	probeHold = 5 * time.Second
+)
+
 // batchPage serves a batch of submissions. Each line is rate limited, admitted, authorized and counted as if
 // it were a request of its own.
 func batchPage(s *Server, m *method) http.Handler {
@@ -81,10 +89,15 @@ func (b *batch) serve(m *method, w http.ResponseWriter, r *http.Request) error {
 	if err := checkContent(r, rest.LinesContentType, "application/jsonl", "application/json"); err != nil {
 		return err
 	}
+	body := bufio.NewReader(r.Body)
+	if start, _ := body.Peek(len(probeLine) + 1); string(start) == probeLine { // a body that ends early is a bad line
+		b.respondToProbe(r.Context(), w)
+		return nil
+	}
 	b.wait, b.trace = req.wait, traceOf(r.Header)
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	readLines(r.Body, &b.s.limits, func(n int, line []byte, err error) {
+	readLines(body, &b.s.limits, func(n int, line []byte, err error) {
 		b.pending++
 		if err == nil {
 			err = b.start(ctx, n, line)
@@ -216,9 +229,8 @@ func (b *batch) finish(result lineResult) {
 	}
 }
 
-// respond writes each response as soon as it is ready. If the client is gone, it calls cancel and discards
-// the remaining responses. It returns when every line has finished.
-func (b *batch) respond(w http.ResponseWriter, cancel func()) {
+// startResponse prepares w for a stream of lines.
+func (b *batch) startResponse(w http.ResponseWriter) (*http.ResponseController, io.Writer) {
 	h := w.Header()
 	h["Content-Type"] = []string{rest.LinesContentType}
 	h["X-Content-Type-Options"] = noSniff
@@ -226,10 +238,26 @@ func (b *batch) respond(w http.ResponseWriter, cancel func()) {
 	h["X-Accel-Buffering"] = []string{"no"} // otherwise nginx holds all lines back until the last is ready
 	// Never send a Content-Length, from which clients conclude that a proxy has buffered the response.
 	h["Transfer-Encoding"] = []string{"chunked"}
-	control, to := http.NewResponseController(w), &pacedWriter{w, b.s.limits.WriteTimeout}
+	control := http.NewResponseController(w)
 	// The body has been read, so the connection may now be silent for as long as the lines wait.
 	_ = control.SetReadDeadline(time.Time{}) // not supported by every ResponseWriter
+	return control, &pacedWriter{w, b.s.limits.WriteTimeout}
+}
 
+func (b *batch) respondToProbe(ctx context.Context, w http.ResponseWriter) {
+	control, to := b.startResponse(w)
+	_, _ = io.WriteString(to, readyLine) // if the client is gone, ctx ends
+	_ = control.Flush()
+	select {
+	case <-ctx.Done():
+	case <-time.After(probeHold):
+	}
+}
+
+// respond writes each response as soon as it is ready. If the client is gone, it calls cancel and discards
+// the remaining responses. It returns when every line has finished.
+func (b *batch) respond(w http.ResponseWriter, cancel func()) {
+	control, to := b.startResponse(w)
 	var failed error
 	var out []byte
 	var taken []lineResult

@@ -185,12 +185,39 @@ func TestSlowLineDelaysNoOther(t *testing.T) {
 	}
 }
 
+func TestProbeStaysOpenAfterItsLine(t *testing.T) {
+	f := &fake{}
+	s := newServer(t, f, Limits{})
+	ctx, disconnect := context.WithCancel(testContext(t))
+	defer disconnect()
+	var inFlight int64
+	w := &flushWatcher{ResponseRecorder: httptest.NewRecorder(), flushed: func() {
+		inFlight = s.admission.requests.Load()
+		disconnect()
+	}}
+	s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/transactions:batch", strings.NewReader(`{"probe":true}`+"\n")))
+	if w.Body.String() != `{"ready":true}`+"\n" || w.Header().Get("X-Accel-Buffering") != "no" || inFlight != 1 || len(f.submits) != 0 {
+		t.Errorf("got %q with %v; %d requests were in flight at the flush", w.Body, w.Header(), inFlight)
+	}
+	wantOutcomes(t, sendBatch(t, s, strings.NewReader(probeLine+lineFor("a", ""))), map[int]string{1: "400 UNKNOWN_FIELD", 2: "200 committed"})
+}
+
+type flushWatcher struct {
+	*httptest.ResponseRecorder
+	flushed func()
+}
+
+func (w *flushWatcher) Flush() { w.flushed() }
+
 // FuzzBatch checks that every line gets one response, and the same one as a batch with only that line.
 func FuzzBatch(f *testing.F) {
 	f.Add(lineFor("a", "") + "\n{\n" + lineFor("b", `"labels":{"a":"b"},"request_timeout":"5s","traceparent":"x",`))
 	f.Add(strings.Repeat(lineFor("a", `"id":"`+someID+`",`), 2) + strings.Repeat("x", 300) + "\r\n\ufeffnull")
 	s := newServer(f, &fake{}, Limits{MaxRequestBytes: 256})
 	f.Fuzz(func(t *testing.T, body string) {
+		if body == probeLine {
+			return
+		}
 		lines := strings.Split(body, "\n")
 		if len(lines) > maxBatchLines {
 			lines = lines[:maxBatchLines]
