@@ -4,6 +4,8 @@ import (
 	"encoding/hex"
 	"io"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -27,6 +29,14 @@ func TestSettingsThatLeaveItOff(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestVoteHasASpan(t *testing.T) {
+	c := newCollector(t)
+	r := httptest.NewRequest(http.MethodPost, "/bank/vote", nil)
+	r.Header.Set("Traceparent", sampled)
+	newTracer(t, io.Discard).Handler("bank", http.NotFoundHandler()).ServeHTTP(httptest.NewRecorder(), r)
+	c.span(clientSpan, "agent vote", "bank")
 }
 
 func TestSampling(t *testing.T) {
