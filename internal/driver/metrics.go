@@ -102,6 +102,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.forwarded = counter("forwarded_requests_total", "Requests forwarded to a leader on another node, by result: answered, refused, unreachable.", "result")
 	m.relayed = counter("relayed_calls_total", "Calls relayed through a third node because this node cannot reach the target.").WithLabelValues()
 	m.failovers = counter("failover_checks_total", "Checks of a leader whose connection broke, by result: alive, declined, election.", "result")
+	for _, result := range []string{"alive", "declined", "election"} {
+		m.failovers.WithLabelValues(result)
+	}
 	m.messages = counter("shard_messages_total", "Messages sent to other shards, by destination shard. Grows with the number of transactions that lock keys on several shards.", "to")
 	m.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "assent_call_seconds", Help: "Calls to participants, by service, phase and result.", Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),

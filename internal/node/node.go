@@ -162,7 +162,7 @@ func (m *Node) setUpCluster() error {
 	cc.FailoverChecked = m.metrics.FailoverChecked
 	if m.listeners.peer == nil {
 		m.coordinator = cluster.New(cc)
-		return nil
+		return m.countStreams(func() peer.StreamStats { return peer.StreamStats{} })
 	}
 	pc := c.Port
 	pc.Self, pc.Logger = m.identity.Member, c.Logger
@@ -179,7 +179,8 @@ func (m *Node) setUpCluster() error {
 		delete(handlers, call)
 	}
 	m.Port.Handle(handlers)
-	return m.serveStreams()
+	m.Port.HandleMessages(m.ReceiveMessage)
+	return m.countStreams(m.Port.StreamStats)
 }
 
 // Stopped returns a channel that receives the error if the API stops unexpectedly.

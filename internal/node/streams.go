@@ -8,11 +8,10 @@ import (
 	"github.com/assent-tx/assent/internal/cluster/peer"
 )
 
-// serveStreams connects the streams between nodes to the shards, and registers their metrics.
-func (m *Node) serveStreams() error {
-	m.Port.HandleMessages(m.ReceiveMessage)
+// countStreams exports the counters of the streams between nodes.
+func (m *Node) countStreams(stats func() peer.StreamStats) error {
 	counter := func(name, help string, of func(peer.StreamStats) uint64) error {
-		return m.cfg.Registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(of(m.Port.StreamStats())) }))
+		return m.cfg.Registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(of(stats())) }))
 	}
 	return errors.Join(
 		counter("assent_peer_frames_total", "Frames sent on the streams to other nodes.", func(s peer.StreamStats) uint64 { return s.Frames }),
