@@ -120,7 +120,7 @@ func (n *Node) unlessBegun(ctx context.Context, id txnid.ID, refused *reason.Err
 		return err
 	}
 	if expired {
-		if archived, _ := n.lookUp(ctx, id); archived != nil {
+		if archived, _, _ := n.lookUp(ctx, id); archived != nil {
 			return nil
 		}
 	}

@@ -39,7 +39,7 @@ type system struct {
 	tune   func(*shard.Config)
 	shards uint32
 
-	keepsHistory bool
+	keepsHistory, refills bool
 
 	logger  *slog.Logger
 	metrics *driver.Metrics
@@ -67,7 +67,7 @@ func (s *system) open() {
 	}
 	var archive *history.Store
 	if s.keepsHistory {
-		archive = history.New(history.Config{Data: s.dir, Shards: s.shards, MaxAge: time.Hour})
+		archive = history.New(history.Config{Data: s.dir, Shards: s.shards, MaxAge: time.Hour, MaxWait: time.Hour, Refills: s.refills})
 	}
 	s.node = driver.New(driver.Config{
 		Name: "n1", Shards: s.shards, Shard: cfg, Logger: s.logger, History: archive,

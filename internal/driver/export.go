@@ -61,7 +61,7 @@ func (l Lists) cursorAt(text string, shards uint32) (*cursor, error) {
 	switch c := parseCursor(text); {
 	case c == nil:
 		return nil, reason.New(reason.InvalidCursor, "pass the cursor of the previous page unchanged, or "+again, "%.40q is not a cursor of the history", text)
-	case c.cluster != start.cluster || len(c.next) != len(start.next):
+	case c.cluster != start.cluster || c.incarnation == start.incarnation && len(c.next) != len(start.next):
 		return nil, reason.New(reason.InvalidCursor, "send it to the cluster that issued it, or "+again, "the cursor is from another cluster")
 	case c.incarnation != start.incarnation:
 		return nil, reason.New(reason.StaleCursor, again, "the cursor is from incarnation %d, but a restore has made this incarnation %d, with a new history", c.incarnation, incarnation)

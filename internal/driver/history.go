@@ -52,7 +52,7 @@ func (r *runner) archive(list []shard.Forgotten) {
 // archiveRestored reports to the archive how far a restored snapshot has skipped ahead.
 func (r *runner) archiveRestored() {
 	if store, st := r.n.cfg.History, r.sh.State(); store != nil {
-		store.Skip(r.idx, st.LastForgotten(), st.LogMs())
+		store.AdvanceTo(r.idx, st.LastForgotten(), st.LogMs())
 	}
 }
 
@@ -95,34 +95,38 @@ func (n *Node) orArchived(ctx context.Context, id txnid.ID, t wire.Transaction, 
 	if err == nil || err.Code != reason.IDExpired {
 		return t, err
 	}
-	record, details := n.lookUp(ctx, id)
+	record, details, mayTurnUp := n.lookUp(ctx, id)
 	if record != nil {
 		return reply(ctx, record)
 	}
 	explained := *err
 	maps.Copy(details, err.Details)
 	explained.Details = details
+	if mayTurnUp {
+		explained.Hint = "the history may have its outcome later: see assent history status, then retry with the same id"
+	}
 	return t, &explained
 }
 
-// lookUp returns the record of an expired id. If there is none, it returns error details that say why.
-func (n *Node) lookUp(ctx context.Context, id txnid.ID) (*history.Record, map[string]string) {
+// lookUp returns the record of an expired id. If there is none, it returns error details that say why, and whether
+// a later lookup may find one.
+func (n *Node) lookUp(ctx context.Context, id txnid.ID) (record *history.Record, details map[string]string, mayTurnUp bool) {
 	if n.cfg.History == nil {
-		return nil, map[string]string{"history": "off"}
+		return nil, map[string]string{"history": "off"}, false
 	}
 	r := n.home(id)
 	record, lacks, err := n.cfg.History.Get(ctx, r.idx, id)
 	switch {
 	case err != nil:
-		return nil, map[string]string{"history": "unavailable"}
+		return nil, map[string]string{"history": "unavailable"}, true
 	case record != nil:
-		return record, nil
+		return record, nil, false
 	}
-	details := map[string]string{"history_gaps": strconv.Itoa(len(lacks.Gaps))}
+	details = map[string]string{"history_gaps": strconv.Itoa(len(lacks.Gaps))}
 	if since := r.coverage(lacks).CompleteSince; !since.IsZero() {
 		details["history_complete_since"] = since.Format(time.RFC3339Nano)
 	}
-	return nil, details
+	return nil, details, slices.ContainsFunc(lacks.Gaps, func(g wire.Gap) bool { return g.Refilling })
 }
 
 // The replies below follow the shard's rules for an ended transaction, including those on owners.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -242,7 +244,14 @@ func TestSearchAndExportCoverAllShards(t *testing.T) {
 	wantCode(t, err, reason.InvalidCursor)
 	_, err = driver.Lists{Parts: renamed{s.node, cluster, incarnation + 1}}.ExportHistory(t.Context(), q)
 	wantCode(t, err, reason.StaleCursor)
+	_, err = driver.Lists{Parts: resharded{renamed{s.node, cluster, incarnation + 1}}}.ExportHistory(t.Context(), q)
+	wantCode(t, err, reason.StaleCursor)
 }
+
+// resharded is a node of a cluster that was restored with one more shard.
+type resharded struct{ driver.Parts }
+
+func (r resharded) Shards() uint32 { return r.Parts.Shards() + 1 }
 
 // renamed is a node of another cluster or incarnation.
 type renamed struct {
@@ -271,6 +280,55 @@ func TestNothingVanishesOnItsWayToTheArchive(t *testing.T) {
 		before = int(ended.Load())
 		if got := s.search(wire.SearchQuery{Key: "k"}); len(got) < before || len(slices.Compact(got)) != len(got) {
 			t.Fatalf("found %d of %d", len(got), before)
+		}
+	}
+}
+
+func TestOrphansOfArchivedTransactions(t *testing.T) {
+	s := startArchiving(t, 1, true)
+	committed := s.submit(order(s.oldID(), 1, op("a", "k"))).ID
+	unrecorded := s.oldID()
+	s.a.script(func(phase string) (int, string) {
+		if phase == "prepare" {
+			return http.StatusOK, `{"vote":"no"}`
+		}
+		return http.StatusOK, `{}`
+	})
+	aborted := s.submit(order(s.oldID(), 2, op("a", "k"), op("b", "k"))).ID
+	s.awaitArchived(committed)
+	s.awaitArchived(aborted)
+	for _, c := range []struct {
+		name, id string
+		branch   uint32
+		ends     bool
+	}{
+		{"committed", committed, 1, false},
+		{"expired without a record", unrecorded, 1, false},
+		{"another service's branch", aborted, 2, false},
+		{"aborted", aborted, 1, true},
+	} {
+		before := s.a.count("rollback " + c.id)
+		ended, err := s.node.EndOrphan(t.Context(), wire.ListedBranch{Service: "a", Generation: 1, Transaction: c.id, Branch: c.branch})
+		if called := s.a.count("rollback "+c.id) > before; ended != c.ends || called != c.ends || (err != nil) != (c.id == unrecorded) {
+			t.Errorf("%s: ended %t, called %t, %v", c.name, ended, called, err)
+		}
+	}
+}
+
+func TestExpiredIDSaysWhenTheRecordMayTurnUp(t *testing.T) {
+	s := startArchiving(t, 1, true)
+	s.close()
+	s.refills = true
+	s.open()
+	absent := s.oldID()
+	s.awaitArchived(s.submit(order(s.oldID(), 1, op("a", "k"))).ID)
+	for _, refilling := range []bool{false, true} {
+		if refilling {
+			s.node.History().AdvanceTo(0, 5, uint64(time.Now().UnixMilli()))
+		}
+		_, err := s.node.Submit(t.Context(), order(absent, 2, op("a", "k")))
+		if e, ok := errors.AsType[*reason.Error](err); !ok || e.Code != reason.IDExpired || strings.Contains(e.Hint, "same id") != refilling {
+			t.Errorf("refilling %t: %v", refilling, err)
 		}
 	}
 }

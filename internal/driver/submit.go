@@ -112,7 +112,7 @@ func (n *Node) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire
 		return wire.Transaction{}, &knownID{err}
 	}
 	if expired {
-		if archived, _ := n.lookUp(ctx, id); archived != nil {
+		if archived, _, _ := n.lookUp(ctx, id); archived != nil {
 			t, err := archivedSubmit(s)(ctx, archived)
 			return t, &knownID{err}
 		}

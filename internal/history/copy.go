@@ -22,7 +22,7 @@ func (r *reader) run(first uint64, count, maxBytes int) [][]byte {
 // missing records and reports them, but stops before those that may still be fetched.
 func (s *Store) Export(ctx context.Context, shard uint32, next uint64, count, maxBytes int) (part wire.ExportPart, err error) {
 	err = s.read(ctx, shard, func(v *view, r *reader) {
-		refills := s.Refills()
+		refills := s.expectsRefill()
 		start, gaps := v.start(shard, refills)
 		part = wire.ExportPart{Next: next, History: v.coverage(shard, refills, time.Time{})}
 		switch {

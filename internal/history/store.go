@@ -40,6 +40,9 @@ type Config struct {
 	OpenFiles int
 	Logger    *slog.Logger
 
+	// MaxWait bounds how long a request waits for the writer; 0 means 5 seconds.
+	MaxWait time.Duration
+
 	// FreeSpace and Now replace the disk's free space and the clock in tests.
 	FreeSpace func() (uint64, error)
 	Now       func() time.Time
@@ -51,8 +54,13 @@ type Source interface {
 	Record(r *Record)
 }
 
-// maxQueued bounds the transactions that wait for the writer. More are dropped, and become a gap.
-const maxQueued = 1 << 15
+// The queue may exceed maxQueued transactions only for maxBurst. Later ones are dropped, and become a gap. A count
+// alone would not do: after a restart, the shards forget all that they retained at once, faster than it can be
+// written. Such a burst takes no more memory than it did in the shards.
+const (
+	maxQueued = 1 << 15
+	maxBurst  = 10 * time.Second
+)
 
 type queued struct {
 	mark
@@ -64,6 +72,7 @@ type batch struct {
 	records [][]queued // by shard
 	latest  []mark     // by shard
 	count   int
+	filled  time.Time // when count reached maxQueued
 	changed bool
 	sync    bool
 	done    chan struct{} // closed when the batch is finished; nil if no request waits for that
@@ -111,6 +120,9 @@ type health struct {
 func New(cfg Config) *Store {
 	if cfg.MaxBytes == 0 {
 		cfg.MaxBytes = DefaultMaxBytes
+	}
+	if cfg.MaxWait == 0 {
+		cfg.MaxWait = 5 * time.Second
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -188,18 +200,20 @@ func (s *Store) Add(shard uint32, number, ms uint64, source Source) {
 	}
 	s.enqueue(func(b *batch) {
 		b.latest[shard] = mark{number, ms}
-		if b.count == maxQueued {
+		if b.count >= maxQueued && s.cfg.Now().Sub(b.filled) > maxBurst {
 			s.counters.dropped.Add(1)
 			return
 		}
 		b.records[shard] = append(b.records[shard], queued{mark{number, ms}, source})
-		b.count++
+		if b.count++; b.count == maxQueued {
+			b.filled = s.cfg.Now()
+		}
 	})
 }
 
-// Skip reports that a shard has restored a snapshot of the log time ms, by which it had forgotten the transactions
-// up to number. Those that the archive lacks become a gap.
-func (s *Store) Skip(shard uint32, number, ms uint64) {
+// AdvanceTo reports that a shard has restored a snapshot of the log time ms, by which it had forgotten the
+// transactions up to number. Those that the archive lacks become a gap.
+func (s *Store) AdvanceTo(shard uint32, number, ms uint64) {
 	s.enqueue(func(b *batch) {
 		if number > b.latest[shard].Number {
 			b.latest[shard] = mark{number, ms}
@@ -221,9 +235,6 @@ func (s *Store) enqueue(add func(*batch)) {
 	}
 }
 
-// maxWait bounds how long a request waits for the writer.
-const maxWait = 5 * time.Second
-
 // Flush waits until everything that was added before is either readable or reported as a gap.
 func (s *Store) Flush(ctx context.Context) error {
 	s.mu.Lock()
@@ -239,7 +250,7 @@ func (s *Store) Flush(ctx context.Context) error {
 func (s *Store) Sync(ctx context.Context) error { return s.await(ctx, true) }
 
 func (s *Store) await(ctx context.Context, durable bool) error {
-	ctx, cancel := context.WithTimeout(ctx, maxWait)
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.MaxWait)
 	defer cancel()
 	var done chan struct{}
 	s.enqueue(func(b *batch) {
@@ -343,6 +354,13 @@ func (s *Store) Refills() bool {
 	return s.cfg.Refills && !h.tight && h.failure == ""
 }
 
+// expectsRefill reports whether missing records may still arrive from other nodes, now or once the Store works
+// again. An export must wait for those. A disk that is merely tight may stay so, and is like a lower MaxBytes.
+func (s *Store) expectsRefill() bool {
+	h := s.health.Load()
+	return s.cfg.Refills && (!h.tight || h.full || h.failure != "")
+}
+
 // Status describes the archive. It does not wait for the writer.
 func (s *Store) Status() wire.Archive {
 	h := s.health.Load()
@@ -353,7 +371,7 @@ func (s *Store) Status() wire.Archive {
 	var all wire.Coverage
 	for shard := range s.cfg.Shards {
 		v := s.views[shard].Load()
-		all.Add(v.coverage(shard, s.Refills(), time.Time{}))
+		all.Add(v.coverage(shard, s.expectsRefill(), time.Time{}))
 		for _, g := range v.segments {
 			a.Records += uint64(g.Count)
 			if first := unixMs(g.FirstMs); a.Oldest.IsZero() || first.Before(a.Oldest) {

@@ -77,7 +77,7 @@ func openAnother(t *testing.T, change func(*Config)) *fixture {
 	f := &fixture{t: t}
 	f.free.Store(1 << 40)
 	f.config = Config{
-		MaxAge: segmentsPerAge * 99 * time.Second, Data: t.TempDir(), Shards: 2, OpenFiles: 3, Refills: true,
+		MaxAge: segmentsPerAge * 99 * time.Second, Data: t.TempDir(), Shards: 2, OpenFiles: 3, Refills: true, MaxWait: time.Hour,
 		Now:       func() time.Time { return time.UnixMilli(startMs + f.passedMs.Load()) },
 		FreeSpace: func() (uint64, error) { return f.free.Load(), nil },
 	}
@@ -331,7 +331,7 @@ func TestGapsAreReportedAndRefilled(t *testing.T) {
 	full.add(0, 1, 700)
 	f.add(0, 251, 300)
 	f.add(0, 401, 420)
-	f.Skip(0, 700, sample(0, 700).ArchivedMs)
+	f.AdvanceTo(0, 700, sample(0, 700).ArchivedMs)
 	f.lacks(700, Range{1, 250}, Range{301, 400}, Range{421, 700})
 
 	if part, err := f.Export(t.Context(), 0, 0, 1000, MaxPageBytes); err != nil || part.Next != 0 || len(part.Records) != 0 {
@@ -397,17 +397,21 @@ func (s stalled) Record(r *Record) {
 	*r = *sample(0, 1)
 }
 
-func TestOverflowBecomesAGap(t *testing.T) {
+func TestABurstIsQueuedButAStallBecomesAGap(t *testing.T) {
 	f := open(t, func(c *Config) { c.MaxAge = DefaultMaxAge })
 	block := stalled{make(chan struct{}), make(chan struct{})}
 	f.Add(0, 1, startMs, block)
 	<-block.reached
-	for n := uint64(2); n <= maxQueued+11; n++ {
+	const burst = maxQueued + 100
+	for n := uint64(2); n <= burst+10; n++ {
+		if n == burst+1 {
+			f.passedMs.Store(time.Minute.Milliseconds())
+		}
 		f.Add(0, n, startMs+1000*n, source{sample(0, n)})
 	}
 	close(block.release)
 	must(t, f.Flush(t.Context()))
-	if s := f.Status(); len(s.Gaps) != 1 || s.Gaps[0].Records != 10 || s.Records != maxQueued+1 || f.Counts().Dropped != 10 {
+	if s := f.Status(); len(s.Gaps) != 1 || s.Gaps[0].Records != 10 || s.Records != burst || f.Counts().Dropped != 10 {
 		t.Errorf("%+v, %+v", s, f.Counts())
 	}
 }
@@ -444,6 +448,26 @@ func TestFullDisk(t *testing.T) {
 	f.fillFrom(full)
 	if f.lacks(400); f.Status().Failure != "" {
 		t.Error(f.Status().Failure)
+	}
+}
+
+// A node with a full disk has deleted records that other nodes still have, so an export must not move past them.
+func TestExportWaitsWhileTheDiskIsFull(t *testing.T) {
+	for _, inCluster := range []bool{true, false} {
+		t.Run(fmt.Sprint("in a cluster: ", inCluster), func(t *testing.T) {
+			f := open(t, func(c *Config) { c.Refills = inCluster })
+			f.add(0, 1, 50)
+			f.free.Store(0)
+			f.change(f.maintain)
+			for _, next := range []uint64{0, 20} {
+				part, err := f.Export(t.Context(), 0, next, 1000, MaxPageBytes)
+				must(t, err)
+				waits := part.Next == next && part.Skipped == nil && len(part.History.Gaps) == 1 && part.History.Gaps[0].Refilling
+				if waits != inCluster || !waits && part.Next != 51 {
+					t.Errorf("from %d: %+v", next, part)
+				}
+			}
+		})
 	}
 }
 
