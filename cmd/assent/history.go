@@ -122,11 +122,14 @@ func coverageText(out io.Writer, c *rest.HistoryCoverage) {
 	if c.Off {
 		text = "history is off at a node that was searched (--history 0), so transactions that have ended may be missing"
 	}
-	fmt.Fprint(out, text)
-	if len(c.Gaps) > 0 {
-		fmt.Fprint(out, ", but these are missing:")
+	switch {
+	case len(c.Gaps) == 0:
+	case c.Off || !c.CompleteSince.IsZero():
+		text += ", but these are missing:"
+	default:
+		text = "these are missing from the history:"
 	}
-	fmt.Fprintln(out)
+	fmt.Fprintln(out, text)
 	for _, g := range c.Gaps {
 		fmt.Fprintln(out, "  "+gapText(&g))
 	}
@@ -144,11 +147,12 @@ func (*historyExportCmd) Help() string {
 
 Writes one transaction on each line, in the format of the API, until it has caught up. A
 transaction is archived when the coordinator's retention of it ends, so the newest are not
-exported yet. After an interrupted run, the next may repeat lines.
+exported yet. After an interrupted run, the next may repeat lines. A shard's export stops at
+records that its leader has yet to fetch from other nodes, and the next run continues there.
 
 Exit codes: 0 success; 1 some transactions were lost before they were exported (the export
-continues past them), or writing failed; 3 the coordinator cannot be reached; 4 the request
-was rejected.`
+continues past them), an export without --cursor-file stopped early, or writing failed; 3 the
+coordinator cannot be reached; 4 the request was rejected.`
 }
 
 // maxCursorBytes limits the size of a cursor file.
@@ -166,16 +170,18 @@ func (c *historyExportCmd) Run(ctx context.Context, std *streams) error {
 		lines = append(lines, '\n')
 	}
 	missing := uint64(0)
+	var gaps []rest.HistoryGap // as of the last page
 	for more := true; more; lines = lines[:0] {
 		response, err := getHistory(ctx, &c.clientFlags, "/v1/history?"+url.Values{"cursor": {cursor}, "page_size": {strconv.Itoa(c.PageSize)}}.Encode())
 		if err != nil {
 			return c.explain(err)
 		}
 		page, err := read[struct {
-			Transactions []jsontext.Value  `json:"transactions"` // unchanged, with any fields of a newer version
-			Cursor       string            `json:"cursor"`
-			More         bool              `json:"more"`
-			Skipped      []rest.HistoryGap `json:"skipped"`
+			Transactions []jsontext.Value     `json:"transactions"` // unchanged, with any fields of a newer version
+			Cursor       string               `json:"cursor"`
+			More         bool                 `json:"more"`
+			Skipped      []rest.HistoryGap    `json:"skipped"`
+			History      rest.HistoryCoverage `json:"history"`
 		}](response)
 		if err != nil {
 			return err
@@ -198,10 +204,20 @@ func (c *historyExportCmd) Run(ctx context.Context, std *streams) error {
 				return err
 			}
 		}
-		cursor, more = page.Cursor, page.More
+		cursor, more, gaps = page.Cursor, page.More, page.History.Gaps
 	}
-	if missing > 0 {
+	waits := false
+	for _, g := range gaps {
+		if g.Refilling {
+			fmt.Fprintln(std.err, "assent: the export may be waiting for", gapText(&g))
+			waits = true
+		}
+	}
+	switch {
+	case missing > 0:
 		return fmt.Errorf("the export has gaps; transactions missing: %d", missing)
+	case waits && c.CursorFile == "": // no later run makes up for it
+		return errors.New("the export is incomplete: run it again once assent history status shows no gaps")
 	}
 	return nil
 }

@@ -101,6 +101,18 @@ func TestExportResumes(t *testing.T) {
 	wantTexts(t, f.requests[2], "cursor=c1")
 }
 
+func TestExportSaysWhatItWaitsFor(t *testing.T) {
+	const refilling = `{"shard":2,"first":"1","last":"3","records":"3","refilling":true}`
+	page := response{200, `{"transactions":[],"cursor":"c1","history":{"gaps":[` + someGap + `,` + refilling + `]}}`}
+	_, url := startFake(t, page, page)
+	for want, flags := range map[int][]string{exitOK: {"--cursor-file", filepath.Join(t.TempDir(), "cursor")}, exitFailed: nil} {
+		code, _, errText := assent(t, "", append([]string{"history", "export", "--url", url}, flags...)...)
+		if code != want || !strings.Contains(errText, "3 transactions of shard 2") || strings.Contains(errText, "shard 1") {
+			t.Errorf("%q: exit code %d: %s", flags, code, errText)
+		}
+	}
+}
+
 // failingWriter is a closed pipe or a full disk.
 type failingWriter struct{}
 
