@@ -429,7 +429,7 @@ func readResponses(body io.Reader, count int, maxBytes int64, deliver func(int, 
 			seen[r.Line-1] = true
 			deliver(r.Line-1, &r)
 		}
-		if err != nil {
+		if errors.Is(err, io.EOF) {
 			break
 		}
 	}

@@ -252,7 +252,7 @@ func appendMember(dst []byte, name, value string) []byte {
 
 func appendString(dst []byte, s string) []byte {
 	if !isPlain(s) {
-		quoted, _ := json.Marshal(s) // cannot fail on a string
+		quoted, _ := json.Marshal(s) //nolint:errchkjson // cannot fail on a string
 		return append(dst, quoted...)
 	}
 	return append(append(append(dst, '"'), s...), '"')

@@ -284,8 +284,12 @@ func TestAPageExaminesABoundedNumberOfRecords(t *testing.T) {
 
 func TestInvalidQueries(t *testing.T) {
 	for _, q := range []wire.SearchQuery{
-		{IDSuffix: "abc"}, {IDSuffix: "0123456g"}, {IDSuffix: "0123x4567"}, {IDSuffix: "0123456789abc"},
-		{ListQuery: wire.ListQuery{State: "done"}}, {ListQuery: wire.ListQuery{PageToken: "next"}},
+		{IDSuffix: "abc"},
+		{IDSuffix: "0123456g"},
+		{IDSuffix: "0123x4567"},
+		{IDSuffix: "0123456789abc"},
+		{ListQuery: wire.ListQuery{State: "done"}},
+		{ListQuery: wire.ListQuery{PageToken: "next"}},
 	} {
 		var rejection *reason.Error
 		if _, err := NewFilter(q, time.Now()); !errors.As(err, &rejection) {

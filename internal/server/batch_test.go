@@ -177,7 +177,7 @@ func TestSlowLineDelaysNoOther(t *testing.T) {
 		t.Errorf("the first response is %s: %v", text, err)
 	}
 	_ = response.Body.Close()
-	if whole := orPanic(client.Post(request.URL.String(), rest.LinesContentType, strings.NewReader(lineFor("fast", "")))); whole.Body.Close() != nil || whole.ContentLength >= 0 {
+	if whole := orPanic(client.Post(request.URL.String(), rest.LinesContentType, strings.NewReader(lineFor("fast", "")))); whole.Body.Close() != nil || whole.ContentLength >= 0 { //nolint:bodyclose // closed in the condition
 		t.Error("a response that is ready at once has a Content-Length, as if a proxy had buffered it")
 	}
 	if err := <-released; !errors.Is(err, context.Canceled) {

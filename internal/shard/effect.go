@@ -1,11 +1,12 @@
 package shard
 
 import (
+	"slices"
+
 	"github.com/assent-tx/assent/internal/mutant"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
-	"slices"
 )
 
 // effect handles one change that an applied record made. Only a leader acts on most of them, since a

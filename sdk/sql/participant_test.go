@@ -159,7 +159,7 @@ func (p *thin) work(ctx context.Context, request, key, phase string, payloads []
 	if err != nil {
 		return r, err
 	}
-	defer tx.Rollback()
+	defer func() { _ = tx.Rollback() }()
 	if r, err = callFunction(ctx, tx, "enter", request); err != nil {
 		return r, err
 	}

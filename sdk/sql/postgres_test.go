@@ -171,7 +171,7 @@ func want(t *testing.T, h http.Handler, c branch, phase string, status int, text
 	t.Helper()
 	r := httptest.NewRequest(http.MethodPost, "/"+phase, strings.NewReader(encode(c.with("phase", phase))))
 	if phase == "do" || phase == "undo" {
-		var body any = c["operations"].([]any)[0]
+		body := c["operations"].([]any)[0]
 		if phase == "do" {
 			body = body.(map[string]any)["payload"]
 		}

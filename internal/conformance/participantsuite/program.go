@@ -194,7 +194,7 @@ func (p *program) start(ctx context.Context, like *registration) (r *registratio
 	err = p.process.Start(ctx, func(ctx context.Context) error {
 		switch r, invalid = p.registry.registered(); {
 		case invalid != nil:
-			return nil
+			return nil //nolint:nilerr // it ends the wait, and is reported below
 		case r == nil:
 			return errors.New("it has not registered at ASSENT_URL")
 		}
