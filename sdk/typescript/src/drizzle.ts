@@ -28,34 +28,51 @@ export function fromDrizzle<Schema extends Record<string, unknown>>(
     session: { logger: Logger; schema: RelationalSchemaConfig<ExtractTablesWithRelations<Schema>> | undefined };
   };
   return fromPool(db.$client, options, (client) => {
-    const ownDialect = Object.create(dialect) as PgDialect;
     const ownSession = new NodePgSession<Schema, ExtractTablesWithRelations<Schema>>(
       client as PoolClient,
-      ownDialect,
+      dialect,
       session.schema,
       { logger: session.logger },
     );
-    const tx: DrizzleTransaction<Schema> = new NodePgTransaction(ownDialect, ownSession, session.schema);
-    return { db: tx, verify: watchWrites(tx, ownDialect) };
+    const tx: DrizzleTransaction<Schema> = new NodePgTransaction(dialect, ownSession, session.schema);
+    return { db: tx, verify: watchWrites(tx) };
   });
 }
 
 /**
- * Drizzle runs a statement only when it is awaited, so a forgotten `await` would commit without it. This counts the
- * writes that were begun but never turned into SQL, and returns a function that throws if there are any.
+ * Drizzle runs a statement only when it is awaited, so a forgotten `await` would commit without it. This tracks the
+ * writes that were built but never turned into SQL, and returns a function that throws if there are any.
  */
-function watchWrites(tx: object, dialect: PgDialect): () => void {
-  let unsent = 0;
-  for (const name of ["insert", "update", "delete"]) afterCall(tx, name, () => unsent++);
-  for (const name of ["buildInsertQuery", "buildUpdateQuery", "buildDeleteQuery"])
-    afterCall(dialect, name, () => (unsent = Math.max(unsent - 1, 0)));
-  const unsentRaw = new Set<object>();
-  afterCall(tx, "execute", (raw) => {
-    unsentRaw.add(raw);
-    afterCall(raw, "execute", () => unsentRaw.delete(raw));
-  });
+function watchWrites(root: object): () => void {
+  const unsent = new Set<object>();
+  const expect = (statement: object, sentBy: string): void => {
+    unsent.add(statement);
+    afterCall(statement, sentBy, () => unsent.delete(statement));
+  };
+  const expectWrite = (statement: object): void => expect(statement, "getSQL");
+
+  function watchBuilders(source: object): void {
+    afterCall(source, "insert", (builder) => ["values", "select"].forEach((name) => afterCall(builder, name, expectWrite)));
+    afterCall(source, "update", (builder) => afterCall(builder, "set", expectWrite));
+    afterCall(source, "delete", expectWrite);
+  }
+
+  function watch(tx: object): void {
+    watchBuilders(tx);
+    afterCall(tx, "with", watchBuilders);
+    afterCall(tx, "execute", (raw) => expect(raw, "execute"));
+    const nesting = tx as { transaction(work: (inner: object) => unknown): unknown };
+    const transaction = nesting.transaction.bind(tx);
+    nesting.transaction = (work) =>
+      transaction((inner) => {
+        watch(inner);
+        return work(inner);
+      });
+  }
+
+  watch(root);
   return () => {
-    if (unsent > 0 || unsentRaw.size > 0) throw forgottenAwait("Drizzle statement");
+    if (unsent.size > 0) throw forgottenAwait("Drizzle statement");
   };
 }
 

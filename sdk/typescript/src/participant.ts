@@ -106,7 +106,10 @@ export class Participant<Db> {
   /** The routes, for `node:http`, Express and Connect. Mount them before any body parser. */
   readonly node = (request: IncomingMessage, response: ServerResponse): void => void serveNode(this.#serve, request, response);
 
-  /** The routes, for Hono, Next.js and other users of the Fetch API. They take GET and POST. */
+  /**
+   * The routes, for Hono, Next.js and other users of the Fetch API. They take GET and POST. They cannot see whether
+   * a caller is local, so they need a signing key, or `unsigned`.
+   */
   readonly fetch = (request: Request): Promise<Response> => serveFetch(this.#serve, request);
 
   /**
@@ -139,9 +142,7 @@ export class Participant<Db> {
   readonly #serve = async (read: () => Promise<IncomingCall>): Promise<Answer> => {
     try {
       const call = await read();
-      // The routes often share a port that listens on every interface.
-      if (this.#localOnly && call.address && !isLoopback(call.address))
-        throw new HttpError(401, "the service has no signing key, and accepts only local calls");
+      if (this.#localOnly) checkLocal(call);
       return await dispatch(this.#service, call);
     } catch (error) {
       if (!(error instanceof HttpError)) {
@@ -160,6 +161,14 @@ export class Participant<Db> {
 }
 
 const failure = (status: number, error: string): Answer => ({ status, body: JSON.stringify({ error }) });
+
+/** The routes often share a port that listens on every interface, or that a local proxy exposes. */
+function checkLocal({ address, headers }: IncomingCall): void {
+  const hops = [address ?? "", ...(headers["x-forwarded-for"]?.split(",") ?? [])];
+  if (!headers.forwarded && hops.every((hop) => isLoopback(hop.trim()))) return;
+  const why = address ? "accepts only local calls" : "cannot see the caller's address";
+  throw new HttpError(401, `the service has no signing key, and ${why}: set ASSENT_SERVICE_KEY_FILE, or unsigned: true`);
+}
 
 function loadKeys({ signingKeys, signingKeyFile }: ParticipantOptions): (() => Buffer[]) | undefined {
   if (signingKeys && signingKeyFile) throw new UsageError("set only one of signingKeys and signingKeyFile");

@@ -87,6 +87,8 @@ class PoolConnection<Db> implements Connection<Db> {
   readonly #admission: Admission;
   readonly #onError = (): boolean => (this.#broken = true);
   #broken = false;
+  /** An error arrives before the new transaction status, which is therefore unknown until another statement succeeds. */
+  #statusUnknown = false;
 
   constructor(client: PoolClient, isolation: string, wrap: Wrap<Db>, admission: Admission) {
     this.#client = client.on("error", this.#onError); // the pool listens only while a connection is idle
@@ -108,8 +110,10 @@ class PoolConnection<Db> implements Connection<Db> {
         values,
         rowMode: "array",
       });
+      this.#statusUnknown = false;
       return String([results].flat().at(-1)?.rows[0]?.[0] ?? "");
     } catch (error) {
+      this.#statusUnknown = true;
       if (!isStatementError(error)) this.#broken = true; // which includes 25006, from a standby
       throw error;
     }
@@ -156,7 +160,7 @@ class PoolConnection<Db> implements Connection<Db> {
   }
 
   release(): void {
-    const discard = this.#broken || this.#client.getTransactionStatus() !== "I";
+    const discard = this.#broken || this.#statusUnknown || this.#client.getTransactionStatus() !== "I";
     this.#client.release(discard);
     this.#client.off("error", this.#onError);
     this.#admission.leave();

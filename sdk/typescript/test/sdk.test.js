@@ -1,6 +1,7 @@
 // What the conformance suites cannot see: the API's own shape, its guards, and registration with a real coordinator.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { Socket } from "node:net";
 import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
 import { Assent, newId, participant, Refusal } from "@assent-tx/sdk";
@@ -115,6 +116,24 @@ test("the Drizzle handle has the schema, the casing and savepoints", async () =>
   await until(() => exists("drizzle"));
 });
 
+test("Drizzle writes that run inside another statement, or prepared, count as awaited", async () => {
+  await assent.run({ locks: ["orders"] }, async (tx) => {
+    const added = tx.db.$with("added").as(tx.db.insert(orders).values({ id: "with" }).returning());
+    await tx.db.with(added).select().from(added);
+    await tx.db
+      .with(tx.db.$with("o").as(tx.db.select().from(orders)))
+      .update(orders)
+      .set({ unitPrice: 1 })
+      .where(sql`false`);
+    const insertOrder = tx.db.insert(orders);
+    await insertOrder.values({ id: "prepared" }).prepare("add").execute();
+    await insertOrder.select(sql`SELECT 'selected', 1`);
+    await tx.db.execute(tx.db.delete(orders).where(sql`false`));
+  });
+  await settled();
+  assert.deepEqual(await Promise.all(["with", "prepared", "selected"].map(exists)), [true, true, true]);
+});
+
 for (const [what, forget] of Object.entries({
   "a step": (tx) => void tx.defer("bank", { account: 1, amount: 1 }),
   "a step that has been rejected": async (tx) => {
@@ -123,6 +142,14 @@ for (const [what, forget] of Object.entries({
   },
   "a Drizzle write": (tx) => void tx.db.delete(orders),
   "raw SQL in Drizzle": (tx) => void tx.db.execute(sql`DELETE FROM orders`),
+  "a Drizzle write in a savepoint": (tx) => tx.db.transaction(async (inner) => void inner.delete(orders)),
+  "a Drizzle write with a WITH clause": (tx) => void tx.db.with(tx.db.$with("o").as(tx.db.select().from(orders))).delete(orders),
+  "a Drizzle write before one that is inspected": async (tx) => {
+    void tx.db.delete(orders);
+    const other = tx.db.delete(orders).where(eq(orders.id, "none"));
+    other.toSQL();
+    await other;
+  },
   "a running query": (tx) => void tx.db.delete(orders).catch(() => {}),
 })) {
   test(`not awaiting ${what} rolls back`, async () => {
@@ -162,6 +189,31 @@ test("a connection that breaks fails its transaction, but not the process", asyn
   });
   await assert.rejects(run, /connection/i);
   await plain.run({ locks: ["orders/broken"] }, (tx) => insert(tx.db, "broken"));
+});
+
+test("a connection whose enter fails does not return to the pool inside its transaction", async (t) => {
+  // The server sends an error and the new transaction status separately. This stream always delivers them apart.
+  class Slow extends Socket {
+    push(chunk) {
+      const status = chunk?.indexOf("Z\0\0\0\x05E") ?? -1;
+      if (status < 0) return super.push(chunk);
+      setTimeout(() => super.push(chunk.subarray(status)), 50);
+      return super.push(chunk.subarray(0, status));
+    }
+  }
+  const database = await createDatabase("SELECT", { max: 2, stream: () => new Slow() });
+  t.after(database.drop);
+  const service = participant("dropped", fromPg(database.pool), { url: server.url, onError: () => {} });
+  app.use("/dropped", service.operation("a", z.any(), assert.fail).node);
+  assert.equal((await fetch(`${server.url}/dropped/in-doubt`)).status, 200);
+  await database.pool.query("DROP SCHEMA assent_v1 CASCADE");
+  const response = await fetch(`${server.url}/dropped/prepare`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: '{"operations":[]}',
+  });
+  assert.equal(response.status, 503);
+  assert.equal(await database.value("SELECT 1"), 1);
 });
 
 test("more transactions than connections queue, and leave the pool usable", async () => {
@@ -221,14 +273,19 @@ test("without a key, a call from another host is rejected", async () => {
     z.any(),
     assert.fail,
   );
-  const request = Object.assign(Readable.from([]), {
-    method: "GET",
-    url: "/in-doubt",
-    headers: {},
-    socket: { remoteAddress: "192.0.2.1" },
-  });
-  const status = await new Promise((resolve) => service.node(request, { writeHead: (code) => ({ end: () => resolve(code) }) }));
-  assert.equal(status, 401);
+  const statusFor = (remoteAddress, headers) => {
+    const request = Object.assign(Readable.from([]), { method: "GET", url: "/in-doubt", headers, socket: { remoteAddress } });
+    return new Promise((resolve) => service.node(request, { writeHead: (code) => ({ end: () => resolve(code) }) }));
+  };
+  assert.equal(await statusFor("127.0.0.1", {}), 200);
+  assert.equal(await statusFor("127.0.0.1", { "x-forwarded-for": "::1" }), 200);
+  assert.equal(await statusFor("192.0.2.1", {}), 401);
+  assert.equal(await statusFor(undefined, {}), 401);
+  assert.equal(await statusFor("127.0.0.1", { "x-forwarded-for": "127.0.0.1, 192.0.2.1" }), 401);
+  assert.equal(await statusFor("127.0.0.1", { forwarded: "for=192.0.2.1" }), 401);
+  const response = await service.fetch(new Request(`${server.url}/in-doubt`));
+  assert.equal(response.status, 401);
+  assert.match(await response.text(), /unsigned: true/);
 });
 
 test("a body that a framework has parsed is reported", async () => {
@@ -247,7 +304,7 @@ test("a body that a framework has parsed is reported", async () => {
 
 test("the fetch handler serves declared operations, whose locks the coordinator derives", async () => {
   const url = `${server.url}/fetched`;
-  const service = participant("fetched", fromPg(bank.pool), { url, coordinator: { endpoints: coordinator.url } })
+  const service = participant("fetched", fromPg(bank.pool), { url, unsigned: true, coordinator: { endpoints: coordinator.url } })
     .operation("echo", z.object({ n: z.bigint() }), (_db, { n }, call) => [n, call.transaction], {
       params: { n: "integer" },
       locks: ["n/{n}"],
