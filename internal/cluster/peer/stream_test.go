@@ -300,9 +300,9 @@ func TestDialBackoff(t *testing.T) {
 	from.Serve()
 	p.book.set("n2@2")
 	l := from.link("n2@2")
-	for _, want := range []time.Duration{20, 40, 80, 160, 320, 500, 500} {
+	for _, want := range []int64{20, 40, 80, 160, 320, 500, 500} {
 		l.retryAt = time.Now()
-		if _, err := from.Dial("n2@2", 0, patience); !errors.Is(err, ErrUnknownMember) || l.backoff.Milliseconds() != int64(want) {
+		if _, err := from.Dial("n2@2", 0, patience); !errors.Is(err, ErrUnknownMember) || l.backoff.Milliseconds() != want {
 			t.Fatalf("backoff %v, want %d ms: %v", l.backoff, want, err)
 		}
 	}
