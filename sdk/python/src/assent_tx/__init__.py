@@ -1,0 +1,48 @@
+"""Distributed transactions with the Assent coordinator.
+
+The database adapters are in `assent_tx.sqlalchemy` and `assent_tx.django`, and test helpers in `assent_tx.testing`.
+"""
+
+from ._client import AsyncClient, Client
+from ._errors import (
+    Aborted,
+    AlreadyJoined,
+    AssentError,
+    NoTransaction,
+    OutcomeUnknown,
+    Refusal,
+    Rejected,
+    UsageError,
+)
+from ._handlers import Action, Call, current_call
+from ._ids import new_id
+from ._model import Branch, Lock, Operation, Transaction, exclusive, shared, update
+from ._participant import Participant
+from ._tx import AsyncTx, Tx
+
+__all__ = [
+    "Aborted",
+    "Action",
+    "AlreadyJoined",
+    "AssentError",
+    "AsyncClient",
+    "AsyncTx",
+    "Branch",
+    "Call",
+    "Client",
+    "Lock",
+    "NoTransaction",
+    "Operation",
+    "OutcomeUnknown",
+    "Participant",
+    "Refusal",
+    "Rejected",
+    "Transaction",
+    "Tx",
+    "UsageError",
+    "current_call",
+    "exclusive",
+    "new_id",
+    "shared",
+    "update",
+]

@@ -1,0 +1,213 @@
+"""The clients."""
+
+import functools
+import inspect
+import ssl
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
+
+from ._database import DB, Database
+from ._errors import UsageError
+from ._io import IO, AsyncIO, BlockingIO, Coro, block
+from ._model import Duration, Locks, Operation, Transaction, lock_list
+from ._nodes import Nodes
+from ._protocol import Labels, Protocol, RunOptions, SubmitOptions, Trace, check_options
+from ._settings import Settings
+from ._tx import AsyncTx, Tx
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class _BaseClient(Generic[DB]):
+    _io_class: Callable[[ssl.SSLContext], IO]
+
+    def __init__(
+        self,
+        endpoints: Iterable[str] | None = None,
+        *,
+        own: Database[DB] | None = None,
+        token: str | None = None,
+        tls: ssl.SSLContext | None = None,
+        trace: Trace | None = None,
+    ):
+        """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
+
+        Args:
+            endpoints: The URLs of all nodes, or of a load balancer. Default: `ASSENT_ENDPOINTS` and
+                `ASSENT_ENDPOINTS_FILE`, else `ASSENT_URL`, else http://127.0.0.1:7070.
+            own: The application's database. Every `run` and `join` then has an own branch in it.
+            token: Default: `ASSENT_TOKEN`, or the contents of `ASSENT_TOKEN_FILE`.
+            tls: Default: the system's CAs and `ASSENT_ENDPOINTS_CA`, with `ASSENT_CERT` and `ASSENT_KEY`.
+            trace: Adds the W3C trace context to a dict, as `opentelemetry.propagate.inject` does.
+        """
+        settings = Settings(endpoints, token, tls)
+        self._io = self._io_class(settings.tls)
+        self._protocol = Protocol(Nodes(settings, self._io), own, trace)
+
+    def _decorate(
+        self,
+        function: Callable[..., Any],
+        locks: Locks | Callable[..., Locks],
+        labels: Labels | Callable[..., Labels] | None,
+        options: RunOptions,
+    ) -> Any:
+        check_options(options, RunOptions)
+        signature = inspect.signature(function)
+        parameters = list(signature.parameters.values())
+        if not parameters or parameters[0].name in ("self", "cls"):
+            raise UsageError("a transactional function must take tx as its first parameter, so it cannot be a method")
+        if inspect.iscoroutinefunction(function) and not self._io.is_async:
+            raise UsageError("an async function needs AsyncClient")
+        keys = locks if callable(locks) else lock_list(locks)
+
+        def run(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Coro[Any]:
+            return self._protocol.run(
+                lambda tx: function(tx, *args, **kwargs),
+                keys(*args, **kwargs) if callable(keys) else keys,
+                labels(*args, **kwargs) if callable(labels) else labels,
+                options,
+            )
+
+        def blocking(*args: Any, **kwargs: Any) -> Any:
+            return block(run(args, kwargs))
+
+        async def awaitable(*args: Any, **kwargs: Any) -> Any:
+            return await run(args, kwargs)
+
+        wrapper: Any = functools.wraps(function)(awaitable if self._io.is_async else blocking)
+        wrapper.__signature__ = signature.replace(parameters=parameters[1:])  # frameworks must not try to inject tx
+        return wrapper
+
+
+class Client(_BaseClient[DB]):
+    """A synchronous client of a coordinator cluster.
+
+    A transaction that returns has committed. Otherwise it raises `Aborted`, `Rejected`, `OutcomeUnknown`, or the
+    exception of your own function. Only after `OutcomeUnknown` can it have committed.
+    """
+
+    _io_class = BlockingIO
+
+    def submit(self, operations: Iterable[Operation], **options: Unpack[SubmitOptions]) -> Transaction:
+        """Run a transaction whose operations are all known, in one request."""
+        return block(self._protocol.submit(operations, options))
+
+    def run(
+        self,
+        function: Callable[[Tx[DB]], T],
+        *,
+        locks: Locks = (),
+        labels: Labels | None = None,
+        **options: Unpack[RunOptions],
+    ) -> T:
+        """Run a function as a transaction, commit it, and return the function's result. An exception rolls it back.
+
+        After a conflict the function is called again, so it must have no effects outside the transaction. `locks` are
+        the keys of the own branch; without any, it locks its whole service.
+        """
+        result: T = block(self._protocol.run(function, locks, labels, options))
+        return result
+
+    def transactional(
+        self,
+        *,
+        locks: Locks | Callable[..., Locks] = (),
+        labels: Labels | Callable[..., Labels] | None = None,
+        **options: Unpack[RunOptions],
+    ) -> Callable[[Callable[Concatenate[Tx[DB], P], T]], Callable[P, T]]:
+        """Make each call of a function a `run`. Callers omit its first argument, the `Tx`.
+
+        `locks` and `labels` may be functions of the call's arguments.
+        """
+        return lambda function: self._decorate(function, locks, labels, options)
+
+    def join(
+        self, headers: Mapping[str, str], function: Callable[[DB], T], *, locks: Locks = (), deadline: Duration = 70
+    ) -> T:
+        """Run a function in an own branch of the transaction that a request's headers name, and prepare its work.
+
+        Respond only after this has returned. If the function fails, the caller's transaction aborts.
+        """
+        result: T = block(self._protocol.join(headers, function, locks, deadline))
+        return result
+
+    def get(self, id: str, *, deadline: Duration = 10) -> Transaction:
+        """Look up a transaction. `NOT_FOUND` does not prove that it will never begin: `rollback` settles that."""
+        return block(self._protocol.get(id, deadline))
+
+    def rollback(self, id: str, *, deadline: Duration = 10) -> Transaction:
+        """Abort a transaction, even one that has not begun. If it has committed, raise `Rejected`."""
+        return block(self._protocol.rollback(id, deadline))
+
+    def close(self) -> None:
+        """Close the client's connections."""
+        block(self._io.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncClient(_BaseClient[DB]):
+    """Like `Client`, for asyncio. A canceled `run` rolls back, unless it has already requested the commit."""
+
+    _io_class = AsyncIO
+
+    async def submit(self, operations: Iterable[Operation], **options: Unpack[SubmitOptions]) -> Transaction:
+        """See `Client.submit`."""
+        return await self._protocol.submit(operations, options)
+
+    async def run(
+        self,
+        function: Callable[[AsyncTx[DB]], Awaitable[T]],
+        *,
+        locks: Locks = (),
+        labels: Labels | None = None,
+        **options: Unpack[RunOptions],
+    ) -> T:
+        """See `Client.run`."""
+        result: T = await self._protocol.run(function, locks, labels, options)
+        return result
+
+    def transactional(
+        self,
+        *,
+        locks: Locks | Callable[..., Locks] = (),
+        labels: Labels | Callable[..., Labels] | None = None,
+        **options: Unpack[RunOptions],
+    ) -> Callable[[Callable[Concatenate[AsyncTx[DB], P], Awaitable[T]]], Callable[P, Coro[T]]]:
+        """See `Client.transactional`."""
+        return lambda function: self._decorate(function, locks, labels, options)
+
+    async def join(
+        self,
+        headers: Mapping[str, str],
+        function: Callable[[DB], Awaitable[T]],
+        *,
+        locks: Locks = (),
+        deadline: Duration = 70,
+    ) -> T:
+        """See `Client.join`."""
+        result: T = await self._protocol.join(headers, function, locks, deadline)
+        return result
+
+    async def get(self, id: str, *, deadline: Duration = 10) -> Transaction:
+        """See `Client.get`."""
+        return await self._protocol.get(id, deadline)
+
+    async def rollback(self, id: str, *, deadline: Duration = 10) -> Transaction:
+        """See `Client.rollback`."""
+        return await self._protocol.rollback(id, deadline)
+
+    async def aclose(self) -> None:
+        """Close the client's connections."""
+        await self._io.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()

@@ -1,0 +1,127 @@
+"""What the SDK needs from an ORM."""
+
+import inspect
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from ._errors import UsageError
+from ._settings import log
+
+DB = TypeVar("DB")
+Hook: TypeAlias = Callable[[], Any]
+
+
+class Local(ABC, Generic[DB]):
+    """An open local transaction."""
+
+    @abstractmethod
+    async def call(self, function: str, argument: str | None) -> str:
+        """Call a function of the schema assent_v1."""
+
+    @abstractmethod
+    def start_work(self) -> DB:
+        """Return the user's handle. Until `end_work`, statements fail if the transaction has ended."""
+
+    @abstractmethod
+    async def end_work(self) -> list[Hook]:
+        """Flush, and take over the ORM's commit hooks, which must not run before the decision."""
+
+    @abstractmethod
+    async def prepare(self, statement: str) -> None: ...
+
+    @abstractmethod
+    async def commit(self) -> None: ...
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Roll back what is neither prepared nor committed, and release the connection. Does not fail."""
+
+
+class Database(ABC, Generic[DB]):
+    """A PostgreSQL database behind an ORM, whose handle has the type DB."""
+
+    is_async = False
+    service: str | None
+    pool_size: int | None
+    """The most connections that may be open, if that is limited."""
+
+    @abstractmethod
+    async def begin(self) -> Local[DB]: ...
+
+    @abstractmethod
+    async def call(self, function: str, *arguments: str) -> str:
+        """Call a function of the schema assent_v1 in autocommit mode."""
+
+    @abstractmethod
+    async def execute(self, statement: str) -> None:
+        """Run a statement without parameters in autocommit mode."""
+
+    def release(self, *, before_fork: bool = False) -> None:
+        """Release what a thread of the SDK holds."""
+
+
+class SwallowedError(UsageError):
+    sqlstate = "25P02"
+
+    def __init__(self, message: str = "the work ignored an error that aborted its local transaction"):
+        super().__init__(message)
+
+
+class WorkEnded(UsageError):
+    sqlstate = "AS002"
+
+    def __init__(self, message: str = "the work ended its local transaction with a COMMIT or ROLLBACK, and is lost"):
+        super().__init__(message)
+
+
+EARLY_HOOKS = (
+    "the ORM's commit hooks cannot run here, because the distributed transaction is not decided yet: "
+    "use an action after the commit instead"
+)
+
+
+def check_open(driver: Any) -> None:
+    """Fail if a driver's connection has left its transaction, because a statement might then commit by itself."""
+    if not (driver.is_in_transaction() if hasattr(driver, "is_in_transaction") else driver.info.transaction_status):
+        raise WorkEnded
+
+
+def server_error(error: BaseException | None) -> tuple[str, str]:
+    """Return the SQLSTATE and the primary message that caused an error, or empty strings."""
+    found = "", ""
+    for _ in range(10):  # ORMs wrap the driver's error
+        if error is None:
+            break
+        if state := getattr(error, "sqlstate", None) or getattr(error, "pgcode", None):
+            primary = getattr(getattr(error, "diag", None), "message_primary", None) or getattr(error, "message", None)
+            found = str(state), str(primary or error).partition("\n")[0]
+        error = error.__cause__
+    return found
+
+
+def is_standby(error: BaseException) -> bool:
+    return server_error(error)[0] == "25006"
+
+
+async def invoke(is_async: bool, function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call the user's code, and make sure that it has run."""
+    result = function(*arguments)
+    if is_async and inspect.isawaitable(result):
+        result = await result
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise UsageError(
+            f"the function returned a {type(result).__name__}, whose work would run outside the transaction: "
+            "await it, and use async functions only with AsyncClient and AsyncSQLAlchemy"
+        )
+    return result
+
+
+async def run_hooks(hooks: Iterable[Hook], is_async: bool) -> None:
+    for hook in hooks:
+        try:
+            await invoke(is_async, hook)
+        except Exception:  # the caller must not mistake this for a failed transaction
+            log.exception("a commit hook failed after its transaction had committed")

@@ -1,0 +1,72 @@
+"""The exceptions. They can be pickled, so they survive task queues and process pools."""
+
+from collections.abc import Mapping
+
+
+class AssentError(Exception):
+    """The base class. Catching it does not tell you whether the transaction committed."""
+
+
+class Aborted(AssentError):
+    """The transaction did not commit, and never will.
+
+    `reason` is an abort reason of the coordinator, or `STEP_UNANSWERED` if the client gave up on a step. `retry` means
+    that the same work may succeed in a new transaction.
+    """
+
+    def __init__(self, id: str, reason: str, message: str = "", service: str | None = None, retry: bool = False):
+        super().__init__(id, reason, message, service, retry)
+        self.id, self.reason, self.message, self.service, self.retry = id, reason, message, service, retry
+
+    def __str__(self) -> str:
+        where = f" at {self.service}" if self.service else ""
+        return f"transaction {self.id} aborted{where}: {self.reason}: {self.message}"
+
+
+class Rejected(AssentError):
+    """The request changed nothing.
+
+    `reason` is an error reason of the coordinator, or `UNAVAILABLE` if no node could be reached.
+    """
+
+    def __init__(self, reason: str, message: str, metadata: Mapping[str, str] | None = None):
+        self.reason, self.message, self.metadata = reason, message, dict(metadata or {})
+        self.hint = self.metadata.get("hint")
+        super().__init__(reason, message, self.metadata)
+
+    def __str__(self) -> str:
+        return f"{self.reason}: {self.message}" + (f" ({self.hint})" if self.hint else "")
+
+
+class OutcomeUnknown(AssentError):
+    """The transaction may have committed, or may still commit. Look up `id` before you repeat the work."""
+
+    def __init__(self, id: str, message: str):
+        super().__init__(id, message)
+        self.id, self.message = id, message
+
+    def __str__(self) -> str:
+        return f"the outcome of transaction {self.id} is unknown: {self.message}"
+
+
+class UsageError(AssentError):
+    """The SDK was called or configured incorrectly."""
+
+
+class NoTransaction(UsageError):
+    """`join` was given headers that do not name a transaction."""
+
+
+class AlreadyJoined(UsageError):
+    """The service has already joined this transaction, and can do so only once."""
+
+
+class Refusal(Exception):
+    """Raise it in a handler to abort the transaction. The client sees `reason`.
+
+    With `retryable`, the client of an operation runs its transaction again.
+    """
+
+    def __init__(self, reason: str, *, retryable: bool = False):
+        super().__init__(reason)
+        self.reason, self.retryable = reason, retryable

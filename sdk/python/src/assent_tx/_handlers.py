@@ -1,0 +1,134 @@
+"""The user's handlers: their payloads, their declarations, and the call that they are serving."""
+
+import inspect
+import re
+import typing
+from collections.abc import Callable, Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Generic, ParamSpec, TypeVar
+from uuid import UUID
+
+from ._errors import Refusal, UsageError
+from ._model import Locks, lock_list, present, wire_locks
+
+F = TypeVar("F", bound=Callable[..., Any])
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_TYPES = {int: "integer", float: "number", Decimal: "number", str: "string", UUID: "uuid", bool: "boolean"}
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """The coordinator's call that a handler is serving."""
+
+    transaction: str
+    branch: int
+    token: str
+    """The fencing token. As text, it rises from one message of an order key to the next."""
+    traceparent: str | None
+    tracestate: str | None
+
+
+serving: ContextVar[Call] = ContextVar("assent_tx.serving")
+
+
+def current_call() -> Call:
+    """Return the call that the running handler serves."""
+    try:
+        return serving.get()
+    except LookupError:
+        raise UsageError("no call is in scope: current_call() works only in a handler, and in its own thread") from None
+
+
+class Handler:
+    """A function, and the conversion of its payload to the type of its parameter."""
+
+    def __init__(self, function: Callable[..., Any], parameters: tuple[str, ...], is_async: bool):
+        self.function, self._name = function, getattr(function, "__name__", "the handler")
+        signature = inspect.signature(function)
+        try:
+            signature.bind(*parameters)
+        except TypeError:
+            raise UsageError(f"{self._name} must take ({', '.join(parameters)})") from None
+        if inspect.iscoroutinefunction(function) and not is_async:
+            raise UsageError(f"{self._name} is async, which needs AsyncSQLAlchemy")
+        self._type: Any = Any
+        self._adapter: Any = None
+        declared = list(signature.parameters.values())[parameters.index("payload") :]
+        if declared and declared[0].annotation is not inspect.Parameter.empty:
+            self._type = declared[0].annotation
+        if isinstance(self._type, str):  # only this annotation is resolved: the others may be for type checkers alone
+            self._type = eval(self._type, getattr(inspect.unwrap(function), "__globals__", {}))
+        if self._type not in (Any, object, dict, dict[str, Any]):
+            try:
+                from pydantic import TypeAdapter
+            except ImportError:
+                raise UsageError(f"validating the payload of {self._name} needs assent-tx[pydantic]") from None
+            self._adapter = TypeAdapter(self._type)
+        self._fields = self._field_types()
+
+    def _field_types(self) -> dict[str, Any]:
+        if fields := getattr(self._type, "model_fields", None):
+            return {field.alias or name: field.annotation for name, field in fields.items()}
+        return typing.get_type_hints(self._type) if self._adapter and inspect.isclass(self._type) else {}
+
+    def convert(self, payload: Any, *, routed: bool = False) -> Any:
+        """Validate a payload. If it was `routed` by its member `op`, the type need not declare that."""
+        if self._adapter is None:
+            if self._type in (Any, object) or isinstance(payload, dict):
+                return payload
+            raise Refusal("invalid payload: not an object")
+        from pydantic import ValidationError
+
+        if routed and "op" not in self._fields:
+            payload = {name: value for name, value in payload.items() if name != "op"}
+        try:
+            return self._adapter.validate_python(payload)
+        except ValidationError as error:  # its own text would quote the payload
+            problems = (f"{'.'.join(map(str, e['loc'])) or 'payload'}: {e['msg']}" for e in error.errors()[:5])
+            raise Refusal(f"invalid payload: {'; '.join(problems)}") from None
+
+    def declare(self, locks: Locks, params: Mapping[str, str] | None) -> dict[str, Any]:
+        """Return the declaration of lock templates, with the types of their parameters."""
+        locks, types = lock_list(locks), dict(params or {})
+        for name in (name for lock in locks for name in re.findall(r"\{([^{}]*)\}", lock.key) if name not in types):
+            annotation, suffix = self._fields.get(name), ""
+            if typing.get_origin(annotation) is list:
+                annotation, suffix = typing.get_args(annotation)[0], "[]"
+            if annotation not in _TYPES:
+                raise UsageError(
+                    f"a lock of {self._name} uses {{{name}}}, which is not a number, string, UUID or boolean in the "
+                    f'type of its payload: correct it, or pass params={{"{name}": TYPE}}'
+                )
+            types[name] = _TYPES[annotation] + suffix
+        return present(params=types or None, locks=wire_locks(locks))
+
+
+class Action(Generic[P, T]):
+    """An action of a participant. It can still be called as the function that it decorates."""
+
+    def __init__(self, function: Callable[P, T], is_async: bool, check_unstarted: Callable[[], None]):
+        self._function, self._is_async, self._check_unstarted = function, is_async, check_unstarted
+        self._phases = {"do": Handler(function, ("db", "payload"), is_async)}
+        self._declaration: dict[str, Any] = {}
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._function(*args, **kwargs)
+
+    def undo(self, function: F) -> F:
+        """Declare the compensation, `(db, payload, result)`. The action then runs before the commit.
+
+        It runs at most once, and only if the action took effect. It is retried until it succeeds.
+        """
+        self._check_unstarted()
+        self._phases["undo"] = Handler(function, ("db", "payload", "result"), self._is_async)
+        return function
+
+    def validate(self, function: F) -> F:
+        """Declare a check, `(payload)`, that can refuse an after-commit action before the decision."""
+        self._check_unstarted()
+        self._phases["validate"] = Handler(function, ("payload",), self._is_async)
+        return function

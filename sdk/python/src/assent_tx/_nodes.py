@@ -1,0 +1,252 @@
+"""Requests to the coordinator: failover, retries, and what a failure proves."""
+
+import random
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import httpx2
+
+from . import _json
+from ._errors import Rejected, UsageError
+from ._io import IO
+from ._model import View
+from ._settings import Settings, log
+
+_PATIENCE = 3.0  # how long a node may be silent at first
+
+# Rejections that follow from the transaction's id or record, and so apply to earlier attempts too.
+_FINAL = {
+    "INVALID_ID",
+    "ID_CONFLICT",
+    "ALREADY_COMMITTED",
+    "ONE_PHASE_PENDING",
+    "NOT_INTERACTIVE",
+    "STEP_CONFLICT",
+    "COMMIT_ASKED",
+}
+# The only reasons with a 5xx status that prove that the attempt had no effect.
+_NEVER_ACCEPTED = {"OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "CLUSTER_HELD"}
+
+
+class Unanswered(Exception):
+    """A request got no definite response, and may have taken effect."""
+
+    def __init__(self, message: str, rejection: Rejected | None = None):
+        super().__init__(message)
+        self.rejection = rejection or Rejected("UNAVAILABLE", message)
+        """What to report if the request's effect does not matter."""
+
+
+@dataclass(slots=True)
+class Scope:
+    """What the requests of one transaction share."""
+
+    deadline: float
+    headers: Mapping[str, str] = field(default_factory=dict)
+    cluster: str | None = None
+    """Set once a cluster may know the transaction, which must then go to no other."""
+    hold: float = 2.0
+    """How long a node may hold a request. A long wait becomes a series of requests."""
+
+    def within(self, seconds: float) -> "Scope":
+        return Scope(time.monotonic() + seconds, self.headers, self.cluster)
+
+    def remaining(self) -> float:
+        return self.deadline - time.monotonic()
+
+
+@dataclass(slots=True)
+class _Failure:
+    """How an attempt failed."""
+
+    message: str
+    rejection: Rejected | None = None
+    taken: bool = False  # it may have had an effect
+    retry: bool = True
+    move: bool = True  # use the next node
+    silent: bool = False
+    wait: float = 0
+
+
+class Nodes:
+    """The endpoints of one cluster. Its state only guides requests, so threads may race on it."""
+
+    def __init__(self, settings: Settings, io: IO):
+        self.io, self._settings, self._urls = io, settings, settings.endpoints
+        self._index = 0
+        self._cluster: str | None = None
+        self._clusters: dict[str, str] = {}  # by endpoint; absent if it must be asked
+
+    async def request(
+        self,
+        scope: Scope,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        *,
+        id: str | None = None,
+        until: Callable[[View], bool] | None = None,
+    ) -> View:
+        """Repeat a request until it gets a 200 that is about the transaction `id` and satisfies `until`.
+
+        Raises Rejected if no attempt had an effect, and Unanswered if one may have had.
+        """
+        taken, backoff, patience = False, 0.01, _PATIENCE
+        failure = _Failure("the deadline has passed")
+        while (remaining := scope.remaining()) > 0:
+            timeout = min(patience, remaining)
+            if self._cluster is None:
+                await self._identify(timeout)
+            index, cluster = self._index, scope.cluster or self._cluster
+            outcome = await self._attempt(self._urls[index], cluster, scope, timeout, method, path, body, id, until)
+            if not isinstance(outcome, _Failure):
+                scope.cluster = cluster
+                return outcome
+            failure = outcome
+            log.debug("%s %s failed: %s", method, path, failure.message)
+            if failure.taken:
+                taken, scope.cluster = True, cluster
+            if failure.move and self._index == index:
+                self._index = (index + 1) % len(self._urls)
+            if failure.silent:
+                patience = min(patience * 1.5, 30)
+            pause = max(failure.wait, random.uniform(backoff / 2, backoff))
+            if not failure.retry or pause >= scope.remaining():
+                break
+            await self.io.sleep(pause)
+            backoff = min(backoff * 2, 0.5)
+        rejection = failure.rejection
+        if taken and not (rejection and rejection.reason in _FINAL):
+            raise Unanswered(failure.message, rejection)
+        raise rejection or Rejected("UNAVAILABLE", failure.message)
+
+    async def _attempt(
+        self,
+        url: str,
+        cluster: str | None,
+        scope: Scope,
+        timeout: float,
+        method: str,
+        path: str,
+        body: bytes | None,
+        id: str | None,
+        until: Callable[[View], bool] | None,
+    ) -> View | _Failure:
+        if cluster is None or self._clusters.get(url) != cluster:
+            if failure := await self._probe(url, timeout):
+                return failure
+            if cluster is None:
+                return _Failure("no node was reachable", move=False)
+            if self._clusters.get(url) != cluster:
+                return self._other_cluster(url, cluster, scope)
+        headers = {
+            "Assent-Cluster": cluster,
+            "Assent-Timeout": f"{max(10, int(1000 * min(scope.hold, 0.8 * timeout)))}ms",
+            **scope.headers,
+            **self._settings.credentials(),
+        }
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        response = await self._send(url, method, path, headers, body, timeout)
+        if isinstance(response, _Failure):
+            return response
+        responder = response.headers.get("Assent-Cluster")
+        if responder and responder != cluster:
+            self._clusters[url] = responder
+            failure = self._other_cluster(url, cluster, scope)
+            failure.taken = response.status_code != 421
+            return failure
+        view = _object(response.content)
+        if response.status_code != 200:
+            for detail in _details(view):  # a request that times out reports the state, which may be enough
+                if response.status_code == 504 and until and detail.get("id") == id and until(detail):
+                    return detail
+            return _failure_of(url, response, view)
+        about = view.get("transaction", view)
+        if not responder or not view or (id and not (isinstance(about, dict) and about.get("id") == id)):
+            return _Failure(f"the response from {url} is not the coordinator's", taken=True)
+        if until and not until(view):
+            return _Failure(f"the transaction is still {view.get('state')}", taken=True, move=False)
+        return view
+
+    async def _send(
+        self,
+        url: str,
+        method: str,
+        path: str,
+        headers: Mapping[str, str],
+        body: bytes | None,
+        timeout: float,
+    ) -> httpx2.Response | _Failure:
+        timeouts = dict.fromkeys(("connect", "read", "write", "pool"), timeout)
+        request = httpx2.Request(method, url + path, headers=headers, content=body, extensions={"timeout": timeouts})
+        try:
+            return await self.io.send(request)
+        except (httpx2.RequestError, OSError) as error:
+            self._clusters.pop(url, None)  # another process may take over the address
+            return _Failure(
+                f"{url}: {str(error) or type(error).__name__}",
+                taken=not isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout),
+                silent=isinstance(error, httpx2.TimeoutException),
+            )
+
+    async def _probe(self, url: str, timeout: float) -> _Failure | None:
+        """Ask an endpoint for its cluster, without the token."""
+        self._settings.credentials()  # reloads the client certificate
+        response = await self._send(url, "GET", "/v1/cluster", {}, None, timeout)
+        if isinstance(response, _Failure):
+            return _Failure(response.message, silent=response.silent)
+        if not (cluster := response.headers.get("Assent-Cluster")):
+            return _Failure(f"{url} responded with status {response.status_code}, and did not name its cluster")
+        self._clusters[url] = cluster
+        return None
+
+    async def _identify(self, timeout: float) -> None:
+        async def probe(url: str) -> None:
+            await self._probe(url, timeout)
+
+        await self.io.gather(map(probe, self._urls))
+        found = dict(self._clusters)
+        if len(set(found.values())) > 1:
+            listed = ", ".join(f"{url} to {cluster}" for url, cluster in found.items())
+            raise UsageError(f"the endpoints belong to different clusters: {listed}")
+        if found and self._cluster is None:
+            url = random.choice(list(found))  # spreads the clients over the nodes
+            self._index, self._cluster = self._urls.index(url), found[url]
+
+    def _other_cluster(self, url: str, cluster: str, scope: Scope) -> _Failure:
+        found = {self._clusters.get(each) for each in self._urls}
+        if len(found) == 1 and None not in found:  # all endpoints have moved, and new transactions follow them
+            (self._cluster,) = found
+        message = f"{url} belongs to the cluster {self._clusters.get(url)}, not to {cluster}"
+        hopeful = cluster in found or None in found or (scope.cluster is None and len(found) == 1)
+        return _Failure(message, Rejected("WRONG_CLUSTER", message), retry=hopeful)
+
+
+def _object(body: bytes) -> View:
+    try:
+        value = _json.loads(body)
+    except ValueError:
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+def _details(status: View) -> list[View]:
+    details: Any = status.get("details")
+    return [detail for detail in details if isinstance(detail, dict)] if isinstance(details, list) else []
+
+
+def _failure_of(url: str, response: httpx2.Response, body: View) -> _Failure:
+    status = response.status_code
+    info = next((detail for detail in _details(body) if detail.get("domain") == "assent"), {})
+    failure = _Failure(f"{url} responded with status {status}", taken=True, move=502 <= status <= 504)
+    if reason := info.get("reason"):
+        failure.rejection = Rejected(reason, body.get("message", ""), info.get("metadata"))
+        failure.message = str(failure.rejection)
+        failure.taken = status >= 500 and reason not in _NEVER_ACCEPTED
+    failure.retry = status in (408, 425, 429) or reason == "STEP_PENDING" or (status >= 500 and reason != "INTERNAL")
+    if (after := response.headers.get("Retry-After", "")).isdecimal():
+        failure.wait = int(after) if status == 429 else min(int(after), 0.25)  # elections are quick
+    return failure

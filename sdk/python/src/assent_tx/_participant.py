@@ -1,0 +1,282 @@
+"""A service that takes part in transactions."""
+
+import asyncio
+import atexit
+import contextvars
+import functools
+import re
+import ssl
+import threading
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from typing import Any, Generic, ParamSpec, TypeVar, overload
+from wsgiref.types import WSGIApplication
+
+from . import _web
+from ._database import DB, Database
+from ._errors import UsageError
+from ._handlers import Action, F, Handler
+from ._io import block, spawn, watch_forks
+from ._model import Duration, Locks, View, seconds
+from ._registrar import Registrar, instance_name
+from ._service import Service
+from ._settings import Settings, check_url, is_loopback
+from ._signature import load_verifier
+from ._web import ASGIApplication, Request, Response
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_DEFAULT_CONCURRENCY = 32
+_SPARE_THREADS = 8  # for commits and rollbacks
+
+
+def _checked_name(name: str) -> str:
+    if not re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,62}", name):
+        raise UsageError(f"{name!r} is not a valid name: use up to 63 of a-z, 0-9, '.', '_' and '-'")
+    return name
+
+
+class Participant(Generic[DB]):
+    """A service with prepared operations and actions on PostgreSQL.
+
+    Declare its handlers, serve `asgi()`, `wsgi()` or `urls` at `url`, and register it with `lifespan` or `start`.
+
+    Args:
+        name: The service's name in transactions.
+        database: The adapter. Its handle is each handler's first argument, and only work on that is in the branch.
+        url: Where the coordinator reaches this instance's routes.
+        keys: The service's signing keys. Default: the lines of the file in `ASSENT_SERVICE_KEY_FILE`.
+        unsigned: Accept calls from anyone if there is no key, although `url` is not on loopback.
+        instance: This instance's name. Default: derived from `url`.
+        max_concurrency: How many handlers may run at once. It must be less than the number of connections and, under
+            WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one.
+        lock_timeout: How long a handler waits for a database lock before the branch votes a retryable no.
+        endpoints, token, tls: As for `Client`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        database: Database[DB],
+        *,
+        url: str,
+        keys: Iterable[str] | None = None,
+        unsigned: bool = False,
+        instance: str | None = None,
+        max_concurrency: int | None = None,
+        lock_timeout: Duration = 2,
+        endpoints: Iterable[str] | None = None,
+        token: str | None = None,
+        tls: ssl.SSLContext | None = None,
+    ):
+        self.name, self.url = _checked_name(name), check_url(url)
+        self._database, self._keys, self._unsigned = database, keys, unsigned
+        self._instance = instance or instance_name(self.url)
+        self._max_concurrency, self._lock_timeout = max_concurrency, seconds(lock_timeout)
+        self._settings = functools.partial(Settings, endpoints, token, tls)  # a migration needs no credentials
+        self._operations: dict[str, Handler] = {}
+        self._declarations: dict[str, View] = {}
+        self._actions: dict[str, Action[..., Any]] = {}
+        self._service: Service | None = None
+        self._registrar: Registrar | None = None
+        self.after_fork()
+        watch_forks(self)
+
+    def after_fork(self) -> None:
+        self._lock = threading.Lock()
+        self._threads: ThreadPoolExecutor | None = None
+
+    def _check_unstarted(self) -> None:
+        if self._service:
+            raise UsageError(f"{self.name} has already started: declare all handlers before that")
+
+    @overload
+    def operation(self, function: F, /) -> F: ...
+
+    @overload
+    def operation(
+        self, /, *, name: str | None = None, locks: Locks = (), params: Mapping[str, str] | None = None
+    ) -> Callable[[F], F]: ...
+
+    def operation(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        locks: Locks = (),
+        params: Mapping[str, str] | None = None,
+    ) -> Any:
+        """Declare a prepared operation, `(db, payload)`. The payload is validated against its annotation.
+
+        A payload selects it with `"op": name`, which a service with one operation does not need. `locks` are templates
+        such as `"accounts/{account}"`, from which the coordinator derives the keys of payloads that have an `op`. Once
+        an operation has them, those without lock the whole service. `params` gives the types of the placeholders if
+        the annotation does not.
+        """
+
+        def declare(function: F) -> F:
+            self._check_unstarted()
+            handler, op = Handler(function, ("db", "payload"), self._database.is_async), name or function.__name__
+            if op in self._operations:
+                raise UsageError(f"{self.name} already has an operation {op!r}")
+            self._declarations[op] = handler.declare(locks, params)
+            self._operations[op] = handler
+            return function
+
+        return declare(function) if function is not None else declare
+
+    @overload
+    def action(self, function: Callable[P, T], /) -> Action[P, T]: ...
+
+    @overload
+    def action(
+        self, /, *, name: str | None = None, locks: Locks = (), params: Mapping[str, str] | None = None
+    ) -> Callable[[Callable[P, T]], Action[P, T]]: ...
+
+    def action(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        locks: Locks = (),
+        params: Mapping[str, str] | None = None,
+    ) -> Any:
+        """Declare an action, `(db, payload)`, whose database work commits at once, and exactly once.
+
+        It runs after the commit, unless it has an `Action.undo`. Only then may it have `locks`, as for `operation`.
+        """
+
+        def declare(function: Callable[P, T]) -> Action[P, T]:
+            self._check_unstarted()
+            action = Action(function, self._database.is_async, self._check_unstarted)
+            if (key := _checked_name(name or function.__name__)) in self._actions:
+                raise UsageError(f"{self.name} already has an action {key!r}")
+            action._declaration = action._phases["do"].declare(locks, params)
+            self._actions[key] = action
+            return action
+
+        return declare(function) if function is not None else declare
+
+    def _get_service(self) -> Service:
+        with self._lock:
+            self._service = self._service or self._new_service()
+            return self._service
+
+    def _new_service(self) -> Service:
+        if not self._operations and not self._actions:
+            raise UsageError(f"{self.name} has no operations or actions: import the module that declares them")
+        verifier = load_verifier(self._keys)
+        if not (verifier or self._unsigned or is_loopback(self.url)):
+            raise UsageError(
+                f"anyone who can reach {self.url} could commit and roll back its branches: put the output of "
+                f"`assent service key {self.name}` in the file ASSENT_SERVICE_KEY_FILE, or pass unsigned=True"
+            )
+        pool = self._database.pool_size
+        limit = self._max_concurrency or (pool * 4 // 5 if pool else _DEFAULT_CONCURRENCY)
+        if limit < 1 or (pool and limit >= pool):
+            raise UsageError(
+                f"a pool of {pool} connections leaves none for commits: enlarge it, or lower max_concurrency"
+            )
+        return Service(self.name, self._database, self._operations, self._actions, verifier, limit, self._lock_timeout)
+
+    def _register(self, setup: View) -> None:
+        if self._registrar:
+            raise UsageError(f"{self.name} has already started")
+        registration: View = {"instance": self._instance, "identity": setup["identity"]}
+        if self._operations:
+            routes = "prepare", "commit", "rollback", "status", "in-doubt"
+            registration["http"] = {route.replace("-", "_"): f"{self.url}/{route}" for route in routes}
+            registration["capabilities"] = ["one_phase", "tombstone", "list_in_doubt"]
+        if any(self._declarations.values()):
+            registration["operations"] = self._declarations
+        for name, action in self._actions.items():
+            urls = {phase: f"{self.url}/actions/{name}/{phase}" for phase in action._phases}
+            tombstone = {"tombstone": True} if "undo" in urls else {}
+            registration.setdefault("actions", {})[name] = {**urls, **tombstone, **action._declaration}
+        self._registrar = Registrar(self._settings(), self.name, self.url, registration, setup["cluster"])
+        atexit.register(self.stop)
+
+    def start(self) -> None:
+        """Set up the database, and keep this instance registered until `stop` or the end of the process.
+
+        The registration follows in the background, once the server listens. Call this where the server starts, such
+        as in wsgi.py, so that migrations and other commands do not register.
+        """
+        self._check_synchronous("start()")
+
+        def setup() -> View:
+            try:
+                return block(self._get_service().setup())
+            finally:
+                self._database.release(before_fork=True)
+
+        with ThreadPoolExecutor(1) as thread:  # the caller's may have an event loop, or connections of its own
+            self._register(thread.submit(setup).result())
+
+    def stop(self) -> None:
+        """Deregister this instance. The routes keep working, so that open transactions can end."""
+        registrar, self._registrar = self._registrar, None
+        if registrar:
+            atexit.unregister(self.stop)
+            registrar.stop()
+
+    def wait_registered(self, timeout: Duration = 30) -> None:
+        """Block until the coordinator has accepted the registration. Raises `Rejected` or TimeoutError otherwise."""
+        if not self._registrar:
+            raise UsageError(f"{self.name} has not started: call start(), or pass its lifespan to the application")
+        self._registrar.wait(seconds(timeout))
+
+    @asynccontextmanager
+    async def lifespan(self, app: object = None) -> AsyncIterator[None]:
+        """Start and stop with an ASGI application. Give it to the parent of a mounted `asgi()`."""
+        if self._database.is_async:
+            self._register(await self._get_service().setup())
+        else:
+            await asyncio.to_thread(self.start)
+        try:
+            yield
+        finally:
+            await asyncio.to_thread(self.stop)
+
+    def asgi(self) -> ASGIApplication:
+        """Return the routes as an ASGI application. Synchronous handlers run in threads."""
+        return _web.asgi(self._serve_async, self.lifespan)
+
+    def wsgi(self) -> WSGIApplication:
+        """Return the routes as a WSGI application."""
+        self._check_synchronous("wsgi()")
+        return _web.wsgi(self._serve_and_release)
+
+    @property
+    def urls(self) -> list[Any]:
+        """The routes for Django's `include`. They are exempt from CSRF checks, logins and ATOMIC_REQUESTS."""
+        from .django import _urls
+
+        self._check_synchronous("urls")
+        return _urls(self._serve)
+
+    def _check_synchronous(self, what: str) -> None:
+        if self._database.is_async:
+            raise UsageError(f"{what} needs a synchronous adapter: use asgi() and lifespan with an asynchronous one")
+
+    def _serve(self, request: Request) -> Response:
+        return block(self._get_service().serve(request))
+
+    def _serve_and_release(self, request: Request) -> Response:
+        try:
+            return self._serve(request)
+        finally:
+            self._database.release()
+
+    async def _serve_async(self, request: Request) -> Response:
+        service = self._get_service()
+        if self._database.is_async:  # if the coordinator hangs up, its retry needs the work to have continued
+            return await asyncio.shield(spawn(service.serve(request)))
+        # The loop's default executor is small, and handlers that fill it would block the commits.
+        self._threads = self._threads or ThreadPoolExecutor(service.max_concurrency + _SPARE_THREADS, "assent")
+        serve = functools.partial(contextvars.copy_context().run, self._serve_and_release, request)
+        return await asyncio.get_running_loop().run_in_executor(self._threads, serve)

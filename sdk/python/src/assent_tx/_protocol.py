@@ -1,0 +1,262 @@
+"""The client's side of the protocol, which `Client` and `AsyncClient` share."""
+
+import random
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, Literal, TypeAlias, TypedDict
+
+from . import _json
+from ._database import Database, invoke, run_hooks
+from ._errors import AlreadyJoined, NoTransaction, OutcomeUnknown, Rejected, UsageError
+from ._ids import ID, id_at
+from ._model import (
+    Duration,
+    Locks,
+    Operation,
+    Transaction,
+    View,
+    abort_of,
+    is_decided,
+    lock_list,
+    present,
+    seconds,
+    transaction_of,
+    wire_duration,
+    wire_operation,
+)
+from ._nodes import Nodes, Scope, Unanswered
+from ._own import Ended, OwnBranch
+from ._tx import TRANSACTION_HEADER, AsyncTx, Attempt, Tx
+
+Trace: TypeAlias = Callable[[dict[str, str]], object]
+Labels: TypeAlias = Mapping[str, str]
+
+_GRACE = 10.0  # how much longer than the transaction's timeout the client waits by default
+_SUBMIT_TIMEOUT, _RUN_TIMEOUT, _IDLE_TIMEOUT, _TRIES = 10.0, 60.0, 10.0, 10
+
+_running: ContextVar[Attempt | None] = ContextVar("assent_tx.running", default=None)
+
+
+class RunOptions(TypedDict, total=False):
+    timeout: Duration
+    """Bounds each attempt until its decision. Default: 60 s."""
+    idle_timeout: Duration
+    """How long the coordinator waits for a client that has died. Default: 10 s."""
+    tries: int
+    """How often the function may be called. Default: 10."""
+    deadline: Duration
+    """How long the client waits for all attempts. Default: `timeout` plus 10 s for each."""
+
+
+class SubmitOptions(TypedDict, total=False):
+    id: str
+    """From `new_id`. The same id with the same operations is executed once."""
+    labels: Labels
+    timeout: Duration
+    """Bounds the time until the decision. Default: 10 s."""
+    wait: Literal["none", "decided", "completed"]
+    """With "none", the result may be undecided. With "completed", participants get until the deadline to finish."""
+    deadline: Duration
+    """How long the client waits. Default: `timeout` plus 10 s."""
+
+
+def check_options(options: Mapping[str, object], known: type) -> None:
+    if unknown := options.keys() - known.__annotations__.keys():
+        raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
+
+
+class Protocol:
+    def __init__(self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None):
+        self._nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
+        self._clock_offset = 0.0  # how far the coordinator is ahead
+        if own and own.is_async != self._io.is_async:
+            raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
+        if own and not own.service:
+            raise UsageError("own branches need service=, the name of the agent that serves the database")
+
+    def _scope(self, within: Duration) -> Scope:
+        carrier: dict[str, str] = {}
+        if self._trace:
+            self._trace(carrier)
+        headers = {name: value for name, value in carrier.items() if name.lower() in ("traceparent", "tracestate")}
+        return Scope(time.monotonic() + seconds(within), headers)
+
+    async def _open(
+        self, scope: Scope, path: str, fields: View, id: str | None, until: Callable[[View], bool] | None = None
+    ) -> View:
+        """Send a transaction's first request. Without an id, generate one, and another if its time is rejected."""
+        like, corrections = fields.get("retry_of"), 0 if id else 3
+        while True:
+            like = fields["id"] = id or id_at(time.time() + self._clock_offset, like)
+            try:
+                return await self._nodes.request(scope, "POST", path, _json.dumps(fields), id=like, until=until)
+            except Rejected as error:
+                now_ms = error.metadata.get("coordinator_time_ms")
+                if error.reason not in ("ID_EXPIRED", "ID_FROM_FUTURE") or not now_ms or not corrections:
+                    raise
+                self._clock_offset, corrections = int(now_ms) / 1000 - time.time(), corrections - 1
+
+    async def submit(self, operations: Iterable[Operation], options: SubmitOptions) -> Transaction:
+        check_options(options, SubmitOptions)
+        id, wait, timeout = options.get("id"), options.get("wait"), options.get("timeout")
+        scope = self._scope(options.get("deadline", seconds(timeout or _SUBMIT_TIMEOUT) + _GRACE))
+        fields = present(
+            operations=[wire_operation(op) for op in operations],
+            timeout=wire_duration(timeout),
+            wait=wait,
+            labels=options.get("labels") or None,
+        )
+        path = "/v1/transactions"
+        try:
+            view = await self._open(scope, path, fields, id, None if wait == "none" else is_decided)
+        except Unanswered as error:
+            raise OutcomeUnknown(fields["id"], str(error)) from None
+        except Rejected as error:
+            if id and error.reason == "ID_EXPIRED":  # an earlier call may have used the id
+                raise OutcomeUnknown(id, str(error)) from None
+            raise
+        if abort := abort_of(view):
+            raise abort
+        if wait == "completed" and view["state"] != "committed":
+            with suppress(Rejected, Unanswered):  # it is committed either way
+                view = await self._open(scope, path, fields, view["id"], lambda v: v.get("state") == "committed")
+        return transaction_of(view)
+
+    async def get(self, id: str, deadline: Duration) -> Transaction:
+        try:
+            return transaction_of(await Attempt(self._nodes, self._scope(deadline), _checked(id)).request(""))
+        except Unanswered as error:
+            raise error.rejection from None
+
+    async def rollback(self, id: str, deadline: Duration) -> Transaction:
+        try:
+            return transaction_of(await Attempt(self._nodes, self._scope(deadline), _checked(id)).request("rollback"))
+        except Unanswered as error:
+            raise OutcomeUnknown(id, str(error)) from None
+
+    async def run(
+        self, function: Callable[[Any], Any], locks: Locks, labels: Labels | None, options: RunOptions
+    ) -> Any:
+        check_options(options, RunOptions)
+        if (outer := _running.get()) and outer.open:
+            raise UsageError(
+                f"a transaction cannot begin inside transaction {outer.id}, because it would commit by itself: "
+                "pass tx to a plain function instead"
+            )
+        if (locks := lock_list(locks)) and not self._own:
+            raise UsageError("locks= names the keys of the own branch, but the client was created without own=")
+        timeout, idle = options.get("timeout"), seconds(options.get("idle_timeout", _IDLE_TIMEOUT))
+        deadline = time.monotonic() + seconds(options["deadline"]) if "deadline" in options else None
+        fields = present(timeout=wire_duration(timeout), idle_timeout=wire_duration(idle), labels=labels or None)
+        tries = 0
+        while True:
+            tries += 1
+            scope = self._scope(seconds(timeout or _RUN_TIMEOUT) + _GRACE)
+            scope.deadline = deadline or scope.deadline
+            try:
+                attempt = Attempt(
+                    self._nodes, scope, (await self._open(scope, "/v1/transactions:begin", fields, None))["id"]
+                )
+            except Unanswered as error:  # if it has begun, it is empty and will time out
+                raise error.rejection from None
+            own = OwnBranch(self._own, locks) if self._own else None
+            try:
+                result = await self._attempt(attempt, own, function, idle)
+            except Exception as error:
+                # The function may have seen the abort only as the failure of a service that it called.
+                abort = attempt.abort()
+                if not abort or not abort.retry or tries >= options.get("tries", _TRIES):
+                    raise
+                if not await attempt.await_undone(deadline):
+                    error.add_note("it was not retried, because its actions are not known to be undone")
+                    raise
+                await self._io.sleep(random.uniform(0, 0.005 * min(tries, 5)))
+                if deadline and time.monotonic() >= deadline:
+                    raise
+                fields["retry_of"] = attempt.id
+            else:
+                await attempt.await_completion()
+                await run_hooks(own.hooks if own else (), self._io.is_async)
+                return result
+
+    async def _attempt(
+        self, attempt: Attempt, own: OwnBranch | None, function: Callable[[Any], Any], idle: float
+    ) -> Any:
+        """Run the function and commit. After any failure but an unknown outcome, roll back."""
+
+        async def work(db: Any) -> Any:
+            attempt.db = db
+            running = _running.set(attempt)
+            try:
+                result = await invoke(self._io.is_async, function, (AsyncTx if self._io.is_async else Tx)(attempt))
+            finally:
+                attempt.open, attempt.db = False, None
+                _running.reset(running)
+            attempt.check_committable()
+            return result
+
+        stop_heartbeats = self._io.every(idle / 3, attempt.heartbeat)
+        try:
+            if own:
+                (ticket,) = await attempt.step("operations", "operations", [own.operation], list)
+                try:
+                    result = await own.run(ticket, work, allow_hooks=True)
+                except Ended as ended:
+                    raise await attempt.explain_end(str(ended)) from None
+            else:
+                result = await work(None)
+        except BaseException:
+            stop_heartbeats()
+            if not attempt.abort():
+                await attempt.rollback()
+            raise
+        stop_heartbeats()
+        try:
+            await attempt.commit()
+        except Rejected:
+            await attempt.rollback()
+            raise
+        return result
+
+    async def join(
+        self, headers: Mapping[str, str], function: Callable[[Any], Any], locks: Locks, deadline: Duration
+    ) -> Any:
+        if not self._own:
+            raise UsageError("join needs a client that was created with own=")
+        ids = [value.strip() for name, value in headers.items() if name.lower() == TRANSACTION_HEADER.lower()]
+        if len(ids) != 1 or not ID.fullmatch(ids[0]):
+            raise NoTransaction(
+                f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
+            )
+        attempt, own = Attempt(self._nodes, self._scope(deadline), ids[0]), OwnBranch(self._own, locks)
+        step = _json.dumps({"step_key": f"own/{self._own.service}", "operations": [own.operation]})
+        try:
+            response = await attempt.request("operations", step)
+        except Unanswered as error:  # nothing is prepared, so the branch votes no if it exists
+            raise error.rejection from None
+        except Rejected as error:
+            if error.reason == "STEP_CONFLICT":
+                raise AlreadyJoined(f"{self._own.service} has already joined transaction {attempt.id}") from None
+            raise
+        if abort := attempt.abort():
+            raise abort
+        try:
+            return await own.run(
+                response["results"][0], lambda db: invoke(self._io.is_async, function, db), allow_hooks=False
+            )
+        except Ended as ended:
+            raise await attempt.explain_end(str(ended)) from None
+        except BaseException as error:
+            if own.maybe_prepared:  # only after this failure could the caller still commit the work
+                await attempt.rollback()
+                if not attempt.abort() and isinstance(error, Exception):
+                    raise OutcomeUnknown(attempt.id, "the local transaction may have been prepared") from error
+            raise
+
+
+def _checked(id: str) -> str:
+    if not ID.fullmatch(id):
+        raise Rejected("INVALID_ID", f"{id!r} is not a lowercase UUIDv7")
+    return id

@@ -1,0 +1,315 @@
+"""The participant's side of the protocol: from a request to a response. The SQL functions make the decisions."""
+
+import hashlib
+import math
+import threading
+import time
+from collections.abc import Callable, Iterable, Mapping
+from importlib.resources import files
+from typing import Any
+from urllib.parse import parse_qsl
+
+from . import _json
+from ._database import EARLY_HOOKS, Database, Hook, invoke, run_hooks, server_error
+from ._errors import Refusal, UsageError
+from ._handlers import Action, Call, Handler, serving
+from ._io import Coro, watch_forks
+from ._model import View
+from ._settings import log
+from ._signature import ACTION_HEADERS, Verifier
+from ._web import MAX_BODY, HTTPError, Request, Response
+
+_ROUNDS = 5
+_BRANCH_ROUTES = ("prepare", "commit", "rollback", "status", "in-doubt")
+
+
+class _Votes:
+    """The responses of prepared branches, whose stored results are invisible until the commit."""
+
+    MAX_COUNT, MAX_SIZE = 4096, 16 << 20
+
+    def __init__(self) -> None:
+        self._lock, self._size = threading.Lock(), 0
+        self._bodies: dict[str, str] = {}
+
+    def get(self, branch: str) -> str | None:
+        return self._bodies.get(branch)
+
+    def put(self, branch: str, body: str) -> None:
+        with self._lock:
+            self._size += len(body) - len(self._bodies.pop(branch, ""))
+            self._bodies[branch] = body
+            while len(self._bodies) > self.MAX_COUNT or self._size > self.MAX_SIZE:
+                self._size -= len(self._bodies.pop(next(iter(self._bodies))))
+
+    def remove(self, branch: str) -> None:
+        with self._lock:
+            self._size -= len(self._bodies.pop(branch, ""))
+
+
+class Service:
+    """Serves the calls of one participant, whose handlers no longer change."""
+
+    def __init__(
+        self,
+        name: str,
+        database: Database[Any],
+        operations: Mapping[str, Handler],
+        actions: Mapping[str, Action[..., Any]],
+        verifier: Verifier | None,
+        max_concurrency: int,
+        lock_timeout: float,
+    ):
+        self._name, self._database, self._operations, self._actions = name, database, operations, actions
+        self._verifier, self.max_concurrency, self._lock_timeout = verifier, max_concurrency, lock_timeout
+        self._setup: View | None = None
+        self._warned_at = -math.inf
+        self.after_fork()
+        watch_forks(self)
+
+    def after_fork(self) -> None:
+        self._slots, self._votes = threading.Semaphore(self.max_concurrency), _Votes()
+
+    async def setup(self) -> View:
+        """Install the schema and check the server, once. Returns the identity and the cluster of the data."""
+        if self._setup is None:
+            request = {"service": self._name, "prepared": bool(self._operations), "actions": bool(self._actions)}
+            try:
+                await self._database.execute((files(__package__) / "postgres.sql").read_text("utf-8"))
+                self._setup = _json.loads(await self._database.call("setup", _text(request)))
+            except Exception as error:
+                state, message = server_error(error)
+                if state == "42501":
+                    message += ": an administrator must run the output of `assent schema postgres`"
+                if state in ("AS005", "42501"):
+                    raise UsageError(message) from error
+                raise
+        return self._setup
+
+    async def serve(self, request: Request) -> Response:
+        try:
+            return await self._route(request)
+        except HTTPError as error:
+            # Anyone can cause these, so they must not flood the log.
+            if error.response.status in (400, 401) and time.monotonic() - self._warned_at > 60:
+                self._warned_at = time.monotonic()
+                log.warning("%s rejected a call, and logs at most one a minute: %s", self._name, error)
+            return error.response
+        except Exception:
+            log.exception("%s cannot serve a call", self._name)
+            return HTTPError(503, "the database is unavailable, see the participant's log").response
+
+    async def _route(self, request: Request) -> Response:
+        parent, name, phase = f"//{request.path}".split("/")[-3:]
+        action = self._actions.get(name) if parent == "actions" else None
+        if not (phase in action._phases if action else self._operations and phase in _BRANCH_ROUTES):
+            raise HTTPError(404, "no such route")
+        if request.method != ("GET" if phase == "in-doubt" else "POST"):
+            raise HTTPError(405, "wrong method")
+        if phase == "in-doubt":
+            return await self._list_in_doubt(request)
+        _check_body(request)
+        return await (
+            self._serve_action(request, name, action, phase) if action else self._serve_branch(request, phase)
+        )
+
+    async def _list_in_doubt(self, request: Request) -> Response:
+        if self._verifier:
+            self._verifier.check_body(request, recent=True)
+            self._verifier.check_subject(request, "in-doubt")
+        query = {name: value for name, value in parse_qsl(request.query) if name in ("limit", "after")}
+        return await self._respond(lambda: self._call("in_doubt", _text({"service": self._name, **query})))
+
+    async def _serve_branch(self, request: Request, phase: str) -> Response:
+        if self._verifier:
+            self._verifier.check_body(request, recent=phase == "prepare")
+        try:
+            members = _json.members(request.body.decode())
+            payloads = [_json.members(op)["payload"] for op in _json.elements(members.pop("operations", "[]"))]
+            call = {name: _json.loads(value) for name, value in members.items()}
+        except ValueError as error:
+            raise HTTPError(400, f"malformed call: {error}") from None
+        except KeyError:
+            raise HTTPError(400, "malformed call: an operation has no payload") from None
+        branch = f"{call.get('transaction')}/{call.get('branch')}"
+        if self._verifier:
+            self._verifier.check_subject(request, f"{branch}/{phase}")
+        fields = {"service": self._name, "phase": phase, "call": call}
+        if phase != "prepare":
+            function = "status" if phase == "status" else "finish"
+            response = await self._respond(lambda: self._call(function, _text(fields)))
+            if phase != "status" and response.status == 200:
+                self._votes.remove(branch)
+            return response
+
+        async def work(db: Any, _: View) -> list[Any]:
+            steps = [self._resolve(payload) for payload in payloads]
+            context = _context(request, branch, call.get("token"))
+            return [await self._invoke(context, handler, db, payload) for handler, payload in steps]
+
+        return await self._admit(fields | {"count": len(payloads), "digest": _digest(payloads)}, branch, work)
+
+    def _resolve(self, text: str) -> tuple[Handler, Any]:
+        try:
+            payload = _json.loads(text)
+        except ValueError as error:
+            raise Refusal(f"invalid payload: {error}") from None
+        routed = isinstance(payload, dict) and "op" in payload
+        handler = None
+        if routed and isinstance(payload["op"], str):
+            handler = self._operations.get(payload["op"])
+        elif not routed and len(self._operations) == 1:
+            (handler,) = self._operations.values()
+        if handler is None:
+            raise Refusal(f"invalid payload: its op must be one of {', '.join(self._operations)}")
+        return handler, handler.convert(payload, routed=routed)
+
+    async def _serve_action(self, request: Request, name: str, action: Action[..., Any], phase: str) -> Response:
+        headers, handler, undoable = request.headers, action._phases[phase], "undo" in action._phases
+        if self._verifier:
+            can_abort = phase == "do" and undoable and headers.get("assent-when") != "after_commit"
+            self._verifier.check_body(request, recent=can_abort)
+            self._verifier.check_action(request, name)
+        branch, _, keyed_phase = headers.get("idempotency-key", "").rpartition("/")
+        if keyed_phase != phase or not branch.partition("/")[2].isdecimal():
+            raise HTTPError(400, f"Idempotency-Key: not transaction/branch/{phase}")
+        try:
+            payload = _json.loads(_json.members(request.body.decode())["payload"] if phase == "undo" else request.body)
+        except (ValueError, KeyError):
+            raise HTTPError(400, "malformed call: the payload is missing, or is not JSON") from None
+        context = _context(request, branch, headers.get("assent-token"))
+        if phase == "validate":
+            return await self._validate(request, context, handler, payload)
+
+        async def work(db: Any, reply: View) -> list[Any]:
+            if phase == "do":
+                return [await self._invoke(context, handler, db, handler.convert(payload))]
+            await self._invoke(context, handler, db, handler.convert(payload), _json.loads(reply["result"]))
+            return []
+
+        fields = {
+            "service": self._name,
+            "phase": phase,
+            "undoable": undoable,
+            "digest": hashlib.sha256(request.body).hexdigest(),
+            "headers": {name: headers[name] for name in ("idempotency-key", *ACTION_HEADERS) if name in headers},
+        }
+        return await self._admit(fields, branch, work)
+
+    async def _validate(self, request: Request, context: Call, handler: Handler, payload: Any) -> Response:
+        for header, ours in ("assent-service", self._name), ("assent-identity", (await self.setup())["identity"]):
+            if request.headers.get(header, "") not in ("", ours):
+                raise HTTPError(421, "the call is meant for another service, or for other data")
+        try:
+            await self._invoke(context, handler, handler.convert(payload))
+        except Refusal as refusal:
+            return Response(422, _json.dumps({"reason": refusal.reason}))
+        return Response(200, b"{}")
+
+    async def _invoke(self, context: Call, handler: Handler, *arguments: Any) -> Any:
+        previous = serving.set(context)
+        try:
+            return await invoke(self._database.is_async, handler.function, *arguments)
+        finally:
+            serving.reset(previous)
+
+    async def _call(self, function: str, *arguments: str) -> View:
+        reply: View = _json.loads(await self._database.call(function, *arguments))
+        return reply
+
+    async def _respond(self, step: Callable[[], Coro[View]], branch: str = "") -> Response:
+        """Follow the replies of the SQL functions until one has a response."""
+        await self.setup()
+        for _ in range(_ROUNDS):
+            reply = await step()
+            try:
+                for statement in reply["after"]:
+                    await self._database.execute(statement)
+            except Exception as error:  # usually a duplicate of the call was faster
+                log.info("%s repeats a call after an error: %s", self._name, error)
+                continue
+            if "status" in reply:
+                body = (reply.get("cached") and self._votes.get(branch)) or reply["body"]
+                return Response(reply["status"], body.encode())
+        raise HTTPError(503, "the call did not reach a definite state")
+
+    async def _admit(self, fields: View, branch: str, work: Callable[[Any, View], Coro[list[Any]]]) -> Response:
+        # Work may be waiting for the rows of a prepared branch, whose commit then needs a free connection.
+        if not self._slots.acquire(blocking=False):
+            raise HTTPError(503, "the participant is busy")
+        try:
+            request = _text(fields | {"lock_timeout_ms": round(self._lock_timeout * 1000)})
+            return await self._respond(lambda: self._transact(request, fields["phase"], branch, work), branch)
+        finally:
+            self._slots.release()
+
+    async def _transact(
+        self, request: str, phase: str, branch: str, work: Callable[[Any, View], Coro[list[Any]]]
+    ) -> View:
+        local = await self._database.begin()
+        failure: Exception | None = None
+        hooks: list[Hook] = []
+        try:
+            reply: View = _json.loads(await local.call("enter", request))
+            if not reply.get("work"):
+                await local.commit()
+                return reply
+            try:
+                results = await work(local.start_work(), reply)
+                hooks = await local.end_work()
+                if hooks and phase == "prepare":  # even in one phase, which the handler cannot rely on
+                    raise UsageError(EARLY_HOOKS)
+                reply = _json.loads(
+                    await local.call("seal", _text(results) if any(r is not None for r in results) else None)
+                )
+                if "prepare" in reply:
+                    self._votes.put(branch, reply["body"])
+                    await local.prepare(reply["prepare"])
+                else:
+                    await local.commit()
+            except Exception as error:
+                failure = error
+                self._votes.remove(branch)
+        finally:
+            await local.close()
+        if failure:
+            return await self._refuse(request, f"the {phase} of {branch}", failure)
+        await run_hooks(hooks, self._database.is_async)
+        return reply
+
+    async def _refuse(self, request: str, what: str, error: Exception) -> View:
+        if isinstance(error, Refusal):
+            failure: View = {"reason": str(error.reason), "retryable": error.retryable}
+        else:
+            failure = dict(zip(("sqlstate", "message"), server_error(error), strict=True))
+        reply = await self._call("refuse", request, _text(failure))
+        if reply["status"] == 500 or isinstance(error, UsageError):
+            log.error("%s failed at %s", self._name, what, exc_info=error)
+        return reply
+
+
+def _check_body(request: Request) -> None:
+    if request.headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
+        raise HTTPError(415, "the content type must be application/json")
+    if len(request.body) > MAX_BODY:
+        raise HTTPError(413, f"the body has more than {MAX_BODY} bytes")
+    length = request.headers.get("content-length", "")
+    if length.isdecimal() and int(length) != len(request.body):
+        raise HTTPError(400, "the body is incomplete: the connection broke, or a middleware has already read the body")
+
+
+def _context(request: Request, branch: str, token: str | None) -> Call:
+    transaction, _, number = branch.partition("/")
+    headers = request.headers
+    return Call(transaction, int(number), token or "", headers.get("traceparent"), headers.get("tracestate"))
+
+
+def _digest(payloads: Iterable[str]) -> str:
+    digest = b""
+    for payload in payloads:
+        digest = hashlib.sha256(digest + payload.encode()).digest()
+    return digest.hex()
+
+
+def _text(value: Any) -> str:
+    return _json.dumps(value).decode()

@@ -1,0 +1,269 @@
+"""One attempt of an interactive transaction, and the handles through which its function takes steps."""
+
+import itertools
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, Generic, TypeVar
+
+from . import _json
+from ._database import DB
+from ._errors import Aborted, OutcomeUnknown, Rejected, UsageError
+from ._io import Coro, block
+from ._model import (
+    Duration,
+    Lock,
+    Locks,
+    Operation,
+    View,
+    abort_of,
+    branches,
+    is_decided,
+    is_hazard,
+    lock_list,
+    wire_operation,
+)
+from ._nodes import Nodes, Scope, Unanswered
+from ._settings import log
+
+T = TypeVar("T")
+
+TRANSACTION_HEADER = "Assent-Transaction"
+_ROLLBACK_WAIT = 5.0  # after that, the coordinator times the transaction out
+_COMPLETION_WAIT = 1.0  # a participant that is down must not block the callers
+_COMPLETED = b'{"wait":"completed"}'
+_UNDO_WAIT = 90.0
+_UNDONE = ("undone", "refused", "not_contacted", "dropped")
+
+
+class Attempt:
+    def __init__(self, nodes: Nodes, scope: Scope, id: str):
+        self.id, self._nodes, self._scope = id, nodes, scope
+        self.db: Any = None
+        self.open = True  # the function has not returned
+        self.view: View | None = None  # the latest that reported a decision
+        self._numbers = itertools.count(1)
+        self._pending: set[int] = set()
+        self._failure: Aborted | None = None  # why the transaction can no longer commit
+
+    async def request(
+        self,
+        verb: str,
+        body: bytes | None = None,
+        scope: Scope | None = None,
+        until: Callable[[View], bool] | None = None,
+    ) -> View:
+        method, path = "POST" if verb else "GET", f"/v1/transactions/{self.id}/{verb}".rstrip("/")
+        response = await self._nodes.request(scope or self._scope, method, path, body, id=self.id, until=until)
+        view = response.get("transaction", response)
+        if is_decided(view):
+            self.view = view
+        return response
+
+    def abort(self) -> Aborted | None:
+        """Return the abort that the coordinator has reported, if any."""
+        return abort_of(self.view) if self.view else None
+
+    def check_open(self) -> None:
+        if not self.open:
+            raise UsageError(f"transaction {self.id} was used after its function had returned")
+
+    def check_committable(self) -> None:
+        if failure := self.abort() or self._failure:
+            raise failure
+        if self._pending:
+            raise UsageError(
+                f"transaction {self.id} is rolled back because a step was not awaited, or is still running"
+            )
+
+    def step(self, verb: str, name: str, items: list[Any], pick: Callable[[list[Any]], T]) -> Coro[T]:
+        """Return a step. It counts as pending from now on, so that a forgotten await cannot go unnoticed."""
+        self.check_open()
+        number = next(self._numbers)
+        body = _json.dumps({"step": number, name: items})
+        self._pending.add(number)
+
+        async def take() -> T:
+            try:
+                self.check_open()
+                return pick(await self._take(verb, body, len(items) if name == "operations" else 0) if items else [])
+            finally:
+                self._pending.discard(number)
+
+        return take()
+
+    async def _take(self, verb: str, body: bytes, count: int) -> list[Any]:
+        if failure := self.abort() or self._failure:
+            raise failure
+        try:
+            response = await self.request(verb, body)
+            results: list[Any] = response.get("results") or []
+            if not self.abort() and (response.get("results_omitted") or len(results) != count):
+                raise Unanswered("the coordinator could not return the step's results")
+        except Rejected:
+            raise
+        except BaseException as error:  # the step may take effect although the function sees an error
+            self._failure = Aborted(self.id, "STEP_UNANSWERED", str(error) or "the step was canceled")
+            if isinstance(error, Unanswered):
+                raise self._failure from None
+            raise
+        if abort := self.abort():
+            raise abort
+        return results
+
+    async def heartbeat(self) -> None:
+        with suppress(Rejected, Unanswered):
+            await self.request("heartbeat", scope=self._scope.within(_ROLLBACK_WAIT))
+
+    async def commit(self) -> None:
+        # Waiting for completion here usually saves a request. If that times out, the response still has the decision.
+        self._scope.hold = _COMPLETION_WAIT
+        try:
+            await self.request("commit", _COMPLETED, until=is_decided)
+        except Rejected:
+            raise
+        except Exception as error:
+            raise OutcomeUnknown(self.id, str(error)) from None
+        except BaseException as error:
+            error.add_note(f"the commit of transaction {self.id} was requested, and its outcome is unknown")
+            raise
+        if abort := self.abort():
+            raise abort
+
+    async def await_completion(self) -> None:
+        """Give the participants a moment to apply the commit, so that the caller can read its own writes."""
+        if self.view and self.view["state"] != "committed":
+            with suppress(Exception):
+                await self.request("commit", _COMPLETED, self._scope.within(_COMPLETION_WAIT))
+
+    async def rollback(self) -> None:
+        try:
+            await self._nodes.io.shield(self.request("rollback", scope=self._scope.within(_ROLLBACK_WAIT)))
+        except (Rejected, Unanswered) as error:
+            log.debug("cannot roll back transaction %s: %s", self.id, error)
+
+    async def explain_end(self, message: str) -> Aborted | Rejected:
+        """Return the error for a transaction that the database reports as ended."""
+        with suppress(Rejected, Unanswered):
+            await self.request("")
+        return self.abort() or Rejected("ALREADY_DECIDED", message)
+
+    async def await_undone(self, deadline: float | None) -> bool:
+        """Wait until the actions of the aborted transaction are undone, and return whether a retry is safe."""
+        scope = self._scope.within(_UNDO_WAIT)
+        scope.deadline = min(scope.deadline, deadline or scope.deadline)
+
+        def settled(view: View) -> bool:
+            undone = (b.get("when") != "before_commit" or b.get("state") in _UNDONE for b in branches(view))
+            return is_hazard(view) or all(undone)
+
+        assert self.view
+        try:
+            view = self.view if settled(self.view) else await self.request("", scope=scope, until=settled)
+        except (Rejected, Unanswered) as error:  # only transactions that have ended without a hazard are forgotten
+            return (error if isinstance(error, Rejected) else error.rejection).reason in ("NOT_FOUND", "ID_EXPIRED")
+        return not is_hazard(view)
+
+
+def _nothing(_: list[Any]) -> None:
+    return None
+
+
+def _first(results: list[Any]) -> Any:
+    return results[0]
+
+
+class _Handle(Generic[DB]):
+    def __init__(self, attempt: Attempt):
+        self._attempt = attempt
+
+    @property
+    def id(self) -> str:
+        """The transaction's id. Each retry of the function has a new one."""
+        return self._attempt.id
+
+    @property
+    def db(self) -> DB:
+        """The own branch's session or connection. Work on any other is outside the transaction."""
+        self._attempt.check_open()
+        db: DB = self._attempt.db
+        if db is None:
+            raise UsageError("the transaction has no own branch: create the client with own=")
+        return db
+
+    def headers(self) -> dict[str, str]:
+        """Return the HTTP headers that let a called service `join` the transaction."""
+        self._attempt.check_open()
+        return {TRANSACTION_HEADER: self.id}
+
+    def _do(self, pick: Callable[[list[Any]], T], *operations: Operation) -> Coro[T]:
+        return self._attempt.step("operations", "operations", [wire_operation(op) for op in operations], pick)
+
+    def _lock(self, service: str, locks: Iterable[str | Lock]) -> Coro[None]:
+        items = [{"service": service, "key": lock.key, "mode": lock.mode} for lock in lock_list(locks)]
+        return self._attempt.step("locks", "locks", items, _nothing)
+
+
+class Tx(_Handle[DB]):
+    """A running transaction, valid until its function returns.
+
+    A step raises `Rejected` if it changed nothing, and the function may then continue. After `Aborted`, the
+    transaction does not commit even if the function catches the error.
+    """
+
+    def now(self, service: str, payload: Any, *, locks: Locks = ()) -> Any:
+        """Lock the keys, execute an operation and return its result. The service must support `execute`."""
+        return block(self._do(_first, Operation(service, payload, locks=locks, when="now")))
+
+    def defer(self, service: str, payload: Any, *, locks: Locks = ()) -> None:
+        """Lock the keys, and run an operation at the commit."""
+        block(self._do(_nothing, Operation(service, payload, locks=locks)))
+
+    def act(self, service: str, action: str, payload: Any, *, locks: Locks = ()) -> Any:
+        """Run an action and return its result. It is undone if the transaction aborts."""
+        return block(self._do(_first, Operation(service, payload, locks=locks, action=action, when="now")))
+
+    def after_commit(
+        self, service: str, action: str, payload: Any, *, order: str | None = None, delay: Duration | None = None
+    ) -> None:
+        """Run an action if and only if the transaction commits. Those with the same `order` run in commit order."""
+        op = Operation(service, payload, action=action, when="after_commit", order=order, delay=delay)
+        block(self._do(_nothing, op))
+
+    def lock(self, service: str, *locks: str | Lock) -> None:
+        """Lock keys without running an operation."""
+        block(self._lock(service, locks))
+
+    def do(self, *operations: Operation) -> list[Any]:
+        """Add several operations in one step. Each has a result, which is None unless it runs now."""
+        return block(self._do(list, *operations))
+
+
+class AsyncTx(_Handle[DB]):
+    """Like `Tx`, with steps that must be awaited. If one is not, the transaction is rolled back."""
+
+    def now(self, service: str, payload: Any, *, locks: Locks = ()) -> Coro[Any]:
+        """See `Tx.now`."""
+        return self._do(_first, Operation(service, payload, locks=locks, when="now"))
+
+    def defer(self, service: str, payload: Any, *, locks: Locks = ()) -> Coro[None]:
+        """See `Tx.defer`."""
+        return self._do(_nothing, Operation(service, payload, locks=locks))
+
+    def act(self, service: str, action: str, payload: Any, *, locks: Locks = ()) -> Coro[Any]:
+        """See `Tx.act`."""
+        return self._do(_first, Operation(service, payload, locks=locks, action=action, when="now"))
+
+    def after_commit(
+        self, service: str, action: str, payload: Any, *, order: str | None = None, delay: Duration | None = None
+    ) -> Coro[None]:
+        """See `Tx.after_commit`."""
+        op = Operation(service, payload, action=action, when="after_commit", order=order, delay=delay)
+        return self._do(_nothing, op)
+
+    def lock(self, service: str, *locks: str | Lock) -> Coro[None]:
+        """See `Tx.lock`."""
+        return self._lock(service, locks)
+
+    def do(self, *operations: Operation) -> Coro[list[Any]]:
+        """See `Tx.do`."""
+        return self._do(list, *operations)

@@ -1,0 +1,97 @@
+"""Requests and responses, and their translation to WSGI and ASGI."""
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any, TypeAlias
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+
+from . import _json
+
+MAX_BODY = 20 << 20
+
+Message: TypeAlias = MutableMapping[str, Any]
+Receive: TypeAlias = Callable[[], Awaitable[Message]]
+Send: TypeAlias = Callable[[Message], Awaitable[None]]
+ASGIApplication: TypeAlias = Callable[[Message, Receive, Send], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    method: str
+    path: str
+    query: str
+    headers: Mapping[str, str]  # with lowercase names
+    body: bytes  # may be cut off once it exceeds MAX_BODY
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    status: int
+    body: bytes
+
+    def headers(self) -> dict[str, str]:
+        challenge = {"www-authenticate": "Assent-Signature"} if self.status == 401 else {}
+        return {"content-type": "application/json", "content-length": str(len(self.body)), **challenge}
+
+
+class HTTPError(Exception):
+    """Ends a call with a response that is neither a vote nor an outcome."""
+
+    def __init__(self, status: int, message: str):
+        super().__init__(message)
+        self.response = Response(status, _json.dumps({"error": message}))
+
+
+def wsgi(serve: Callable[[Request], Response]) -> WSGIApplication:
+    def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        headers = {
+            name.removeprefix("HTTP_").replace("_", "-").lower(): value
+            for name, value in environ.items()
+            if name.startswith(("HTTP_", "CONTENT_"))
+        }
+        length = headers.get("content-length", "")
+        # Without a length, only a server that ends the stream can be read without blocking.
+        size = int(length) if length.isdecimal() else MAX_BODY + 1 if environ.get("wsgi.input_terminated") else 0
+        body = environ["wsgi.input"].read(min(size, MAX_BODY + 1))
+        path, query = environ.get("PATH_INFO", ""), environ.get("QUERY_STRING", "")
+        response = serve(Request(environ["REQUEST_METHOD"], path, query, headers, body))
+        start_response(f"{response.status} {HTTPStatus(response.status).phrase}", list(response.headers().items()))
+        return [response.body]
+
+    return application
+
+
+def asgi(
+    serve: Callable[[Request], Awaitable[Response]], lifespan: Callable[[], AbstractAsyncContextManager[None]]
+) -> ASGIApplication:
+    async def application(scope: Message, receive: Receive, send: Send) -> None:
+        if scope["type"] == "lifespan":
+            await _live(lifespan(), receive, send)
+        elif scope["type"] == "http":
+            body, more = bytearray(), True
+            while more and len(body) <= MAX_BODY:
+                message = await receive()
+                body += message.get("body", b"")
+                more = message.get("more_body", False)
+            headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in scope["headers"]}
+            query = scope["query_string"].decode("latin-1")
+            response = await serve(Request(scope["method"], scope["path"], query, headers, bytes(body)))
+            fields = [(name.encode(), value.encode()) for name, value in response.headers().items()]
+            await send({"type": "http.response.start", "status": response.status, "headers": fields})
+            await send({"type": "http.response.body", "body": response.body})
+
+    return application
+
+
+async def _live(lifespan: AbstractAsyncContextManager[None], receive: Receive, send: Send) -> None:
+    phase = (await receive())["type"]
+    try:
+        async with lifespan:
+            await send({"type": f"{phase}.complete"})
+            phase = (await receive())["type"]
+    except Exception as error:  # a server takes an exception to mean that lifespans are not supported
+        await send({"type": f"{phase}.failed", "message": str(error)})
+    else:
+        await send({"type": f"{phase}.complete"})

@@ -1,0 +1,131 @@
+"""The adapter for Django's ORM, and the participant's routes as Django views."""
+
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from typing import Any
+
+from django.contrib.auth.decorators import login_not_required
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.http import HttpRequest, HttpResponse
+from django.urls import URLPattern, path
+from django.views.decorators.csrf import csrf_exempt
+
+from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
+from ._errors import UsageError
+from ._web import MAX_BODY, Request, Response
+
+__all__ = ["Django"]
+
+
+def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None) -> str:
+    try:
+        with connection.cursor() as cursor:
+            cursor.execute(f"SELECT assent_v1.{function}({', '.join(['%s'] * len(arguments))})", arguments)
+            reply: str = cursor.fetchone()[0]
+    except Exception as error:
+        if is_standby(error):
+            connection.connection.close()  # the driver's, so that a pool drops it too
+            connection.close()
+        raise
+    return reply
+
+
+class Django(Database[BaseDatabaseWrapper]):
+    """Runs each branch in `atomic(durable=True)` on the database `using`, so the ORM works as usual.
+
+    The handle is that database's connection. `service` is needed for own branches: it is the name of the agent that
+    serves this database.
+    """
+
+    def __init__(self, using: str = DEFAULT_DB_ALIAS, *, service: str | None = None):
+        self.service, self._using = service, using
+
+    @property
+    def pool_size(self) -> int | None:  # type: ignore[override]  # lazy, because settings may not be loaded yet
+        pool = connections.settings[self._using]["OPTIONS"].get("pool")
+        options = pool if isinstance(pool, dict) else {}
+        return int(options.get("max_size") or options.get("min_size", 4)) if pool else None
+
+    def _connection(self) -> BaseDatabaseWrapper:
+        connection = connections[self._using]
+        if connection.vendor != "postgresql":
+            raise UsageError(f"the database {self._using!r} must be PostgreSQL, not {connection.vendor}")
+        if connection.in_atomic_block or not connection.get_autocommit():
+            raise UsageError(
+                "a branch cannot begin inside a local transaction: leave atomic(), use non_atomic_requests with "
+                "ATOMIC_REQUESTS, and use TransactionTestCase in tests"
+            )
+        return connection
+
+    async def begin(self) -> Local[BaseDatabaseWrapper]:
+        return _Local(self._connection())
+
+    async def call(self, function: str, *arguments: str) -> str:
+        return _call(self._connection(), function, *arguments)
+
+    async def execute(self, statement: str) -> None:
+        with self._connection().cursor() as cursor:
+            cursor.execute(statement)
+
+    def release(self, *, before_fork: bool = False) -> None:
+        for connection in connections.all(initialized_only=True):
+            if not before_fork:
+                connection.close_if_unusable_or_obsolete()
+                continue
+            connection.close()
+            if close_pool := getattr(connection, "close_pool", None):
+                close_pool()  # it reopens on demand
+
+
+class _Local(Local[BaseDatabaseWrapper]):
+    def __init__(self, connection: BaseDatabaseWrapper):
+        self._connection, self._atomic, self._guard = connection, ExitStack(), ExitStack()
+        self._atomic.enter_context(transaction.atomic(connection.alias, durable=True))
+
+    async def call(self, function: str, argument: str | None) -> str:
+        return _call(self._connection, function, argument)
+
+    def start_work(self) -> BaseDatabaseWrapper:
+        driver = self._connection.connection
+
+        def guard(execute: Callable[..., Any], *arguments: Any) -> Any:
+            check_open(driver)
+            return execute(*arguments)
+
+        self._guard.enter_context(self._connection.execute_wrapper(guard))
+        return self._connection
+
+    async def end_work(self) -> list[Hook]:
+        self._guard.close()
+        if self._connection.needs_rollback:
+            raise SwallowedError("the work ignored an error inside atomic(), or called set_rollback(True)")
+        hooks, self._connection.run_on_commit = self._connection.run_on_commit, []
+        return [hook[1] for hook in hooks]
+
+    async def prepare(self, statement: str) -> None:
+        with self._connection.cursor() as cursor:
+            cursor.execute(statement)
+
+    async def commit(self) -> None:
+        self._atomic.close()
+
+    async def close(self) -> None:
+        self._guard.close()
+        if self._connection.in_atomic_block:
+            self._connection.set_rollback(True)
+        with suppress(Exception):  # Django has closed the connection if its rollback failed
+            self._atomic.close()
+
+
+def _urls(serve: Callable[[Request], Response]) -> list[URLPattern]:
+    def view(request: HttpRequest, route: str) -> HttpResponse:
+        headers = {name.lower(): value for name, value in request.headers.items()}
+        body = request.read(MAX_BODY + 1)  # request.body has a lower limit than the coordinator
+        response = serve(Request(request.method or "", route, request.META.get("QUERY_STRING", ""), headers, body))
+        return HttpResponse(response.body, status=response.status, headers=response.headers())
+
+    exempt = login_not_required(csrf_exempt(view))
+    for alias in connections:
+        exempt = transaction.non_atomic_requests(alias)(exempt)
+    return [path("<path:route>", exempt)]

@@ -1,0 +1,197 @@
+"""Adapters for SQLAlchemy. They are tested with the drivers psycopg and asyncpg."""
+
+import asyncio
+import functools
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, text
+from sqlalchemy.engine.interfaces import IsolationLevel
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
+from sqlalchemy.orm import Session
+from sqlalchemy.util import greenlet_spawn
+
+from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, check_open, is_standby
+from ._errors import UsageError
+from ._io import spawn, watch_forks
+
+__all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
+
+T = TypeVar("T")
+
+
+@functools.cache
+def _select(function: str, count: int) -> TextClause:
+    return text(f"SELECT assent_v1.{function}({', '.join(f':p{i}' for i in range(count))})")
+
+
+def _call(connection: Connection, function: str, *arguments: str | None) -> str:
+    try:
+        reply: str = connection.scalar(_select(function, len(arguments)), {f"p{i}": a for i, a in enumerate(arguments)})
+    except Exception as error:
+        if is_standby(error):
+            connection.invalidate()
+        raise
+    return reply
+
+
+def _reject_early_hooks(session: Session) -> None:
+    if session.dispatch.after_commit and not session.in_nested_transaction():
+        raise UsageError(f"call flush() instead of commit(): {EARLY_HOOKS}")
+
+
+class _Adapter(Database[DB]):
+    """Both adapters use SQLAlchemy's synchronous API. The asynchronous one calls it in a greenlet."""
+
+    def __init__(self, engine: Engine, service: str | None, isolation: IsolationLevel, session_class: type[Session]):
+        if engine.dialect.name != "postgresql":
+            raise UsageError(f"the database must be PostgreSQL, not {engine.dialect.name}")
+        if isolation == "AUTOCOMMIT":
+            raise UsageError("a branch needs a local transaction, so its isolation level cannot be AUTOCOMMIT")
+        self.service, self._engine = service, engine
+        overflow = getattr(engine.pool, "_max_overflow", 0)
+        limited = isinstance(engine.pool, QueuePool) and engine.pool.size() > 0 and overflow >= 0
+        self.pool_size = engine.pool.size() + overflow if limited and isinstance(engine.pool, QueuePool) else None
+        # These share the engine's pool. Their listeners, and those of the subclass, affect no other code.
+        self._autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
+        self._transactional = engine.execution_options(isolation_level=isolation)
+        self._session_class: type[Session] = type(session_class.__name__, (session_class,), {})
+        self._working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
+        event.listen(self._session_class, "before_commit", _reject_early_hooks)
+        event.listen(self._transactional, "before_cursor_execute", self._guard)
+        watch_forks(self)
+
+    def after_fork(self) -> None:
+        self._engine.dispose(close=False)
+
+    def _guard(self, connection: Connection, *_: Any) -> None:
+        if driver := self._working.get(connection):
+            check_open(driver)
+
+    async def _run(self, function: Callable[[], T]) -> T:
+        return await greenlet_spawn(function) if self.is_async else function()
+
+    def _handle(self, session: Session) -> DB:
+        raise NotImplementedError
+
+    async def begin(self) -> Local[DB]:
+        return _Local(self, await self._run(self._transactional.connect))
+
+    async def call(self, function: str, *arguments: str) -> str:
+        def run() -> str:
+            with self._autocommit.connect() as connection:
+                return _call(connection, function, *arguments)
+
+        return await self._run(run)
+
+    async def execute(self, statement: str) -> None:
+        def run() -> None:
+            with self._autocommit.connect() as connection:
+                connection.exec_driver_sql(statement).close()
+
+        await self._run(run)
+
+
+class _Local(Local[DB]):
+    def __init__(self, adapter: _Adapter[DB], connection: Connection):
+        self._adapter, self._connection, self._run = adapter, connection, adapter._run
+        # With a savepoint, the user's commit() and rollback() do not end the local transaction.
+        self._session = adapter._session_class(
+            connection, join_transaction_mode="create_savepoint", expire_on_commit=False, close_resets_only=False
+        )
+
+    async def call(self, function: str, argument: str | None) -> str:
+        return await self._run(lambda: _call(self._connection, function, argument))
+
+    def start_work(self) -> DB:
+        self._adapter._working[self._connection] = self._connection.connection.driver_connection
+        return self._adapter._handle(self._session)
+
+    async def end_work(self) -> list[Hook]:
+        session = self._session
+
+        def flush() -> None:
+            if not session.is_active:
+                raise SwallowedError
+            for listener in list(session.dispatch.before_commit):
+                if listener is not _reject_early_hooks:
+                    listener(session)
+            session.flush()
+
+        await self._run(flush)
+        del self._adapter._working[self._connection]
+        hooks = [functools.partial(listener, session) for listener in session.dispatch.after_commit]
+        return [functools.partial(self._run, hook) if self._adapter.is_async else hook for hook in hooks]
+
+    async def prepare(self, statement: str) -> None:
+        def run() -> None:
+            self._connection.exec_driver_sql(statement)
+            if self._connection.dialect.driver != "psycopg":  # the others send a ROLLBACK, which would log a warning
+                self._connection.exec_driver_sql("BEGIN")
+
+        await self._run(run)
+
+    async def commit(self) -> None:
+        await self._run(self._connection.commit)
+
+    async def close(self) -> None:
+        def run() -> None:
+            self._adapter._working.pop(self._connection, None)
+            try:
+                self._connection.close()  # first, because the session's savepoint may no longer exist
+            except Exception:
+                with suppress(Exception):
+                    self._connection.invalidate()
+                    self._connection.close()
+            self._session.close()  # leaves the objects readable, which a rollback would not
+
+        if self._adapter.is_async:
+            await asyncio.shield(spawn(self._run(run)))
+        else:
+            run()
+
+
+class SQLAlchemy(_Adapter[Session]):
+    """Gives each branch a `Session` on a connection from the engine's pool.
+
+    `service` is needed for own branches: it is the name of the agent that serves this database. Pass your own
+    `session_class` if it has methods or event listeners that the work needs.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        *,
+        service: str | None = None,
+        isolation_level: IsolationLevel = "READ COMMITTED",
+        session_class: type[Session] = Session,
+    ):
+        if not isinstance(engine, Engine):
+            raise UsageError("SQLAlchemy needs an Engine: use AsyncSQLAlchemy for an AsyncEngine")
+        super().__init__(engine, service, isolation_level, session_class)
+
+    def _handle(self, session: Session) -> Session:
+        return session
+
+
+class AsyncSQLAlchemy(_Adapter[AsyncSession]):
+    """Like `SQLAlchemy`, with an `AsyncSession`."""
+
+    is_async = True
+
+    def __init__(
+        self,
+        engine: AsyncEngine,
+        *,
+        service: str | None = None,
+        isolation_level: IsolationLevel = "READ COMMITTED",
+        sync_session_class: type[Session] = Session,
+    ):
+        if not isinstance(engine, AsyncEngine):
+            raise UsageError("AsyncSQLAlchemy needs an AsyncEngine: use SQLAlchemy for an Engine")
+        super().__init__(engine.sync_engine, service, isolation_level, sync_session_class)
+
+    def _handle(self, session: Session) -> AsyncSession:
+        existing: Any = lambda **_: session  # noqa: E731
+        return AsyncSession(sync_session_class=existing)

@@ -1,0 +1,33 @@
+#!/bin/sh
+# Runs every check of the Python SDK.
+set -eu
+: "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
+cd "$(dirname "$0")"
+. ./prepare.sh
+
+ruff check .
+ruff format --check .
+
+conformance() {
+	for adapter in sqlalchemy sqlalchemy-async django; do
+		echo "conformance: $1 with $adapter"
+		"$ASSENT_BIN" conformance "$1" --dsn "$ASSENT_TEST_DSN" -- python "tests/conformance/$1.py" "$adapter" || return
+	done
+}
+
+# The suites mostly wait, so they run beside the other checks. The clients' run after the participants', which keeps
+# the number of connections low.
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+(conformance participant && conformance client) >"$log" 2>&1 &
+suites=$!
+status=0
+mypy || status=1
+pytest -q || status=1
+if wait $suites; then
+	grep -E '^conformance: |passed' "$log"
+else
+	cat "$log"
+	status=1
+fi
+exit $status

@@ -1,0 +1,53 @@
+"""The program for `assent conformance participant`. Its argument names the adapter."""
+
+import asyncio
+import json
+import os
+import sys
+
+import uvicorn
+from effects import ADAPTERS, check
+
+from assent_tx import Participant
+
+PORT = int(os.environ["PORT"])
+FEATURES = json.dumps({"features": ["forget", "incarnations", "one_cluster"]})
+
+effects = ADAPTERS[sys.argv[1]](pool_size=10)
+service = Participant("ledger", effects.adapter, url=f"http://127.0.0.1:{PORT}/assent")
+for op in "add", "refuse", "throw", "slow", "violate", "conflict", "swallow", "commit":
+    service.operation(name=op)(effects.perform)
+add = service.action(name="add")(effects.perform)
+add.undo(lambda db, payload, result: effects.add(db, payload["marker"], -1))
+add.validate(check)
+
+if sys.argv[1] == "django":
+    from django.core.asgi import get_asgi_application
+    from django.http import HttpResponse
+    from django.urls import include, path
+
+    urlpatterns = [
+        path("assent/", include(service.urls)),
+        path("features", lambda request: HttpResponse(FEATURES)),
+        path("effects/<marker>", lambda request, marker: HttpResponse(str(effects.count(marker)))),
+    ]
+    app = get_asgi_application()
+    service.start()
+else:
+    from starlette.applications import Starlette
+    from starlette.responses import Response
+    from starlette.routing import Mount, Route
+
+    async def count(request):
+        marker = request.path_params["marker"]
+        counting = effects.count(marker) if effects.adapter.is_async else asyncio.to_thread(effects.count, marker)
+        return Response(str(await counting))
+
+    routes = [
+        Mount("/assent", service.asgi()),
+        Route("/features", Response(FEATURES)),
+        Route("/effects/{marker}", count),
+    ]
+    app = Starlette(routes=routes, lifespan=service.lifespan)
+
+uvicorn.run(app, port=PORT, log_level="warning")

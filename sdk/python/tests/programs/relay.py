@@ -1,0 +1,126 @@
+"""The Python service of the audited transfer across all languages."""
+
+import asyncio
+import logging
+import os
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import httpx2
+import uvicorn
+from fastapi import FastAPI, Request, Response
+from pydantic import BaseModel
+from sqlalchemy import make_url, text
+from sqlalchemy.exc import DBAPIError
+from sqlalchemy.ext.asyncio import create_async_engine
+
+from assent_tx import AsyncClient, OutcomeUnknown, Participant
+from assent_tx.sqlalchemy import AsyncSQLAlchemy
+
+PORT = int(os.environ["PORT"])
+log = logging.getLogger("relay")
+
+
+def database(**options):
+    """Each role has its own pool, because a transfer holds its connection while it waits for another relay."""
+    url = make_url(os.environ["DATABASE_URL"]).set(drivername="postgresql+psycopg")
+    return AsyncSQLAlchemy(create_async_engine(url, pool_pre_ping=True), **options)
+
+
+transfers = AsyncClient(own=database(service=os.environ["OWN_SERVICE"]))
+joins = AsyncClient(own=database(service=os.environ["OWN_SERVICE"]))
+service = Participant(os.environ["SERVICE"], database(), url=f"http://127.0.0.1:{PORT}/assent")
+http = httpx2.AsyncClient(timeout=30, trust_env=False)
+
+
+class Change(BaseModel):
+    account: int
+    amount: int
+
+
+class Entry(Change):
+    transfer: str
+
+
+class Joined(Change):
+    url: str
+
+
+class Deferred(Change):
+    service: str
+
+
+class Transfer(Entry):
+    join: list[Joined] = []
+    defer: list[Deferred] = []
+
+
+async def book(db, entry, kind):
+    values = {"transfer": entry.transfer, "account": entry.account, "amount": entry.amount, "kind": kind}
+    await db.execute(text("UPDATE account SET balance = balance + :amount WHERE id = :account"), values)
+    await db.execute(text("INSERT INTO entry (transfer, kind, amount) VALUES (:transfer, :kind, :amount)"), values)
+
+
+@service.operation(locks=["account/{account}"])
+async def apply(db, entry: Entry):
+    await book(db, entry, "operation")
+
+
+@asynccontextmanager
+async def lifespan(app):
+    async with AsyncExitStack() as stack:
+        while True:
+            try:
+                await stack.enter_async_context(service.lifespan(app))
+                break
+            except DBAPIError as error:  # the database may be down too
+                log.warning("cannot start yet: %s", error)
+                await asyncio.sleep(0.2)
+        yield
+
+
+app = FastAPI(lifespan=lifespan)
+app.mount("/assent", service.asgi())
+
+
+@app.get("/health")
+def health():
+    try:
+        service.wait_registered(0)
+    except TimeoutError:
+        return Response(status_code=503)
+    return {}
+
+
+@app.post("/join")
+async def join(entry: Entry, request: Request):
+    try:
+        await joins.join(request.headers, lambda db: book(db, entry, "joined"), locks=[f"account/{entry.account}"])
+    except Exception as error:
+        return Response(str(error), status_code=409)
+    return {}
+
+
+@transfers.transactional(locks=lambda t: [f"account/{t.account}"], labels=lambda t: {"transfer": t.transfer})
+async def run_transfer(tx, t: Transfer):
+    await book(tx.db, t, "own")
+    for other in t.join:
+        body = {"transfer": t.transfer, "account": other.account, "amount": other.amount}
+        (await http.post(other.url, json=body, headers=tx.headers())).raise_for_status()
+    for other in t.defer:
+        payload = {"op": "apply", "transfer": t.transfer, "account": other.account, "amount": other.amount}
+        await tx.defer(other.service, payload)
+
+
+@app.post("/transfer")
+async def transfer(t: Transfer):
+    try:
+        await run_transfer(t)
+    except OutcomeUnknown:
+        return {"outcome": "unknown"}
+    except Exception as error:
+        log.warning("%s: %r", t.transfer, error)
+        return {"outcome": "aborted"}
+    return {"outcome": "committed"}
+
+
+uvicorn.run(app, port=PORT, log_level="warning", timeout_keep_alive=120)

@@ -1,0 +1,208 @@
+"""What the conformance suite cannot see: misuse, hooks, cancellation and forks."""
+
+import asyncio
+import json
+import os
+
+import pytest
+from sqlalchemy import event, text
+from sqlalchemy.exc import IntegrityError, InvalidRequestError
+from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from support import wsgi_server
+
+from assent_tx import AlreadyJoined, AsyncClient, Client, NoTransaction, UsageError, new_id
+from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
+
+
+class Base(DeclarativeBase): ...
+
+
+class Note(Base):
+    __tablename__ = "note"
+    text: Mapped[str] = mapped_column(primary_key=True)
+
+
+def test_results_stay_readable_and_handles_do_not(client, notes):
+    @client.transactional(locks=lambda text: f"notes/{text}", labels=lambda text: {"note": text})
+    def write(tx, text):
+        tx.db.add(note := Note(text=text))
+        return tx, tx.db, note
+
+    tx, db, note = write("a")
+    assert (note.text, notes(), client.get(tx.id).labels) == ("a", ["a"], {"note": "a"})
+    for use in lambda: tx.db, lambda: tx.defer("bank", {}), tx.headers:
+        with pytest.raises(UsageError, match="after its function had returned"):
+            use()
+    with pytest.raises(InvalidRequestError, match="closed"):
+        db.add(Note(text="b"))
+
+
+def test_a_session_commit_commits_nothing(client, notes):
+    def work(tx):
+        tx.db.add(Note(text="a"))
+        tx.db.commit()
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        client.run(work)
+    assert notes() == []
+
+
+def test_a_swallowed_flush_error_is_not_a_commit(client, notes):
+    def work(tx):
+        tx.db.execute(text("INSERT INTO note VALUES ('a')"))
+        tx.db.add(Note(text="a"))
+        with pytest.raises(IntegrityError):
+            tx.db.flush()
+
+    with pytest.raises(UsageError, match="ignored an error"):
+        client.run(work)
+    assert notes() == []
+
+
+def test_session_hooks_wait_for_the_decision(endpoints, engine, notes):
+    class Hooked(Session): ...
+
+    seen = []
+    event.listen(Hooked, "before_commit", lambda session: session.add(Note(text="audit")))
+    event.listen(Hooked, "after_commit", lambda _: seen.append(notes()))
+    event.listen(Hooked, "after_commit", lambda _: 1 / 0)
+    client = Client(endpoints, own=SQLAlchemy(engine, service="shop-db", session_class=Hooked))
+    with pytest.raises(UsageError, match="commit hooks"):
+        client.run(lambda tx: tx.db.commit())
+    with pytest.raises(UsageError, match="commit hooks"):
+        Client(endpoints).run(lambda tx: client.join(tx.headers(), lambda db: None))
+    assert seen == []
+    client.run(lambda tx: tx.db.add(Note(text="a")))
+    assert seen == [["a", "audit"]]
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_hooks_and_flags(endpoints, notes):
+    from django.db import transaction
+
+    from assent_tx.django import Django
+
+    client, seen = Client(endpoints, own=Django(service="shop-db")), []
+
+    def work(db):
+        db.cursor().execute("INSERT INTO note VALUES ('a')")
+        transaction.on_commit(lambda: seen.append(notes()))
+
+    with pytest.raises(UsageError, match="set_rollback"):
+        client.run(lambda tx: (work(tx.db), transaction.set_rollback(True)))
+    with pytest.raises(UsageError, match="commit hooks"):
+        Client(endpoints).run(lambda tx: client.join(tx.headers(), work))
+    with transaction.atomic(), pytest.raises(UsageError, match="inside a local transaction"):
+        client.run(lambda tx: work(tx.db))
+    assert seen == []
+    client.run(lambda tx: work(tx.db))
+    assert seen == [["a"]]
+
+
+def test_misuse_names_its_cause(client, endpoints, engine):
+    async def asynchronous(tx): ...
+
+    def join_twice(tx):
+        for key in "a", "b":
+            client.join(tx.headers(), lambda db: None, locks=key)
+
+    plain = Client(endpoints)
+    for error, cause, misuse in [
+        (UsageError, "no own branch", lambda: plain.run(lambda tx: tx.db)),
+        (UsageError, "without own=", lambda: plain.run(print, locks=["a"])),
+        (UsageError, "inside transaction", lambda: plain.run(lambda tx: plain.run(print))),
+        (UsageError, "returned a coroutine", lambda: plain.run(asynchronous)),
+        (UsageError, "needs AsyncClient", lambda: plain.transactional()(asynchronous)),
+        (UsageError, "needs Client", lambda: AsyncClient(endpoints, own=SQLAlchemy(engine, service="shop-db"))),
+        (UsageError, "service=", lambda: Client(endpoints, own=SQLAlchemy(engine))),
+        (TypeError, "timeot", lambda: plain.run(print, timeot=1)),
+        (NoTransaction, "tx.headers", lambda: client.join({"Assent-Transaction": "../x"}, print)),
+        (AlreadyJoined, "already joined", lambda: plain.run(join_twice)),
+    ]:
+        with pytest.raises(error, match=cause):
+            misuse()
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_a_forgotten_await_rolls_back(endpoints):
+    async def work(tx):
+        tx.lock("shop-db", "a")
+
+    async def main():
+        async with AsyncClient(endpoints) as client:
+            await client.run(work)
+
+    with pytest.raises(UsageError, match="not awaited"):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+def test_async_branches_end_cleanly(driver, database, endpoints, client, notes):
+    url = database.replace("postgresql:", f"postgresql+{driver}:")
+    engine = create_async_engine(url.replace("sslmode=", "ssl=") if driver == "asyncpg" else url)
+    assent, ids = AsyncClient(endpoints, own=AsyncSQLAlchemy(engine, service="shop-db")), []
+
+    async def canceled(tx):
+        ids.append(tx.id)
+        tx.db.add(Note(text="canceled"))
+        await tx.db.flush()
+        asyncio.current_task().cancel()
+        await asyncio.sleep(0)
+
+    async def escaping(tx):
+        await tx.db.execute(text("ROLLBACK"))
+        await tx.db.execute(text("INSERT INTO note VALUES ('escaped')"))
+
+    async def committing(tx):
+        tx.db.add(Note(text="a"))
+        await tx.db.commit()
+
+    async def main():
+        async with assent:
+            with pytest.raises(asyncio.CancelledError):
+                await asyncio.create_task(assent.run(canceled))
+            with pytest.raises(UsageError, match="ended its local transaction"):
+                await assent.run(escaping)
+            await assent.run(committing)
+        assert engine.pool.checkedout() == 0
+        await engine.dispose()
+
+    asyncio.run(main())
+    assert client.get(ids[0]).abort.reason == "CLIENT_ROLLBACK"
+    assert notes() == ["a"]
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_has_its_own_connections(client):
+    def backend(tx):
+        return tx.db.scalar(text("SELECT pg_backend_pid()"))
+
+    parents = {client.run(backend) for _ in range(5)}  # the whole pool
+    if (child := os.fork()) == 0:
+        status = 2
+        try:
+            status = int(client.run(backend) in parents)
+        finally:
+            os._exit(status)
+    assert os.waitpid(child, 0)[1] == 0
+    assert client.run(backend) in parents
+
+
+def test_trace_headers_are_sent_and_new_calls_follow_a_new_cluster():
+    id, cluster, received = new_id(), "a" * 32, []
+
+    def coordinator(environ, start_response):
+        wrong = environ.get("HTTP_ASSENT_CLUSTER", cluster) != cluster
+        if id in environ["PATH_INFO"] and not wrong:
+            received.append([environ.get(f"HTTP_{name}") for name in ("ASSENT_CLUSTER", "TRACEPARENT", "BAGGAGE")])
+        start_response("421 Misdirected Request" if wrong else "200 OK", [("Assent-Cluster", cluster)])
+        return [json.dumps({"id": id, "state": "active"}).encode()]
+
+    with wsgi_server(coordinator) as server:
+        client = Client([server.url], trace=lambda carrier: carrier.update(traceparent="parent", baggage="private"))
+        client.get(id)
+        cluster = "b" * 32
+        client.get(id)
+    assert received == [["a" * 32, "parent", None], ["b" * 32, "parent", None]]

@@ -1,0 +1,147 @@
+"""Participants under WSGI, with a real coordinator."""
+
+import io
+from contextlib import contextmanager
+from decimal import Decimal
+
+import httpx2
+import pytest
+from pydantic import BaseModel
+from sqlalchemy import create_engine, text
+from support import eventually, wsgi_server
+
+from assent_tx import Aborted, Client, Operation, Participant, Refusal, Rejected, UsageError, current_call
+from assent_tx.sqlalchemy import SQLAlchemy
+
+LOCAL = "http://127.0.0.1:1"  # never registered or called
+
+
+class Write(BaseModel, extra="forbid"):
+    text: str
+    price: Decimal = Decimal(0)
+
+
+def insert(db, note):
+    db.execute(text("INSERT INTO note VALUES (:note)"), {"note": note})
+
+
+@contextmanager
+def instance(name, engine, endpoints, **options):
+    with wsgi_server() as server:
+        service = Participant(name, SQLAlchemy(engine), url=server.url, endpoints=endpoints, **options)
+
+        @service.operation(locks=["notes/{text}"])
+        def write(db, payload: "Write"):
+            insert(db, payload.text)
+            return {"price": payload.price, "transaction": current_call().transaction}
+
+        @service.operation
+        def refuse(db, payload):
+            raise Refusal("not today")
+
+        @service.action(locks=["notes/{text}"])
+        def book(db, payload: Write):
+            insert(db, payload.text)
+            return "receipt"
+
+        @book.undo
+        def cancel(db, payload: Write, result):
+            insert(db, f"undone {payload.text} {result}")
+
+        @service.action
+        def send(db, payload):
+            insert(db, f"{current_call().token} {payload}")
+
+        server.set_app(service.wsgi())
+        service.start()
+        try:
+            service.wait_registered(120)
+            yield service
+        finally:
+            service.stop()
+
+
+@pytest.fixture(scope="module")
+def plain(engine, endpoints):
+    with instance("notes", engine, endpoints), Client(endpoints) as client:
+        yield client
+
+
+def test_declared_operations(plain, notes):
+    price = Decimal("0.1000000000000000000001")
+    write = Operation("notes", {"op": "write", "text": "a", "price": price})
+    done = plain.submit([write], wait="completed", timeout=120)
+    assert done.branches[0].results == [{"price": price, "transaction": done.id}]
+    assert notes() == ["a"]
+    with pytest.raises(Rejected, match="INVALID_PARAMETER"):
+        plain.submit([Operation("notes", {"op": "write"})])
+    with pytest.raises(Aborted, match="invalid payload: price") as aborted:
+        plain.submit([Operation("notes", {"op": "write", "text": "b", "price": "secret"})], timeout=120)
+    assert "secret" not in str(aborted.value)
+
+
+def test_an_undo_gets_the_result(plain, notes):
+    def work(tx):
+        assert tx.act("notes", "book", {"text": "a"}) == "receipt"
+        tx.defer("notes", {"op": "refuse"})
+
+    with pytest.raises(Aborted, match="not today"):
+        plain.run(work)
+    eventually(lambda: notes() == ["a", "undone a receipt"])
+
+
+def test_tokens_rise_with_the_order(plain, notes):
+    for message in "321":
+        plain.run(lambda tx, message=message: tx.after_commit("notes", "send", message, order="key"))
+    eventually(lambda: len(notes()) == 3)
+    assert [note[-1] for note in sorted(notes())] == list("321")
+
+
+def test_instances_renew_and_deregister(engine, endpoints, monkeypatch):
+    monkeypatch.setattr("assent_tx._registrar._UNITS", {"s": 0.01, "m": 0.6})  # renews a hundred times as often
+    url = f"{endpoints[0]}/v1/services/pair"
+
+    def names():
+        return [each["name"] for each in httpx2.get(url, trust_env=False).json()["instances"]]
+
+    with instance("pair", engine, endpoints, instance="a"):
+        with instance("pair", engine, endpoints, instance="b"):
+            httpx2.delete(f"{url}/instances/b", trust_env=False).raise_for_status()
+            eventually(lambda: names() == ["a", "b"])
+        assert names() == ["a"]
+
+
+def test_misuse_names_its_cause(engine, database):
+    def participant(url=LOCAL, engine=engine):
+        service = Participant("bank", SQLAlchemy(engine), url=url)
+        service.operation(name="write")(insert)
+        return service
+
+    async def asynchronous(db, payload): ...
+
+    unsafe = create_engine(database, connect_args={"options": "-c synchronous_commit=off"})
+    for cause, misuse in [
+        ("ASSENT_SERVICE_KEY_FILE", participant("http://bank.invalid/assent").start),
+        ("none for commits", participant(engine=create_engine(database, pool_size=1, max_overflow=0)).start),
+        ("synchronous_commit=off", participant(engine=unsafe).start),
+        ("no operations or actions", Participant("bank", SQLAlchemy(engine), url=LOCAL).start),
+        ("has not started", participant().wait_registered),
+        ("needs AsyncSQLAlchemy", lambda: participant().operation(asynchronous)),
+        (r"must take \(db, payload\)", lambda: participant().operation(lambda payload: None)),
+        ("already has", lambda: participant().operation(name="write")(insert)),
+        ("params=", lambda: participant().operation(locks=["a/{typo}"])(insert)),
+        ("must be PostgreSQL", lambda: SQLAlchemy(create_engine("sqlite://"))),
+        ("no call is in scope", current_call),
+    ]:
+        with pytest.raises(UsageError, match=cause):
+            misuse()
+    unsafe.dispose()
+
+
+def test_a_body_that_was_already_read(engine, caplog):
+    service, statuses = Participant("bank", SQLAlchemy(engine), url=LOCAL), []
+    service.operation(insert)
+    environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/prepare", "CONTENT_TYPE": "application/json"}
+    service.wsgi()(environ | {"CONTENT_LENGTH": "9", "wsgi.input": io.BytesIO()}, lambda s, _: statuses.append(s))
+    assert statuses == ["400 Bad Request"]
+    assert "a middleware has already read the body" in caplog.text
