@@ -49,6 +49,32 @@ def test_a_session_commit_commits_nothing(client, notes):
     assert notes() == []
 
 
+def test_an_object_from_a_failed_attempt_is_not_skipped(client, notes):
+    note = Note(text="a")
+    with pytest.raises(ZeroDivisionError):
+        client.run(lambda tx: (tx.db.add(note), tx.db.flush(), 1 / 0))
+    with pytest.raises(UsageError, match="inside the function"):
+        client.run(lambda tx: tx.db.add(note))
+    client.run(lambda tx: tx.db.merge(note))
+    assert notes() == ["a"]
+
+
+@pytest.mark.parametrize("method", ["rollback", "close", "reset"])
+def test_discarded_work_is_not_a_commit(client, method):
+    with pytest.raises(UsageError, match="discarded"):
+        client.run(lambda tx: (tx.db.add(Note(text="lost")), getattr(tx.db, method)()))
+
+
+def test_a_session_class_cannot_route_work_out_of_the_branch(endpoints, engine, notes):
+    class Routing(Session):
+        def get_bind(self, *_, **__):
+            return engine
+
+    client = Client(endpoints, own=SQLAlchemy(engine, service="shop-db", session_class=Routing))
+    client.run(lambda tx: tx.db.add(Note(text="a")))
+    assert notes() == ["a"]
+
+
 def test_a_swallowed_flush_error_is_not_a_commit(client, notes):
     def work(tx):
         tx.db.execute(text("INSERT INTO note VALUES ('a')"))

@@ -142,6 +142,24 @@ def test_a_body_that_was_already_read(engine, caplog):
     service, statuses = Participant("bank", SQLAlchemy(engine), url=LOCAL), []
     service.operation(insert)
     environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/prepare", "CONTENT_TYPE": "application/json"}
+    environ["REMOTE_ADDR"] = "127.0.0.1"
     service.wsgi()(environ | {"CONTENT_LENGTH": "9", "wsgi.input": io.BytesIO()}, lambda s, _: statuses.append(s))
     assert statuses == ["400 Bad Request"]
     assert "a middleware has already read the body" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("origin", "unsigned", "status"),
+    [
+        ({"REMOTE_ADDR": "::ffff:127.0.0.1"}, False, "404"),
+        ({"REMOTE_ADDR": "192.0.2.1"}, False, "401"),
+        ({"REMOTE_ADDR": "192.0.2.1"}, True, "404"),
+        ({"REMOTE_ADDR": "127.0.0.1", "HTTP_X_FORWARDED_FOR": "127.0.0.1, 192.0.2.1"}, False, "401"),
+        ({"REMOTE_ADDR": "127.0.0.1", "HTTP_FORWARDED": "for=192.0.2.1"}, False, "401"),
+    ],
+)
+def test_without_a_key_only_local_calls_are_routed(engine, origin, unsigned, status):
+    service, statuses = Participant("bank", SQLAlchemy(engine), url=LOCAL, unsigned=unsigned), []
+    service.operation(insert)
+    service.wsgi()({"REQUEST_METHOD": "GET", "wsgi.input": io.BytesIO(), **origin}, lambda s, _: statuses.append(s[:3]))
+    assert statuses == [status]

@@ -48,7 +48,7 @@ class Participant(Generic[DB]):
         database: The adapter. Its handle is each handler's first argument, and only work on that is in the branch.
         url: Where the coordinator reaches this instance's routes.
         keys: The service's signing keys. Default: the lines of the file in `ASSENT_SERVICE_KEY_FILE`.
-        unsigned: Accept calls from anyone if there is no key, although `url` is not on loopback.
+        unsigned: Accept calls from anyone if there is no key. By default, only loopback is served then.
         instance: This instance's name. Default: derived from `url`.
         max_concurrency: How many handlers may run at once. It must be less than the number of connections and, under
             WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one.
@@ -181,7 +181,16 @@ class Participant(Generic[DB]):
             raise UsageError(
                 f"a pool of {pool} connections leaves none for commits: enlarge it, or lower max_concurrency"
             )
-        return Service(self.name, self._database, self._operations, self._actions, verifier, limit, self._lock_timeout)
+        return Service(
+            self.name,
+            self._database,
+            self._operations,
+            self._actions,
+            verifier,
+            limit,
+            self._lock_timeout,
+            local_only=not (verifier or self._unsigned),
+        )
 
     def _register(self, setup: View) -> None:
         if self._registrar:

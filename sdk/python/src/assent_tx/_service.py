@@ -59,9 +59,12 @@ class Service:
         verifier: Verifier | None,
         max_concurrency: int,
         lock_timeout: float,
+        *,
+        local_only: bool,
     ):
         self._name, self._database, self._operations, self._actions = name, database, operations, actions
         self._verifier, self.max_concurrency, self._lock_timeout = verifier, max_concurrency, lock_timeout
+        self._local_only = local_only
         self._setup: View | None = None
         self._warned_at = -math.inf
         self.after_fork()
@@ -100,6 +103,8 @@ class Service:
             return HTTPError(503, "the database is unavailable, see the participant's log").response
 
     async def _route(self, request: Request) -> Response:
+        if self._local_only and not request.is_local():  # the server may listen on more than its URL says
+            raise HTTPError(401, "without a key, only local calls are accepted: set ASSENT_SERVICE_KEY_FILE")
         parent, name, phase = f"//{request.path}".split("/")[-3:]
         action = self._actions.get(name) if parent == "actions" else None
         if not (phase in action._phases if action else self._operations and phase in _BRANCH_ROUTES):

@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from . import _json
+from ._settings import is_loopback_address
 
 MAX_BODY = 20 << 20
 
@@ -24,6 +25,12 @@ class Request:
     query: str
     headers: Mapping[str, str]  # with lowercase names
     body: bytes  # may be cut off once it exceeds MAX_BODY
+    peer: str
+
+    def is_local(self) -> bool:
+        """Whether the request comes from this machine, as far as proxies reveal."""
+        hops = self.headers.get("x-forwarded-for", self.peer).split(",")
+        return "forwarded" not in self.headers and all(map(is_loopback_address, [self.peer, *hops]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +63,7 @@ def wsgi(serve: Callable[[Request], Response]) -> WSGIApplication:
         size = int(length) if length.isdecimal() else MAX_BODY + 1 if environ.get("wsgi.input_terminated") else 0
         body = environ["wsgi.input"].read(min(size, MAX_BODY + 1))
         path, query = environ.get("PATH_INFO", ""), environ.get("QUERY_STRING", "")
-        response = serve(Request(environ["REQUEST_METHOD"], path, query, headers, body))
+        response = serve(Request(environ["REQUEST_METHOD"], path, query, headers, body, environ.get("REMOTE_ADDR", "")))
         start_response(f"{response.status} {HTTPStatus(response.status).phrase}", list(response.headers().items()))
         return [response.body]
 
@@ -77,7 +84,8 @@ def asgi(
                 more = message.get("more_body", False)
             headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in scope["headers"]}
             query = scope["query_string"].decode("latin-1")
-            response = await serve(Request(scope["method"], scope["path"], query, headers, bytes(body)))
+            peer = (scope.get("client") or [""])[0]
+            response = await serve(Request(scope["method"], scope["path"], query, headers, bytes(body), peer))
             fields = [(name.encode(), value.encode()) for name, value in response.headers().items()]
             await send({"type": "http.response.start", "status": response.status, "headers": fields})
             await send({"type": "http.response.body", "body": response.body})

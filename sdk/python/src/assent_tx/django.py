@@ -122,7 +122,8 @@ def _urls(serve: Callable[[Request], Response]) -> list[URLPattern]:
     def view(request: HttpRequest, route: str) -> HttpResponse:
         headers = {name.lower(): value for name, value in request.headers.items()}
         body = request.read(MAX_BODY + 1)  # request.body has a lower limit than the coordinator
-        response = serve(Request(request.method or "", route, request.META.get("QUERY_STRING", ""), headers, body))
+        query, peer = request.META.get("QUERY_STRING", ""), request.META.get("REMOTE_ADDR", "")
+        response = serve(Request(request.method or "", route, query, headers, body, peer))
         return HttpResponse(response.body, status=response.status, headers=response.headers())
 
     exempt = login_not_required(csrf_exempt(view))

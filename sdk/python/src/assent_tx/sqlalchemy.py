@@ -6,13 +6,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, text
+from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, inspect, text
 from sqlalchemy.engine.interfaces import IsolationLevel
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
 from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
-from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, check_open, is_standby
+from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, WorkEnded, check_open, is_standby
 from ._errors import UsageError
 from ._io import spawn, watch_forks
 
@@ -41,6 +41,37 @@ def _reject_early_hooks(session: Session) -> None:
         raise UsageError(f"call flush() instead of commit(): {EARLY_HOOKS}")
 
 
+def _reject_detached(_: Session, instance: object) -> None:
+    # After a retry, it would look as if its INSERT or UPDATE had been stored.
+    if inspect(instance, raiseerr=True).has_identity:
+        raise UsageError(
+            f"this {type(instance).__name__} belongs to another session, or to an attempt that was rolled back: "
+            "create or load it inside the function, or use merge()"
+        )
+
+
+class _BranchSession(Session):
+    """Precedes the user's class, and keeps its work from being lost silently."""
+
+    discarded = False
+
+    def get_bind(self, *_: Any, **__: Any) -> Engine | Connection:
+        assert self.bind
+        return self.bind  # work that is routed to another connection would never commit
+
+    def rollback(self) -> None:
+        self.discarded |= self.in_transaction()
+        super().rollback()
+
+    def close(self) -> None:
+        self.discarded |= self.in_transaction()
+        super().close()
+
+    def reset(self) -> None:
+        self.discarded |= self.in_transaction()
+        super().reset()
+
+
 class _Adapter(Database[DB]):
     """Both adapters use SQLAlchemy's synchronous API. The asynchronous one calls it in a greenlet."""
 
@@ -56,9 +87,10 @@ class _Adapter(Database[DB]):
         # These share the engine's pool. Their listeners, and those of the subclass, affect no other code.
         self._autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
         self._transactional = engine.execution_options(isolation_level=isolation)
-        self._session_class: type[Session] = type(session_class.__name__, (session_class,), {})
+        self._session_class: type[_BranchSession] = type(session_class.__name__, (_BranchSession, session_class), {})
         self._working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
         event.listen(self._session_class, "before_commit", _reject_early_hooks)
+        event.listen(self._session_class, "before_attach", _reject_detached)
         event.listen(self._transactional, "before_cursor_execute", self._guard)
         watch_forks(self)
 
@@ -96,7 +128,7 @@ class _Adapter(Database[DB]):
 class _Local(Local[DB]):
     def __init__(self, adapter: _Adapter[DB], connection: Connection):
         self._adapter, self._connection, self._run = adapter, connection, adapter._run
-        # With a savepoint, the user's commit() and rollback() do not end the local transaction.
+        # With a savepoint, the user's commit() does not end the local transaction.
         self._session = adapter._session_class(
             connection, join_transaction_mode="create_savepoint", expire_on_commit=False, close_resets_only=False
         )
@@ -114,6 +146,8 @@ class _Local(Local[DB]):
         def flush() -> None:
             if not session.is_active:
                 raise SwallowedError
+            if session.discarded:
+                raise WorkEnded("rollback() or close() discarded the session's work: raise, or use begin_nested()")
             for listener in list(session.dispatch.before_commit):
                 if listener is not _reject_early_hooks:
                     listener(session)
