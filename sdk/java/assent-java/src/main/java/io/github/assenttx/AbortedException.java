@@ -1,0 +1,34 @@
+package io.github.assenttx;
+
+import org.jspecify.annotations.Nullable;
+
+/** The transaction is aborted. Its prepared work is rolled back, and its actions are undone. */
+public final class AbortedException extends AssentException {
+  private static final long serialVersionUID = 1L;
+
+  private final String id;
+  private final String reason;
+  private final @Nullable String service;
+
+  AbortedException(String id, Transaction.Abort abort) {
+    super("transaction " + id + " is aborted: " + abort.reason() + (abort.service() == null ? "" : " at " + abort.service())
+        + ": " + abort.message(), null);
+    this.id = id;
+    this.reason = abort.reason();
+    this.service = abort.service();
+  }
+
+  public String id() {
+    return id;
+  }
+
+  /** Returns the stable reason, such as {@code VOTED_NO}. */
+  public String reason() {
+    return reason;
+  }
+
+  /** Returns the service that caused the abort, if one did. */
+  public @Nullable String service() {
+    return service;
+  }
+}

@@ -1,0 +1,315 @@
+package io.github.assenttx;
+
+import java.lang.System.Logger;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A client of a coordinator cluster. It is thread-safe, and needs no closing.
+ *
+ * <p>A transaction has committed if its method returns. It may have committed after an {@link OutcomeUnknownException}, and has not
+ * committed after any other exception.
+ */
+public final class Assent {
+  static final Logger LOG = System.getLogger("io.github.assenttx");
+
+  private static final Duration SUBMIT_TIMEOUT = Duration.ofSeconds(10);
+  private static final Duration RUN_TIMEOUT = Duration.ofMinutes(1);
+  private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(20);
+  private static final int MAX_CLOCK_CORRECTIONS = 3;
+
+  private final Nodes nodes;
+  private final @Nullable Supplier<String> token;
+  private final Supplier<Map<String, String>> trace;
+  private final Payloads payloads;
+  private final @Nullable OwnDatabase own;
+  private final Ids ids = new Ids();
+
+  /** The function of a transaction that returns a value. */
+  @FunctionalInterface
+  public interface Work<T extends @Nullable Object, E extends Throwable> {
+    T call(Tx tx) throws E;
+  }
+
+  /** The function of a transaction that returns nothing. */
+  @FunctionalInterface
+  public interface Task<E extends Throwable> {
+    void run(Tx tx) throws E;
+  }
+
+  private Assent(Builder builder, Nodes nodes, @Nullable Supplier<String> token) {
+    this.nodes = nodes;
+    this.token = token;
+    this.trace = builder.trace;
+    this.payloads = new Payloads(builder.codec);
+    this.own = builder.own;
+  }
+
+  /** Returns a builder whose defaults come from the environment: {@code ASSENT_URL}, {@code ASSENT_TOKEN} and so on. */
+  public static Builder builder() {
+    return new Builder();
+  }
+
+  /** Returns a new id for {@link TxOptions#id}. */
+  public String newId() {
+    return ids.next(null);
+  }
+
+  public Transaction submit(Operation... operations) {
+    return submit(TxOptions.defaults(), List.of(operations));
+  }
+
+  /** Commits the operations as one transaction, in one request. */
+  public Transaction submit(TxOptions options, List<Operation> operations) {
+    if (!options.locks.isEmpty()) {
+      throw new IllegalArgumentException("a submission has no own branch: give the locks to its operations");
+    }
+    List<Json> encoded = operations.stream().map(operation -> operation.encode(payloads)).toList();
+    Deadline deadline = options.nextDeadline(SUBMIT_TIMEOUT);
+    Session session = session(null);
+    for (int corrections = 0; ; corrections++) {
+      String id = options.id == null ? ids.next(null) : options.id;
+      Json body = Json.object("id", id, "operations", encoded, "timeout", options.timeout, "labels", labels(options));
+      try {
+        Transaction decided = session.decide(id, "/v1/transactions", body, deadline);
+        if (decided.isAborted()) {
+          throw decided.toException();
+        }
+        return decided;
+      } catch (NoResponseException e) {
+        throw new OutcomeUnknownException(id, e);
+      } catch (RejectedException e) {
+        if (options.id != null && e.reason().equals("ID_EXPIRED")) { // it may have run, and been forgotten
+          throw new OutcomeUnknownException(id, e);
+        }
+        if (!ids.learn(e) || options.id != null || corrections == MAX_CLOCK_CORRECTIONS) {
+          throw e;
+        }
+      }
+    }
+  }
+
+  public <E extends Throwable> void run(Task<E> task) throws E {
+    run(TxOptions.defaults(), task);
+  }
+
+  /** Like {@link #call}, for a function without a result. */
+  public <E extends Throwable> void run(TxOptions options, Task<E> task) throws E {
+    call(options, tx -> {
+      task.run(tx);
+      return true;
+    });
+  }
+
+  /**
+   * Runs a function as a transaction, commits it, and returns the function's result. Any exception rolls the transaction back.
+   *
+   * <p>After a conflict with other transactions, the function runs again, so it must have no effects outside the transaction. If the client
+   * has {@linkplain Builder#own a database}, the transaction has an own branch there: see {@link Tx#db}.
+   */
+  public <T extends @Nullable Object, E extends Throwable> T call(TxOptions options, Work<T, E> work) throws E {
+    Tx.checkNotNested();
+    if (options.id != null) {
+      throw new IllegalArgumentException("only a submission takes an id: each try of a function needs a new one");
+    }
+    OwnDatabase database = options.own ? own : null;
+    if (database == null && !options.locks.isEmpty()) {
+      throw new IllegalStateException("the locks are for an own branch, but there is none: see Assent.Builder.own");
+    }
+    Session session = session(null);
+    Deadline deadline = options.nextDeadline(RUN_TIMEOUT);
+    String retryOf = null;
+    for (int tries = 1; ; tries++) {
+      String id = begin(session, options, retryOf, deadline);
+      Attempt attempt = new Attempt(session, id, deadline, payloads);
+      try {
+        return attempt.run(options, database, work);
+      } catch (Throwable failure) {
+        Transaction aborted = attempt.rollBack(failure);
+        if (aborted == null || failure instanceof Error || aborted.abort() == null || !aborted.abort().retry()) {
+          throw failure;
+        }
+        // The function may have seen the conflict only as the failure of a service that it called.
+        if (tries == options.tries || !attempt.awaitUndos(aborted, options.deadline == null ? null : deadline)) {
+          AbortedException abort = aborted.toException();
+          abort.addSuppressed(failure);
+          throw abort;
+        }
+      }
+      retryOf = id;
+      deadline = options.deadline == null ? options.nextDeadline(RUN_TIMEOUT) : deadline;
+      deadline.sleep(ThreadLocalRandom.current().nextLong(5L * Math.min(tries, 5)));
+    }
+  }
+
+  private String begin(Session session, TxOptions options, @Nullable String retryOf, Deadline deadline) {
+    for (int corrections = 0; ; corrections++) {
+      String id = ids.next(retryOf);
+      Json body = Json.object(
+          "id", id, "timeout", options.timeout, "idle_timeout", options.idleTimeout, "retry_of", retryOf, "labels", labels(options));
+      try {
+        session.call("POST", "/v1/transactions:begin", body, deadline, view -> Session.describes(view, id));
+        return id;
+      } catch (NoResponseException e) { // if it has begun, it is empty and times out
+        throw new AssentException("cannot begin a transaction: " + e.getMessage(), null);
+      } catch (RejectedException e) {
+        if (!ids.learn(e) || corrections == MAX_CLOCK_CORRECTIONS) {
+          throw e;
+        }
+      }
+    }
+  }
+
+  /**
+   * Runs a function as an own branch of the caller's transaction, and prepares it. Respond to the caller only once this has returned.
+   * If the function fails, the transaction cannot commit, even if the caller ignores the response.
+   *
+   * @param headers returns a header of the request by its name, or null
+   * @param options the locks and the deadline; the caller has set everything else
+   * @throws NoTransactionException if the request has no {@code Assent-Transaction} header
+   * @throws IllegalStateException if this service has already joined the transaction
+   */
+  public <T extends @Nullable Object, E extends Throwable> T join(Headers headers, TxOptions options, Work<T, E> work) throws E {
+    Tx.checkNotNested();
+    if (own == null) {
+      throw new IllegalStateException("joining needs a database: see Assent.Builder.own");
+    }
+    String id = headers.get(Tx.HEADER);
+    if (id == null || id.isBlank()) {
+      throw new NoTransactionException("the request has no " + Tx.HEADER + " header: its sender must add the transaction's headers");
+    }
+    return new Attempt(session(null), Ids.check(id), options.nextDeadline(RUN_TIMEOUT), payloads).join(options, own, work);
+  }
+
+  /** Looks up a transaction. If the coordinator has no record of it, the request is rejected with NOT_FOUND or ID_EXPIRED. */
+  public Transaction get(String id) {
+    try {
+      return session(null).get(Ids.check(id), Deadline.after(LOOKUP_TIMEOUT));
+    } catch (NoResponseException e) {
+      throw new OutcomeUnknownException(id, e);
+    }
+  }
+
+  /** Aborts an undecided transaction, or keeps an unknown one from beginning. It is rejected with ALREADY_COMMITTED if it is too late. */
+  public Transaction rollback(String id) {
+    try {
+      return Transaction.of(session(null).post(Ids.check(id), "/rollback", Json.object(), Deadline.after(LOOKUP_TIMEOUT)));
+    } catch (NoResponseException e) {
+      throw new OutcomeUnknownException(id, e);
+    }
+  }
+
+  Session session(@Nullable String cluster) {
+    Map<String, String> context = new HashMap<>(trace.get());
+    context.keySet().retainAll(Set.of("traceparent", "tracestate"));
+    return new Session(nodes, token, context, cluster);
+  }
+
+  private static @Nullable Map<String, String> labels(TxOptions options) {
+    return options.labels.isEmpty() ? null : options.labels;
+  }
+
+  /** Configures a client. Building one connects to nothing. */
+  public static final class Builder {
+    private static final HttpClient SHARED = newHttpClient().build();
+
+    private @Nullable List<String> endpoints;
+    private @Nullable Supplier<String> token;
+    private @Nullable HttpClient http;
+    private @Nullable Codec codec;
+    private @Nullable OwnDatabase own;
+    private Supplier<Map<String, String>> trace = Map::of;
+
+    private Builder() {}
+
+    /** Sets the URLs of all nodes, or of a load balancer. */
+    public Builder endpoints(String... urls) {
+      endpoints = Settings.split(String.join(",", urls));
+      return this;
+    }
+
+    public Builder token(String value) {
+      String checked = Settings.token(value);
+      token = () -> checked;
+      return this;
+    }
+
+    /** Reads the API token from a file, which may change. */
+    public Builder tokenFile(Path file) {
+      token = new SecretFile<>(file, Settings::token);
+      return this;
+    }
+
+    /** Sends requests with this client, which is then responsible for TLS. It must not follow redirects. */
+    public Builder httpClient(HttpClient client) {
+      if (client.followRedirects() != HttpClient.Redirect.NEVER) {
+        throw new IllegalArgumentException("the HttpClient must not follow redirects");
+      }
+      http = client;
+      return this;
+    }
+
+    public Builder codec(Codec value) {
+      codec = value;
+      return this;
+    }
+
+    /** Gives transactions an own branch in a database, which {@code assent agent postgres --service SERVICE} serves too. */
+    public Builder own(String service, Database database) {
+      own = new OwnDatabase(Settings.name(service), database);
+      return this;
+    }
+
+    /** Sets the source of {@code traceparent} and {@code tracestate}. It is called on the thread that begins a transaction. */
+    public Builder trace(Supplier<Map<String, String>> headers) {
+      trace = headers;
+      return this;
+    }
+
+    public Assent build() {
+      List<URI> urls = (endpoints == null ? Settings.endpoints() : endpoints).stream().map(Settings::baseUrl).distinct().toList();
+      if (urls.isEmpty()) {
+        throw new IllegalArgumentException("the list of endpoints is empty");
+      }
+      Supplier<String> credential = token == null ? tokenFromEnvironment() : token;
+      for (URI url : urls) {
+        if (credential != null && url.getScheme().equals("http") && !Settings.isLoopback(url)) {
+          throw new IllegalArgumentException("an API token must not travel to " + url + " unencrypted: use https");
+        }
+      }
+      return new Assent(this, new Nodes(http == null ? httpClientFromEnvironment() : http, urls), credential);
+    }
+
+    private static @Nullable Supplier<String> tokenFromEnvironment() {
+      String value = Settings.variable("ASSENT_TOKEN");
+      Path file = Settings.file("ASSENT_TOKEN_FILE");
+      if (value != null && file != null) {
+        throw new IllegalArgumentException("set either ASSENT_TOKEN or ASSENT_TOKEN_FILE");
+      }
+      if (value != null) {
+        return new Builder().token(value).token;
+      }
+      return file == null ? null : new SecretFile<>(file, Settings::token);
+    }
+
+    private HttpClient httpClientFromEnvironment() {
+      Path ca = Settings.file("ASSENT_ENDPOINTS_CA");
+      Path cert = token == null ? Settings.file("ASSENT_CERT") : null;
+      Path key = token == null ? Settings.file("ASSENT_KEY") : null;
+      return ca == null && cert == null && key == null ? SHARED : newHttpClient().sslContext(Tls.context(ca, cert, key)).build();
+    }
+
+    private static HttpClient.Builder newHttpClient() {
+      return HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(Duration.ofSeconds(2));
+    }
+  }
+}

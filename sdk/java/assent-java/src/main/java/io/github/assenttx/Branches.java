@@ -1,0 +1,129 @@
+package io.github.assenttx;
+
+import java.lang.System.Logger.Level;
+import java.sql.BatchUpdateException;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.List;
+
+/** Serves verified calls with the functions of the schema assent_v1, which hold all rules of the protocol. */
+final class Branches {
+  private static final int MAX_ROUNDS = 5;
+  private static final Duration ADMISSION_TIMEOUT = Duration.ofMillis(200);
+
+  private final Database database;
+  private final Payloads payloads;
+  private final VoteCache votes = new VoteCache();
+
+  /** The user's code for a call. It returns one result for each payload. */
+  interface Work {
+    List<Json> run(Call call) throws Exception;
+  }
+
+  private interface Step {
+    Json take() throws SQLException;
+  }
+
+  Branches(Database database, Payloads payloads) {
+    this.database = database;
+    this.payloads = payloads;
+  }
+
+  Participant.Response read(String function, Json request) {
+    return serve("", () -> database.call(function, request));
+  }
+
+  Participant.Response finish(String key, Json request) {
+    Participant.Response response = read("finish", request);
+    if (response.status() == 200) {
+      votes.remove(key);
+    }
+    return response;
+  }
+
+  /** Serves a prepare, a do or an undo. */
+  Participant.Response work(String key, String token, Json request, Work work) {
+    return serve(key, () -> attempt(key, token, request, work));
+  }
+
+  private Participant.Response serve(String key, Step step) {
+    SQLException last = null;
+    for (int round = 0; round < MAX_ROUNDS; round++) {
+      Json reply;
+      try {
+        reply = step.take();
+      } catch (SQLException | RuntimeException e) {
+        Assent.LOG.log(Level.WARNING, "cannot serve a call from the coordinator", e);
+        return Participant.Response.error(503, "the database is unavailable, see the participant's log");
+      }
+      try {
+        database.execute(reply.get("after").elements().stream().map(Json::string).toList());
+      } catch (SQLException e) { // typically, a duplicate of the call was faster
+        last = e;
+        continue;
+      }
+      if (!reply.get("status").isNull()) {
+        String body = reply.get("body").string();
+        int status = Integer.parseInt(reply.get("status").string());
+        return new Participant.Response(status, reply.get("cached").isTrue() ? votes.get(key, body) : body);
+      }
+    }
+    Assent.LOG.log(Level.WARNING, "cannot complete a call from the coordinator", last);
+    return Participant.Response.error(503, "the call could not be completed, see the participant's log");
+  }
+
+  private Json attempt(String key, String token, Json request, Work work) throws SQLException {
+    LocalWork local = database.begin(false, Deadline.after(ADMISSION_TIMEOUT));
+    if (local == null) {
+      return Json.object("status", 503, "body", Participant.Response.error(503, "all connections are busy").body());
+    }
+    Exception failure;
+    try (local) {
+      Json entered = local.enter("enter", request);
+      if (!entered.get("work").isTrue()) {
+        local.commit();
+        return entered;
+      }
+      try {
+        Json result = entered.get("result").isNull() ? Json.NULL : Json.parse(entered.get("result").string());
+        return complete(local, key, !request.get("headers").isNull(), work.run(new Call(local, key, token, result, payloads)));
+      } catch (Exception e) {
+        failure = e;
+      }
+    }
+    Json reply = database.call("refuse", request, describe(failure));
+    if (reply.get("status").string().equals("500")) {
+      Assent.LOG.log(Level.ERROR, "the work of branch " + key + " failed, and will be retried", failure);
+    }
+    return reply;
+  }
+
+  private Json complete(LocalWork local, String key, boolean action, List<Json> results) throws SQLException {
+    boolean empty = results.stream().allMatch(Json::isNull);
+    Json reply = local.seal(empty ? null : Json.of(results), action);
+    if (reply.get("prepare").isNull()) {
+      local.commit();
+      return reply;
+    }
+    if (!empty) {
+      votes.put(key, reply.get("body").string());
+    }
+    try {
+      local.prepare(reply.get("prepare").string());
+    } catch (SQLException e) {
+      votes.remove(key);
+      throw e;
+    }
+    return reply;
+  }
+
+  private static Json describe(Exception failure) {
+    Refusal refusal = Sql.cause(failure, Refusal.class, any -> true);
+    if (refusal != null) {
+      return Json.object("reason", refusal.getMessage(), "retryable", refusal.isRetryable());
+    }
+    // The message of a batch has the statement and its parameters, which clients must not see. Its cause is the server's error.
+    SQLException error = Sql.cause(failure, SQLException.class, e -> e.getSQLState() != null && !(e instanceof BatchUpdateException));
+    return error == null ? Json.object() : Json.object("sqlstate", error.getSQLState(), "message", Sql.message(error));
+  }
+}

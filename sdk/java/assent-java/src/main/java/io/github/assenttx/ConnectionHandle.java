@@ -1,0 +1,76 @@
+package io.github.assenttx;
+
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/** The user's view of a branch's connection. It cannot end the transaction, and stops working when the branch's work has ended. */
+final class ConnectionHandle {
+  private static final String ENDING = "the work of a branch must not commit, roll back or enable autocommit: return or throw instead";
+
+  private final Connection connection;
+  private final Connection proxy;
+  private volatile boolean revoked;
+  private volatile boolean touched;
+
+  ConnectionHandle(Connection connection) {
+    this.connection = connection;
+    this.proxy = wrap(Connection.class, connection);
+  }
+
+  Connection proxy() {
+    return proxy;
+  }
+
+  void revoke() {
+    revoked = true;
+  }
+
+  /** Fails if the work tried to end the transaction, even if it ignored the error. */
+  void checkUntouched() throws SQLException {
+    if (touched) {
+      throw new SQLException(ENDING, "AS001");
+    }
+  }
+
+  private <T> T wrap(Class<T> type, Object target) {
+    ClassLoader loader = ConnectionHandle.class.getClassLoader();
+    return type.cast(Proxy.newProxyInstance(loader, new Class<?>[] {type}, (self, method, arguments) -> switch (method.getName()) {
+      case "equals" -> self == arguments[0];
+      case "hashCode", "toString" -> method.invoke(target);
+      default -> invoke(target, method, arguments == null ? new Object[0] : arguments);
+    }));
+  }
+
+  private @Nullable Object invoke(Object target, Method method, Object[] arguments) throws Throwable {
+    String name = method.getName();
+    if (name.equals("close") && (target == connection || revoked)) {
+      return null;
+    }
+    if (revoked) {
+      if (name.equals("isClosed")) {
+        return true;
+      }
+      throw new SQLException("the work of the branch has ended, so its connection can no longer be used", "08003");
+    }
+    if (name.equals("commit") || name.equals("rollback") && arguments.length == 0
+        || name.equals("setAutoCommit") && Boolean.TRUE.equals(arguments[0])) {
+      touched = true;
+      checkUntouched();
+    }
+    if (name.equals("getConnection")) {
+      return proxy;
+    }
+    try {
+      Object result = method.invoke(target, arguments);
+      return result != null && Statement.class.isAssignableFrom(method.getReturnType()) ? wrap(method.getReturnType(), result) : result;
+    } catch (InvocationTargetException e) {
+      throw Objects.requireNonNullElse(e.getCause(), e);
+    }
+  }
+}

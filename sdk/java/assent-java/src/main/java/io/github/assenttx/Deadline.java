@@ -1,0 +1,29 @@
+package io.github.assenttx;
+
+import java.time.Duration;
+import java.util.concurrent.TimeUnit;
+
+/** A moment on the monotonic clock. An interrupt of the current thread counts as its end. */
+record Deadline(long nanos) {
+  static Deadline after(Duration duration) {
+    return new Deadline(System.nanoTime() + duration.toNanos());
+  }
+
+  long millisLeft() {
+    return Thread.currentThread().isInterrupted() ? 0 : Math.max(0, TimeUnit.NANOSECONDS.toMillis(nanos - System.nanoTime()));
+  }
+
+  boolean hasPassed() {
+    return millisLeft() == 0;
+  }
+
+  /** Sleeps, but not beyond the deadline, and returns whether any time is left. */
+  boolean sleep(long millis) {
+    try {
+      Thread.sleep(Math.min(millis, millisLeft()));
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    }
+    return !hasPassed();
+  }
+}

@@ -1,0 +1,43 @@
+package io.github.assenttx;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+
+/** A transaction in the application's database. Implement this to let a framework manage the transactions of a {@link Database}. */
+public interface LocalTransaction {
+  /** Begins local transactions. */
+  @FunctionalInterface
+  interface Factory {
+    LocalTransaction begin() throws SQLException;
+  }
+
+  /** How a local transaction ends. */
+  enum End {
+    /** Commit the work. */
+    COMMIT,
+    /** Discard the work, or whatever is left of it. */
+    ROLLBACK,
+    /** The work was prepared, and has been committed since. Nothing more may be written. */
+    COMMITTED,
+    /** The work may be prepared, and its outcome is not known. Rolling back the connection does not affect it. */
+    IN_DOUBT
+  }
+
+  /** Returns the transaction's connection, which is not in autocommit mode. */
+  Connection connection();
+
+  /**
+   * Sends all buffered writes to the database, and fails if the transaction must not commit.
+   *
+   * @param hooksCanRun false if this process will not learn of the commit, so that a hook that waits for it is an error
+   */
+  default void flush(boolean hooksCanRun) throws SQLException {}
+
+  /** Returns whether the transaction should stay open from the prepare until the decision, so that its hooks can run. */
+  default boolean awaitsDecision() {
+    return false;
+  }
+
+  /** Ends the transaction and releases its connection, even if it throws. It is called exactly once. */
+  void end(End how) throws SQLException;
+}

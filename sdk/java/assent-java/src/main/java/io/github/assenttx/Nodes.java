@@ -1,0 +1,124 @@
+package io.github.assenttx;
+
+import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.net.http.HttpTimeoutException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+
+/** The configured endpoints: which one is in use, and which cluster each belongs to. */
+final class Nodes {
+  static final String CLUSTER_HEADER = "Assent-Cluster";
+
+  /** How long the first request waits for the other endpoints, once one has named its cluster. */
+  private static final long GRACE_MILLIS = 250;
+
+  private final HttpClient http;
+  private final List<URI> urls;
+  private final Map<URI, String> clusters = new ConcurrentHashMap<>();
+  private final AtomicInteger current = new AtomicInteger();
+  private String cluster = "";
+
+  Nodes(HttpClient http, List<URI> urls) {
+    this.http = http;
+    this.urls = urls;
+  }
+
+  int size() {
+    return urls.size();
+  }
+
+  URI current() {
+    return urls.get(current.get());
+  }
+
+  /** Moves on from an endpoint. It is identified anew before its next request, because its address may have been reassigned. */
+  void failed(URI url) {
+    clusters.remove(url);
+    skip(url);
+  }
+
+  void skip(URI url) {
+    int index = urls.indexOf(url);
+    current.compareAndSet(index, (index + 1) % urls.size());
+  }
+
+  /** Returns the cluster for a new transaction. It changes only once every endpoint belongs to the same other cluster. */
+  String cluster(long waitMillis) throws IOException, InterruptedException {
+    String known = settle("");
+    return known.isEmpty() ? settle(discover(waitMillis)) : known;
+  }
+
+  private synchronized String settle(String discovered) {
+    if (cluster.isEmpty()) {
+      cluster = discovered;
+    } else if (allForeign(cluster)) {
+      Set<String> found = Set.copyOf(clusters.values());
+      cluster = found.size() == 1 ? found.iterator().next() : cluster;
+    }
+    return cluster;
+  }
+
+  private String discover(long waitMillis) throws IOException, InterruptedException {
+    CountDownLatch first = new CountDownLatch(1);
+    CountDownLatch all = new CountDownLatch(urls.size());
+    Map<URI, String> found = new ConcurrentHashMap<>();
+    Map<URI, Exception> failures = new ConcurrentHashMap<>();
+    for (URI url : urls) {
+      Background.WORKERS.execute(() -> {
+        try {
+          found.put(url, identify(url, waitMillis));
+        } catch (IOException | InterruptedException e) {
+          failures.put(url, e);
+        } finally {
+          all.countDown();
+          if (found.containsKey(url) || all.getCount() == 0) {
+            first.countDown();
+          }
+        }
+      });
+    }
+    if (!first.await(waitMillis, TimeUnit.MILLISECONDS)) {
+      throw new HttpTimeoutException("no endpoint responded");
+    }
+    all.await(GRACE_MILLIS, TimeUnit.MILLISECONDS);
+    Set<String> ids = Set.copyOf(found.values());
+    if (ids.size() > 1) {
+      throw new AssentException("the endpoints belong to different clusters: " + found, null);
+    }
+    if (ids.isEmpty()) {
+      throw new IOException("no endpoint is reachable: " + failures);
+    }
+    return ids.iterator().next();
+  }
+
+  boolean belongs(URI url, String expected, long waitMillis) throws IOException, InterruptedException {
+    return expected.equals(clusters.get(url)) || expected.equals(identify(url, waitMillis));
+  }
+
+  boolean allForeign(String expected) {
+    return clusters.size() == urls.size() && !clusters.containsValue(expected);
+  }
+
+  /** Asks an endpoint for its cluster. The request has no token, and even its rejection has the header. */
+  private String identify(URI url, long waitMillis) throws IOException, InterruptedException {
+    HttpResponse<byte[]> response = send(HttpRequest.newBuilder(URI.create(url + "/v1/cluster")), waitMillis);
+    String id = response.headers().firstValue(CLUSTER_HEADER).filter(value -> !value.isEmpty())
+        .orElseThrow(() -> new IOException("the response with status " + response.statusCode() + " is not from a coordinator"));
+    clusters.put(url, id);
+    return id;
+  }
+
+  HttpResponse<byte[]> send(HttpRequest.Builder request, long waitMillis) throws IOException, InterruptedException {
+    return http.send(request.timeout(Duration.ofMillis(waitMillis)).build(), info -> new BoundedBody(waitMillis));
+  }
+}

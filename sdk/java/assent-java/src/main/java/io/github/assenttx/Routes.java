@@ -1,0 +1,216 @@
+package io.github.assenttx;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.net.URLDecoder;
+import java.security.GeneralSecurityException;
+import java.security.MessageDigest;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HexFormat;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** Checks the origin and the form of the coordinator's calls, and finds their handlers. */
+final class Routes {
+  private static final int MAX_BODY_BYTES = 20 << 20;
+  private static final Pattern ACTION = Pattern.compile("/actions/([^/]+)/(do|undo|validate)");
+  private static final Set<String> PHASES = Set.of("/prepare", "/commit", "/rollback", "/status");
+
+  private final Participant.Definition service;
+  private final String identity;
+  private final Branches branches;
+
+  /** Ends a call that must change nothing. */
+  private static final class Denial extends Exception {
+    private static final long serialVersionUID = 1L;
+
+    private final int status;
+
+    Denial(int status, String message) {
+      super(message, null, false, false);
+      this.status = status;
+    }
+  }
+
+  Routes(Participant.Definition service, String identity, Branches branches) {
+    this.service = service;
+    this.identity = identity;
+    this.branches = branches;
+  }
+
+  Participant.Response serve(Participant.Request request) throws IOException {
+    try {
+      Matcher action = ACTION.matcher(request.path());
+      boolean listing = request.path().equals("/in-doubt");
+      require(action.matches() || !service.operations().isEmpty() && (listing || PHASES.contains(request.path())), 404, "no such route");
+      require(request.method().equals(listing ? "GET" : "POST"), 405, "wrong method");
+      byte[] body = authenticate(request);
+      if (listing) {
+        return list(request);
+      }
+      require(header(request, "Content-Type").toLowerCase(Locale.ROOT).startsWith("application/json"), 415, "the body must be JSON");
+      return action.matches() ? act(request, action.group(1), action.group(2), body) : branch(request, body);
+    } catch (Denial denial) {
+      return Participant.Response.error(denial.status, String.valueOf(denial.getMessage()));
+    }
+  }
+
+  private byte[] authenticate(Participant.Request request) throws IOException, Denial {
+    Signatures signatures = service.signatures();
+    if (signatures == null && !service.unsigned()) {
+      require(request.fromLoopback() && header(request, "Forwarded").isEmpty() && header(request, "X-Forwarded-For").isEmpty(), 403,
+          "without a signing key, this participant accepts calls only from its own host");
+    }
+    byte[] body = request.body().readNBytes(MAX_BODY_BYTES + 1);
+    require(body.length <= MAX_BODY_BYTES, 413, "the body is too large");
+    require(body.length > 0 || !header(request, "Content-Length").matches("[1-9][0-9]*"), 500,
+        "the body has already been read: serve these routes before any filter that parses bodies");
+    require(signatures == null || signatures.coversBody(request.headers(), body), 401, "the signature is missing or wrong");
+    return body;
+  }
+
+  /** The URL is not signed, so the signature must name the work that the route would do. */
+  private void checkSubject(Participant.Request request, String subject, boolean newWork) throws Denial {
+    if (service.signatures() != null) {
+      require(header(request, "Webhook-Id").equals(subject), 401, "the signature is for another call");
+      require(!newWork || Signatures.isRecent(request.headers()), 401, "the signature's time is off by more than an hour");
+    }
+  }
+
+  private Participant.Response list(Participant.Request request) throws Denial {
+    checkSubject(request, "in-doubt", true);
+    Map<String, String> query = new HashMap<>();
+    try {
+      for (String parameter : Objects.requireNonNullElse(request.query(), "").split("&")) {
+        String[] pair = parameter.split("=", 2);
+        query.put(pair[0], pair.length == 2 ? URLDecoder.decode(pair[1], UTF_8) : "");
+      }
+    } catch (IllegalArgumentException e) {
+      throw new Denial(400, "the query is malformed");
+    }
+    return branches.read("in_doubt", Json.object("service", service.name(), "limit", query.get("limit"), "after", query.get("after")));
+  }
+
+  private Participant.Response branch(Participant.Request request, byte[] body) throws Denial {
+    String phase = request.path().substring(1);
+    Json json = parse(body);
+    require(json.isObject(), 400, "the body is not a JSON object");
+    String key = json.get("transaction").string() + "/" + json.get("branch").string();
+    checkSubject(request, key + "/" + phase, phase.equals("prepare"));
+    Map<String, Json> call = new LinkedHashMap<>(json.members());
+    call.remove("operations");
+    if (!phase.equals("prepare")) {
+      Json described = Json.object("service", service.name(), "phase", phase, "call", call);
+      return phase.equals("status") ? branches.read("status", described) : branches.finish(key, described);
+    }
+    List<Json> payloads = new ArrayList<>();
+    byte[] digest = new byte[0];
+    for (Json operation : json.get("operations").elements()) {
+      require(operation.members().containsKey("payload"), 400, "an operation has no payload");
+      payloads.add(operation.get("payload"));
+      digest = sha256(digest, operation.get("payload").toString().getBytes(UTF_8));
+    }
+    Json described = Json.object("service", service.name(), "phase", phase, "call", call, "count", payloads.size(),
+        "digest", HexFormat.of().formatHex(digest));
+    return branches.work(key, json.get("token").string(), described, context -> {
+      List<Json> results = new ArrayList<>();
+      for (Json payload : payloads) {
+        results.add(operationOf(payload).run(context, payload, service.payloads()));
+      }
+      return results;
+    });
+  }
+
+  private Handler<?> operationOf(Json payload) {
+    Map<String, Handler<?>> operations = service.operations();
+    if (operations.size() == 1 && !payload.members().containsKey("op")) {
+      return operations.values().iterator().next();
+    }
+    Handler<?> handler = operations.get(payload.get("op").string());
+    if (handler == null) {
+      throw new Refusal("the payload's \"op\" must be one of " + operations.keySet());
+    }
+    return handler;
+  }
+
+  private Participant.Response act(Participant.Request request, String name, String phase, byte[] body) throws Denial {
+    String idempotencyKey = header(request, "Idempotency-Key");
+    boolean undoable = service.undos().containsKey(name);
+    boolean newWork = phase.equals("do") && undoable && !header(request, "Assent-When").equals("after_commit");
+    checkSubject(request, idempotencyKey + "/" + name.replace(".", "%2E"), newWork);
+    Signatures signatures = service.signatures();
+    require(signatures == null || signatures.coversActionHeaders(request.headers()), 401, "the headers' signature is missing or wrong");
+    require(idempotencyKey.endsWith("/" + phase), signatures == null ? 400 : 401, "the Idempotency-Key is for another call");
+    Handler<?> handler = (phase.equals("undo") ? service.undos() : service.actions()).get(name);
+    if (handler == null) {
+      throw new Denial(404, "no such action");
+    }
+    Json json = parse(body);
+    if (phase.equals("validate")) {
+      return validate(request, name, handler, json);
+    }
+    require(phase.equals("do") || json.members().containsKey("payload"), 400, "the undo has no payload");
+    Json payload = phase.equals("do") ? json : json.get("payload");
+    Map<String, String> headers = new HashMap<>(Map.of("idempotency-key", idempotencyKey));
+    for (String header : Signatures.ACTION_HEADERS) {
+      if (!header(request, header).isEmpty()) {
+        headers.put(header, header(request, header));
+      }
+    }
+    Json described = Json.object("service", service.name(), "phase", phase, "headers", headers, "undoable", undoable,
+        "digest", HexFormat.of().formatHex(sha256(new byte[0], body)));
+    String key = idempotencyKey.substring(0, idempotencyKey.lastIndexOf('/'));
+    return branches.work(key, header(request, "Assent-Token"), described, call -> List.of(handler.run(call, payload, service.payloads())));
+  }
+
+  private Participant.Response validate(Participant.Request request, String name, Handler<?> handler, Json payload) throws Denial {
+    require(Set.of("", identity).contains(header(request, "Assent-Identity")), 421, "the call is meant for other data");
+    try {
+      Handler.decode(payload, handler.payloadType(), service.payloads());
+      service.validations().getOrDefault(name, (json, payloads) -> {}).accept(payload, service.payloads());
+      return new Participant.Response(200, "{}");
+    } catch (Refusal refusal) {
+      return new Participant.Response(422, Json.object("reason", refusal.getMessage()).toString());
+    } catch (RuntimeException e) {
+      Assent.LOG.log(Level.ERROR, "the validation of " + name + " failed", e);
+      throw new Denial(500, "internal error, see the participant's log");
+    }
+  }
+
+  private static Json parse(byte[] body) throws Denial {
+    try {
+      return Json.parse(body);
+    } catch (IllegalArgumentException e) {
+      throw new Denial(400, "the body is " + e.getMessage());
+    }
+  }
+
+  private static byte[] sha256(byte[] first, byte[] second) {
+    try {
+      MessageDigest hash = MessageDigest.getInstance("SHA-256");
+      hash.update(first);
+      return hash.digest(second);
+    } catch (GeneralSecurityException e) {
+      throw new IllegalStateException(e);
+    }
+  }
+
+  private static String header(Participant.Request request, String name) {
+    return Signatures.value(request.headers(), name);
+  }
+
+  private static void require(boolean condition, int status, String message) throws Denial {
+    if (!condition) {
+      throw new Denial(status, message);
+    }
+  }
+}

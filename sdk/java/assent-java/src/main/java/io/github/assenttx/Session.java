@@ -1,0 +1,214 @@
+package io.github.assenttx;
+
+import java.io.IOException;
+import java.net.ConnectException;
+import java.net.URI;
+import java.net.http.HttpConnectTimeoutException;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.net.http.HttpTimeoutException;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Predicate;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/** The requests of one transaction, which all go to one cluster. Every request is idempotent, and is retried until it has a response. */
+final class Session {
+  private static final long HOLD_MILLIS = 2000;
+  private static final long FIRST_WAIT_MILLIS = 3000;
+  private static final long MAX_WAIT_MILLIS = 24_000;
+  private static final long FIRST_BACKOFF_MILLIS = 10;
+  private static final long MAX_BACKOFF_MILLIS = 1000;
+  private static final long UNREADY_BACKOFF_MILLIS = 250;
+
+  /** Reasons that follow from the transaction's id or record, and so apply to earlier attempts too. */
+  private static final Set<String> FINAL = Set.of(
+      "INVALID_ID", "ID_CONFLICT", "ALREADY_COMMITTED", "ONE_PHASE_PENDING", "NOT_INTERACTIVE", "STEP_CONFLICT", "COMMIT_ASKED");
+  /** Reasons with a 5xx status that prove that the attempt had no effect. */
+  private static final Set<String> TURNED_AWAY = Set.of("OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "CLUSTER_HELD");
+
+  private final Nodes nodes;
+  private final @Nullable Supplier<String> token;
+  private final Map<String, String> trace;
+  private volatile @Nullable String cluster;
+
+  Session(Nodes nodes, @Nullable Supplier<String> token, Map<String, String> trace, @Nullable String cluster) {
+    this.nodes = nodes;
+    this.token = token;
+    this.trace = trace;
+    this.cluster = cluster;
+  }
+
+  Map<String, String> trace() {
+    return trace;
+  }
+
+  /** Posts to a route of a transaction, and returns the transaction. */
+  Json post(String id, String route, Json body, Deadline deadline) throws NoResponseException {
+    return call("POST", "/v1/transactions/" + id + route, body, deadline, view -> describes(view, id));
+  }
+
+  Transaction get(String id, Deadline deadline) throws NoResponseException {
+    return Transaction.of(call("GET", "/v1/transactions/" + id, null, deadline, view -> describes(view, id)));
+  }
+
+  /** Posts a submission or a commit until the transaction is decided. */
+  Transaction decide(String id, String path, Json body, Deadline deadline) throws NoResponseException {
+    return Transaction.of(call("POST", path, body, deadline, view -> describes(view, id) && Transaction.isDecided(view)));
+  }
+
+  static boolean describes(Json view, String id) {
+    return view.get("id").string().equals(id);
+  }
+
+  /**
+   * Sends a request until its response is a 200 that {@code wanted} accepts.
+   *
+   * @throws AssentException if no attempt has had or will have any effect
+   */
+  Json call(String method, String path, @Nullable Json body, Deadline deadline, Predicate<Json> wanted) throws NoResponseException {
+    Attempts attempts = new Attempts(method, path, body, wanted);
+    long backoff = FIRST_BACKOFF_MILLIS;
+    for (int n = 1; !deadline.hasPassed(); n++) {
+      Deadline held = Deadline.after(Duration.ofMillis(MAX_BACKOFF_MILLIS));
+      Json response = attempts.next(deadline);
+      if (response != null) {
+        return response;
+      }
+      if (held.hasPassed()) { // the attempt was a wait, for example for a lock
+        backoff = FIRST_BACKOFF_MILLIS;
+      }
+      deadline.sleep(Math.max(attempts.retryAfterMillis, ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1)));
+      if (n % nodes.size() == 0) {
+        backoff = Math.min(2 * backoff, MAX_BACKOFF_MILLIS);
+      }
+    }
+    String end = Thread.currentThread().isInterrupted() ? "the thread was interrupted" : "the deadline has passed";
+    throw new NoResponseException(end + "; last: " + attempts.last);
+  }
+
+  /** What the attempts of one request have shown so far. */
+  private final class Attempts {
+    private final String method;
+    private final String path;
+    private final @Nullable Json body;
+    private final Predicate<Json> wanted;
+    private boolean maybeAccepted;
+    private long waitMillis = FIRST_WAIT_MILLIS;
+    private long retryAfterMillis;
+    private String last = "no attempt";
+
+    Attempts(String method, String path, @Nullable Json body, Predicate<Json> wanted) {
+      this.method = method;
+      this.path = path;
+      this.body = body;
+      this.wanted = wanted;
+    }
+
+    /** Makes an attempt, and returns null if another is needed. */
+    @Nullable Json next(Deadline deadline) throws NoResponseException {
+      URI url = nodes.current();
+      long wait = Math.max(1, Math.min(waitMillis, deadline.millisLeft()));
+      boolean sent = false;
+      retryAfterMillis = 0;
+      try {
+        String expected = cluster;
+        if (expected == null) {
+          expected = nodes.cluster(wait);
+          cluster = expected;
+        }
+        if (!nodes.belongs(url, expected, wait)) {
+          skipForeign(url, expected);
+          return null;
+        }
+        sent = true;
+        return read(url, expected, nodes.send(request(url, expected, wait), wait));
+      } catch (IOException e) {
+        maybeAccepted |= sent && !(e instanceof ConnectException || e instanceof HttpConnectTimeoutException);
+        if (e instanceof HttpTimeoutException) {
+          waitMillis = Math.min(2 * waitMillis, MAX_WAIT_MILLIS);
+        }
+        last = url + ": " + e;
+        nodes.failed(url);
+      } catch (InterruptedException e) {
+        Thread.currentThread().interrupt(); // which ends the deadline
+      }
+      return null;
+    }
+
+    private void skipForeign(URI url, String expected) throws NoResponseException {
+      last = url + " does not belong to cluster " + expected;
+      nodes.skip(url);
+      if (nodes.allForeign(expected)) {
+        if (maybeAccepted) {
+          throw new NoResponseException(last);
+        }
+        throw new RejectedException("WRONG_CLUSTER", last, Map.of());
+      }
+    }
+
+    private HttpRequest.Builder request(URI url, String expected, long wait) {
+      HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(url + path))
+          .header(Nodes.CLUSTER_HEADER, expected)
+          .header("Assent-Timeout", Math.max(10, Math.min(HOLD_MILLIS, wait * 9 / 10)) + "ms");
+      trace.forEach(request::header);
+      if (token != null) {
+        request.header("Authorization", "Bearer " + token.get());
+      }
+      return body == null ? request.method(method, HttpRequest.BodyPublishers.noBody())
+          : request.header("Content-Type", "application/json").method(method, HttpRequest.BodyPublishers.ofString(body.toString()));
+    }
+
+    private @Nullable Json read(URI url, String expected, HttpResponse<byte[]> response) throws NoResponseException {
+      int status = response.statusCode();
+      boolean ours = response.headers().firstValue(Nodes.CLUSTER_HEADER).orElse("").equals(expected);
+      Json json = parse(response.body());
+      if (status == 200) {
+        if (ours && wanted.test(json)) {
+          return json;
+        }
+        maybeAccepted = true;
+        last = ours ? "the transaction is " + json.get("state") : url + ": the response is not from the coordinator";
+        if (!ours) {
+          nodes.failed(url);
+        }
+        return null;
+      }
+
+      Json info = json.get("details").elements().stream()
+          .filter(d -> d.get("domain").string().equals("assent")).findAny().orElse(Json.NULL);
+      String reason = info.get("reason").string();
+      String message = json.get("message").string();
+      last = reason.isEmpty() ? url + ": status " + status + ", not from the coordinator" : reason + ": " + message;
+      boolean harmless = !reason.isEmpty() && (status < 500 || TURNED_AWAY.contains(reason));
+      maybeAccepted |= !harmless;
+      if (reason.equals("WRONG_CLUSTER") || status >= 502 && status <= 504 && reason.isEmpty()) {
+        nodes.failed(url);
+      } else if (status >= 502 && status <= 504) {
+        nodes.skip(url);
+      }
+      if (status == 408 || status == 425 || status == 429 || reason.equals("STEP_PENDING") || reason.equals("WRONG_CLUSTER")
+          || status >= 500 && !reason.equals("INTERNAL")) {
+        long seconds = response.headers().firstValue("Retry-After").filter(v -> v.matches("[0-9]{1,6}")).map(Long::valueOf).orElse(0L);
+        // An election takes less than the second that a node asks for.
+        retryAfterMillis = status >= 500 ? Math.min(1000 * seconds, UNREADY_BACKOFF_MILLIS) : 1000 * seconds;
+        return null;
+      }
+      if (harmless && (!maybeAccepted || method.equals("GET") || FINAL.contains(reason))) {
+        throw new RejectedException(reason, message, info.get("metadata").strings());
+      }
+      throw new NoResponseException(harmless ? last + "; an earlier attempt may have been accepted" : last);
+    }
+  }
+
+  private static Json parse(byte[] body) {
+    try {
+      return Json.parse(body);
+    } catch (IllegalArgumentException e) {
+      return Json.NULL; // a gateway's page
+    }
+  }
+}

@@ -1,0 +1,134 @@
+package io.github.assenttx;
+
+import java.sql.Connection;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A running transaction. It is valid until the function that received it returns. Other threads may take steps until then.
+ *
+ * <p>A step throws {@link AbortedException} if the transaction is aborted, and {@link RejectedException} if the step changed nothing. After
+ * any other {@link AssentException}, the transaction rolls back even if the function catches it.
+ */
+public final class Tx {
+  static final String HEADER = "Assent-Transaction";
+
+  private static final ThreadLocal<Tx> CURRENT = new ThreadLocal<>();
+
+  private final Attempt attempt;
+  private final Payloads payloads;
+  private final @Nullable LocalWork local;
+  private final boolean joined;
+
+  Tx(Attempt attempt, Payloads payloads, @Nullable LocalWork local, boolean joined) {
+    this.attempt = attempt;
+    this.payloads = payloads;
+    this.local = local;
+    this.joined = joined;
+  }
+
+  /**
+   * Returns the transaction whose function is running on this thread.
+   *
+   * @throws NoTransactionException if there is none
+   */
+  public static Tx current() {
+    Tx tx = CURRENT.get();
+    if (tx == null) {
+      throw new NoTransactionException("this thread has no Assent transaction. An annotated method that is called on `this` bypasses its "
+          + "proxy, and a transaction does not follow work to another thread");
+    }
+    return tx;
+  }
+
+  static void checkNotNested() {
+    if (CURRENT.get() != null) {
+      throw new IllegalStateException("this thread is already in transaction " + current().id() + ", and transactions do not nest");
+    }
+  }
+
+  <T extends @Nullable Object, E extends Throwable> T call(Assent.Work<T, E> work) throws E {
+    CURRENT.set(this);
+    try {
+      return work.call(this);
+    } finally {
+      CURRENT.remove();
+      attempt.close();
+    }
+  }
+
+  public String id() {
+    return attempt.id();
+  }
+
+  /** Returns the headers with which a called service can {@linkplain Assent#join join}. */
+  public Map<String, String> headers() {
+    attempt.checkOpen();
+    Map<String, String> headers = new HashMap<>(attempt.trace());
+    headers.put(HEADER, id());
+    return Map.copyOf(headers);
+  }
+
+  /** Returns the connection of the own branch. Work on any other connection is outside the transaction. */
+  public Connection db() {
+    attempt.checkOpen();
+    if (local == null) {
+      throw new IllegalStateException("the transaction has no own branch: see Assent.Builder.own");
+    }
+    return local.handle();
+  }
+
+  /** Locks the keys, and adds an operation that runs at the commit. */
+  public void defer(String service, Object payload, Lock... locks) {
+    add(Operation.of(service, payload, locks));
+  }
+
+  /** Locks the keys, executes an operation, and returns its result. The service needs an {@code execute} endpoint. */
+  public <T> @Nullable T now(String service, Object payload, Class<T> resultType, Lock... locks) {
+    return execute(Operation.of(service, payload, locks), resultType);
+  }
+
+  /** Runs an action and returns its result. Its undo (compensation) runs if the transaction aborts. */
+  public <T> @Nullable T act(String service, String action, Object payload, Class<T> resultType, Lock... locks) {
+    return execute(Operation.action(service, action, payload, locks), resultType);
+  }
+
+  /** Adds an action that runs if the transaction commits, and is retried until it succeeds. */
+  public void afterCommit(String service, String action, Object payload) {
+    add(Operation.action(service, action, payload).afterCommit());
+  }
+
+  /** Adds operations in one step, which acquires all their locks first. */
+  public void add(Operation... operations) {
+    send(operations);
+  }
+
+  /** Acquires locks at a service. */
+  public void lock(String service, Lock... locks) {
+    attempt.step("/locks", Json.object("step", nextStep(), "locks", Lock.encode(List.of(locks), service)), view -> view);
+  }
+
+  private <T> @Nullable T execute(Operation operation, Class<T> resultType) {
+    Json result = send(operation.with("when", "now")).get(0);
+    try {
+      return payloads.decode(result, resultType);
+    } catch (RuntimeException e) {
+      throw attempt.poison("its result is not a " + resultType.getName() + ": " + e.getMessage());
+    }
+  }
+
+  private List<Json> send(Operation... operations) {
+    List<Json> encoded = Stream.of(operations).map(operation -> operation.encode(payloads)).toList();
+    return attempt.operate(Json.object("step", nextStep(), "operations", encoded), operations.length);
+  }
+
+  private int nextStep() {
+    if (joined) {
+      throw new IllegalStateException("a service that has joined can only work in its own database, and pass the headers on");
+    }
+    return attempt.nextStep();
+  }
+}

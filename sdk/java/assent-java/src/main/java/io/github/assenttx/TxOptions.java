@@ -1,0 +1,98 @@
+package io.github.assenttx;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeMap;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/** Options of a transaction. Instances are immutable: each method returns a modified copy. */
+public final class TxOptions {
+  @Nullable String id;
+  @Nullable Duration timeout;
+  @Nullable Duration deadline;
+  Duration idleTimeout = Duration.ofSeconds(10);
+  int tries = 10;
+  Map<String, String> labels = Map.of();
+  List<Lock> locks = List.of();
+  boolean own = true;
+
+  private TxOptions() {}
+
+  public static TxOptions defaults() {
+    return new TxOptions();
+  }
+
+  /** Returns the defaults, with the locks of the own branch. An own branch without locks locks its whole service. */
+  public static TxOptions locking(Lock... locks) {
+    return defaults().with(o -> o.locks = List.of(locks));
+  }
+
+  /** Sets the id of a submission, from {@link Assent#newId}. Submissions with the same id are executed once. */
+  public TxOptions id(String value) {
+    return with(o -> o.id = Ids.check(value));
+  }
+
+  /** Sets the time until the decision. The default is 10 seconds for a submission, and otherwise a minute for each try. */
+  public TxOptions timeout(Duration value) {
+    return with(o -> o.timeout = positive(value));
+  }
+
+  /** Sets how long the coordinator waits for a client that has died. The default is 10 seconds. */
+  public TxOptions idleTimeout(Duration value) {
+    return with(o -> o.idleTimeout = positive(value));
+  }
+
+  /** Sets when the client gives up, over all tries. By default, each try gets its timeout plus 10 seconds. */
+  public TxOptions deadline(Duration value) {
+    return with(o -> o.deadline = positive(value));
+  }
+
+  /** Sets how often the function may run. The default is 10. */
+  public TxOptions tries(int value) {
+    if (value < 1) {
+      throw new IllegalArgumentException("tries must be at least 1");
+    }
+    return with(o -> o.tries = value);
+  }
+
+  /** Adds a label, by which the transaction can be found. */
+  public TxOptions label(String name, String value) {
+    Map<String, String> more = new TreeMap<>(labels);
+    more.put(name, Objects.requireNonNull(value, name));
+    return with(o -> o.labels = more);
+  }
+
+  /** Runs the function without an own branch, although the client has a database. */
+  public TxOptions withoutOwnBranch() {
+    return with(o -> o.own = false);
+  }
+
+  /** Returns the deadline of a try that begins now. */
+  Deadline nextDeadline(Duration defaultTimeout) {
+    return Deadline.after(deadline != null ? deadline : (timeout == null ? defaultTimeout : timeout).plusSeconds(10));
+  }
+
+  private static Duration positive(Duration value) {
+    if (value.toMillis() <= 0) {
+      throw new IllegalArgumentException("the duration must be at least a millisecond: " + value);
+    }
+    return value;
+  }
+
+  private TxOptions with(Consumer<TxOptions> change) {
+    TxOptions copy = new TxOptions();
+    copy.id = id;
+    copy.timeout = timeout;
+    copy.deadline = deadline;
+    copy.idleTimeout = idleTimeout;
+    copy.tries = tries;
+    copy.labels = labels;
+    copy.locks = locks;
+    copy.own = own;
+    change.accept(copy);
+    return copy;
+  }
+}

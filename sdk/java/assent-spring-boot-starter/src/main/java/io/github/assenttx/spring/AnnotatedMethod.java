@@ -1,0 +1,135 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.Call;
+import io.github.assenttx.Lock;
+import io.github.assenttx.Participant;
+import java.lang.annotation.Annotation;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Set;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
+import org.springframework.aop.scope.ScopedProxyUtils;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+import org.springframework.util.function.SingletonSupplier;
+
+/** A method of a bean with one of Assent's annotations. */
+record AnnotatedMethod(String bean, Method method, Annotation annotation) {
+  private static final Set<Class<? extends Annotation>> TYPES = Set.of(AssentTransactional.class, AssentJoin.class,
+      AssentOperation.class, AssentAction.class, AssentUndo.class, AssentValidate.class);
+
+  /** Inspects the types of all beans, and so finds lazy ones too. */
+  static List<AnnotatedMethod> findAll(ConfigurableListableBeanFactory beans) {
+    List<AnnotatedMethod> found = new ArrayList<>();
+    for (String name : beans.getBeanNamesForType(Object.class, true, false)) {
+      Class<?> type = ScopedProxyUtils.isScopedTarget(name) ? null : AutoProxyUtils.determineTargetClass(beans, name);
+      if (type == null || type.getName().startsWith("org.springframework.") || type.getName().startsWith("java.")) {
+        continue;
+      }
+      for (Method method : MethodIntrospector.selectMethods(ClassUtils.getUserClass(type), ReflectionUtils.USER_DECLARED_METHODS)) {
+        AnnotatedElementUtils.findAllMergedAnnotations(method, TYPES).forEach(a -> found.add(new AnnotatedMethod(name, method, a)));
+      }
+    }
+    return found;
+  }
+
+  /** Fails if the annotation would have no effect. */
+  void check(ConfigurableListableBeanFactory beans, AssentProperties properties) {
+    require((method.getModifiers() & (Modifier.PRIVATE | Modifier.FINAL | Modifier.STATIC)) == 0,
+        "must not be private, final or static, because no proxy can intercept it");
+    Class<?> result = method.getReturnType();
+    require(!Future.class.isAssignableFrom(result) && !CompletionStage.class.isAssignableFrom(result)
+        && !result.getName().startsWith("reactor."), "must not be asynchronous, because its work would be outside the transaction");
+    require(annotation instanceof AssentTransactional || find(beans, Async.class) == null,
+        "must not be @Async, because its work would be outside the transaction");
+    Transactional local = find(beans, Transactional.class);
+    require(local == null || annotation instanceof AssentTransactional outer && !outer.own()
+        || !Set.of(Propagation.REQUIRES_NEW, Propagation.NOT_SUPPORTED).contains(local.propagation()),
+        "must not have the propagation REQUIRES_NEW or NOT_SUPPORTED, because its work would be outside the transaction");
+    if (annotation instanceof AssentTransactional || annotation instanceof AssentJoin) {
+      boolean own = !(annotation instanceof AssentTransactional transactional) || transactional.own();
+      require(!own || properties.own() != null, "needs the setting assent.own: the service name of the agent on this database");
+      require(!beans.containsSingleton(bean) || AopUtils.isAopProxy(beans.getBean(bean)), "has no effect, because its bean has no proxy");
+    } else {
+      require(beans.getBeanNamesForType(Participant.class).length > 0,
+          "needs the setting assent.participant.name, and a servlet web application");
+    }
+  }
+
+  /** Finds another annotation on the method, or else on its bean's class. */
+  private <A extends Annotation> @Nullable A find(ConfigurableListableBeanFactory beans, Class<A> type) {
+    A found = AnnotatedElementUtils.findMergedAnnotation(method, type);
+    return found == null ? beans.findAnnotationOnBean(bean, type) : found;
+  }
+
+  void addTo(Participant.Builder builder, BeanFactory beans) {
+    if (annotation instanceof AssentOperation operation) {
+      String name = operation.value().isEmpty() ? method.getName() : operation.value();
+      builder.operationWithResult(name, payloadType(), handler(beans), locks(operation.locks(), operation.sharedLocks()));
+    } else if (annotation instanceof AssentAction action) {
+      String derived = method.getName().replaceAll("(?<=.)\\p{Lu}", "-$0").toLowerCase(Locale.ROOT);
+      String name = action.value().isEmpty() ? derived : action.value();
+      builder.actionWithResult(name, payloadType(), handler(beans), locks(action.locks(), new String[0]));
+    } else if (annotation instanceof AssentUndo undo) {
+      builder.undo(undo.value(), payloadType(), handler(beans)::handle);
+    } else if (annotation instanceof AssentValidate validate) {
+      require(method.getParameterCount() == 1, "must take only the payload");
+      builder.validate(validate.value(), payloadType(),
+          payload -> ReflectionUtils.invokeMethod(invocable(beans), beans.getBean(bean), payload));
+    }
+  }
+
+  private static Lock[] locks(String[] exclusive, String[] shared) {
+    return Stream.concat(Stream.of(exclusive).map(Lock::exclusive), Stream.of(shared).map(Lock::shared)).toArray(Lock[]::new);
+  }
+
+  @SuppressWarnings("unchecked")
+  private Class<Object> payloadType() {
+    List<Type> types = Stream.of(method.getGenericParameterTypes()).filter(type -> type != Call.class).toList();
+    require(types.size() == 1 && types.get(0) instanceof Class, "must take one payload of a non-generic type, and optionally a Call");
+    return (Class<Object>) types.get(0);
+  }
+
+  /** Returns the method as the bean's proxy has it, so that other advice applies. */
+  private Method invocable(BeanFactory beans) {
+    Method selected = AopUtils.selectInvocableMethod(method, beans.getBean(bean).getClass());
+    ReflectionUtils.makeAccessible(selected);
+    return selected;
+  }
+
+  private Participant.ResultHandler<Object> handler(BeanFactory beans) {
+    SingletonSupplier<Method> invocable = SingletonSupplier.of(() -> invocable(beans));
+    return (call, payload) -> {
+      Object[] arguments = Stream.of(method.getParameterTypes()).map(type -> type == Call.class ? call : payload).toArray();
+      try {
+        return invocable.obtain().invoke(beans.getBean(bean), arguments);
+      } catch (InvocationTargetException e) {
+        throw e.getCause() instanceof Exception cause ? cause : e;
+      }
+    };
+  }
+
+  private void require(boolean condition, String problem) {
+    if (!condition) {
+      throw new IllegalStateException(
+          "@" + annotation.annotationType().getSimpleName() + " on " + ClassUtils.getQualifiedMethodName(method) + " " + problem);
+    }
+  }
+}

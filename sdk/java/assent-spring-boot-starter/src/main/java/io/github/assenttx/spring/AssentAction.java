@@ -1,0 +1,19 @@
+package io.github.assenttx.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/** Offers the method as an action, whose database work commits at once, and only once. Its parameters are those of an operation. */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.METHOD)
+public @interface AssentAction {
+  /** The action's name, in lowercase. The default is the name of the method, with {@code sendMail} written as {@code send-mail}. */
+  String value() default "";
+
+  /** See {@link AssentOperation#locks}. Only an action with an undo can have locks. */
+  String[] locks() default {};
+}

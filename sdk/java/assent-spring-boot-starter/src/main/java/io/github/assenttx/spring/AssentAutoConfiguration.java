@@ -1,0 +1,157 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.Assent;
+import io.github.assenttx.Codec;
+import io.github.assenttx.Database;
+import io.github.assenttx.Jackson2Codec;
+import io.github.assenttx.Jackson3Codec;
+import io.github.assenttx.Participant;
+import java.nio.file.Path;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.aop.Advisor;
+import org.springframework.aop.Pointcut;
+import org.springframework.aop.support.ComposablePointcut;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.web.servlet.FilterRegistrationBean;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Lazy;
+import org.springframework.context.annotation.Role;
+import org.springframework.core.Ordered;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.util.ClassUtils;
+
+/** Provides the {@link Assent} client and activates the annotations. It neither replaces nor wraps any bean of the application. */
+@AutoConfiguration
+@EnableConfigurationProperties(AssentProperties.class)
+public class AssentAutoConfiguration {
+  AssentAutoConfiguration() {}
+
+  @Bean
+  @ConditionalOnMissingBean
+  Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
+    Assent.Builder builder = Assent.builder().codec(codec);
+    if (!properties.endpoints().isEmpty()) {
+      builder.endpoints(properties.endpoints().toArray(String[]::new));
+    }
+    if (properties.own() != null) {
+      builder.own(properties.own(), database.getObject());
+    }
+    customizers.orderedStream().forEach(customizer -> customizer.customize(builder));
+    return builder.build();
+  }
+
+  @Bean
+  @Lazy // a client without an own branch needs no database
+  @ConditionalOnMissingBean
+  Database assentDatabase(AssentProperties properties, DataSource source, PlatformTransactionManager manager, BeanFactory beans) {
+    if (isPresent("jakarta.persistence.EntityManagerFactory")) {
+      JpaCheck.run(beans);
+    }
+    Database database = Database.of(source, () -> SpringTransaction.begin(manager, source)).withIsolation(properties.isolation());
+    return properties.poolSize() == null ? database : database.withPoolSize(properties.poolSize());
+  }
+
+  @Bean
+  @ConditionalOnMissingBean
+  Codec assentCodec(BeanFactory beans) {
+    Codec codec = isPresent("tools.jackson.databind.ObjectMapper") ? Jackson3.ofApplication(beans) : null;
+    if (codec == null && isPresent("com.fasterxml.jackson.databind.ObjectMapper")) {
+      return Jackson2.ofApplicationOrDefault(beans);
+    }
+    if (codec == null && !isPresent("tools.jackson.databind.ObjectMapper")) {
+      throw new IllegalStateException("payloads need a codec: add jackson-databind to the class path, or define a Codec bean");
+    }
+    return codec == null ? new Jackson3Codec() : codec;
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static Advisor assentAdvisor(BeanFactory beans) {
+    Pointcut joins = new AnnotationMatchingPointcut(null, AssentJoin.class, true);
+    Pointcut both = new ComposablePointcut(new AnnotationMatchingPointcut(null, AssentTransactional.class, true)).union(joins);
+    DefaultPointcutAdvisor advisor = new DefaultPointcutAdvisor(both, new AssentInterceptor(beans.getBeanProvider(Assent.class)));
+    advisor.setOrder(Ordered.LOWEST_PRECEDENCE - 1); // just outside @Transactional, which then joins the own branch
+    return advisor;
+  }
+
+  @Bean
+  SmartInitializingSingleton assentAnnotationCheck(ConfigurableListableBeanFactory beans, AssentProperties properties) {
+    return () -> AnnotatedMethod.findAll(beans).forEach(method -> method.check(beans, properties));
+  }
+
+  private static boolean isPresent(String className) {
+    return ClassUtils.isPresent(className, AssentAutoConfiguration.class.getClassLoader());
+  }
+
+  // Each version of Jackson has a class of its own, which is loaded only if that version is present.
+  private static final class Jackson2 {
+    static Codec ofApplicationOrDefault(BeanFactory beans) {
+      var mapper = beans.getBeanProvider(com.fasterxml.jackson.databind.ObjectMapper.class).getIfUnique();
+      return mapper == null ? new Jackson2Codec() : new Jackson2Codec(mapper);
+    }
+  }
+
+  private static final class Jackson3 {
+    static @Nullable Codec ofApplication(BeanFactory beans) {
+      var mapper = beans.getBeanProvider(tools.jackson.databind.json.JsonMapper.class).getIfUnique();
+      return mapper == null ? null : new Jackson3Codec(mapper);
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnProperty("assent.participant.name")
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+  static class ParticipantConfiguration {
+    /** Just before Spring Security, whose filter has the order -100. */
+    private static final int BEFORE_SECURITY = -101;
+
+    @Bean
+    @Lazy(false)
+    Participant assentParticipant(ConfigurableListableBeanFactory beans, AssentProperties properties, Database database, Codec codec) {
+      AssentProperties.Service service = properties.participant();
+      Participant.Builder builder = Participant.builder(Objects.requireNonNull(service.name()), database).codec(codec);
+      if (service.keyFile() != null) {
+        builder.keyFile(Path.of(service.keyFile()));
+      }
+      if (service.unsigned()) {
+        builder.unsigned();
+      }
+      AnnotatedMethod.findAll(beans).forEach(method -> method.addTo(builder, beans));
+      return builder.build();
+    }
+
+    /** A filter, because a SecurityFilterChain for these routes would turn off the default chain that protects all others. */
+    @Bean
+    FilterRegistrationBean<ParticipantFilter> assentRoutes(ObjectProvider<Participant> participant, AssentProperties properties) {
+      AssentProperties.Service service = properties.participant();
+      if (!service.path().matches("(/[A-Za-z0-9._~-]+)+")) {
+        throw new IllegalStateException("assent.participant.path must look like /assent");
+      }
+      FilterRegistrationBean<ParticipantFilter> filter = new FilterRegistrationBean<>(new ParticipantFilter(participant, service.path()));
+      boolean signed = service.keyFile() != null || !System.getenv().getOrDefault("ASSENT_SERVICE_KEY_FILE", "").isBlank();
+      filter.setOrder(signed ? BEFORE_SECURITY : Ordered.LOWEST_PRECEDENCE);
+      filter.addUrlPatterns(service.path() + "/*");
+      return filter;
+    }
+
+    @Bean
+    InstanceLifecycle assentInstance(ConfigurableApplicationContext context, AssentProperties properties) {
+      return new InstanceLifecycle(context, properties.participant());
+    }
+  }
+}

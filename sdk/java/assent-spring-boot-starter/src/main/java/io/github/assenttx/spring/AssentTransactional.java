@@ -1,0 +1,35 @@
+package io.github.assenttx.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Runs the method as a distributed transaction. Its database work is the own branch, and {@link io.github.assenttx.Tx#current} adds other
+ * services. Every exception rolls back, checked or not. After a conflict, the method runs again.
+ *
+ * <p>Work in {@code REQUIRES_NEW} transactions and on other threads is outside the transaction.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.METHOD)
+public @interface AssentTransactional {
+  /** The keys that the own branch locks exclusively, such as {@code orders/#{#order.id}}. Without any, it locks the whole service. */
+  String[] locks() default {};
+
+  String[] sharedLocks() default {};
+
+  /** Labels such as {@code order=#{#order.id}}. */
+  String[] labels() default {};
+
+  /** The timeout of each try, such as {@code 5s}. The default is a minute. */
+  String timeout() default "";
+
+  /** How often the method may run. */
+  int tries() default 10;
+
+  /** Set to false if the method has no database work that belongs to the transaction. */
+  boolean own() default true;
+}

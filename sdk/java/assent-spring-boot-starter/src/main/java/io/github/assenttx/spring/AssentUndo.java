@@ -1,0 +1,16 @@
+package io.github.assenttx.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/** Makes the method the compensation of an action. It takes the action's payload, and optionally a {@link io.github.assenttx.Call}. */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.METHOD)
+public @interface AssentUndo {
+  /** The action's name. */
+  String value();
+}

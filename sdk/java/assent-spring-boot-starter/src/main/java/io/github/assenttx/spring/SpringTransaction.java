@@ -1,0 +1,158 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.LocalTransaction;
+import java.lang.reflect.Field;
+import java.lang.reflect.Method;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Collections;
+import java.util.IdentityHashMap;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import javax.sql.DataSource;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionException;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.event.TransactionPhase;
+import org.springframework.transaction.event.TransactionalApplicationListener;
+import org.springframework.transaction.support.ResourceHolderSynchronization;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionSynchronizationUtils;
+import org.springframework.util.ReflectionUtils;
+
+/** A branch's local transaction under Spring's transaction manager, so that JPA, JdbcTemplate and {@code @Transactional} take part. */
+final class SpringTransaction implements LocalTransaction {
+  private final PlatformTransactionManager manager;
+  private final TransactionStatus status;
+  private final Connection connection;
+  private boolean hooksCanRun;
+  private boolean inDoubt;
+
+  private SpringTransaction(PlatformTransactionManager manager, TransactionStatus status, Connection connection) {
+    this.manager = manager;
+    this.status = status;
+    this.connection = connection;
+  }
+
+  static void checkNoneActive() {
+    if (TransactionSynchronizationManager.isActualTransactionActive()) {
+      throw new IllegalStateException("an Assent transaction cannot begin inside another transaction, which would commit separately: "
+          + "remove the annotation from " + Objects.requireNonNullElse(TransactionSynchronizationManager.getCurrentTransactionName(),
+              "the caller"));
+    }
+  }
+
+  static SpringTransaction begin(PlatformTransactionManager manager, DataSource source) throws SQLException {
+    checkNoneActive();
+    TransactionStatus status;
+    try {
+      status = manager.getTransaction(TransactionDefinition.withDefaults());
+    } catch (TransactionException e) {
+      throw new SQLException(e.getMessage(), e);
+    }
+    if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
+      return new SpringTransaction(manager, status, holder.getConnection());
+    }
+    manager.rollback(status);
+    throw new IllegalStateException(manager.getClass().getName() + " does not manage the connections of the application's DataSource");
+  }
+
+  @Override
+  public Connection connection() {
+    return connection;
+  }
+
+  @Override
+  public void flush(boolean canRun) throws SQLException {
+    hooksCanRun = canRun;
+    checkNotRollbackOnly();
+    // The manager would run these only after the prepare, when their writes could no longer be part of the branch.
+    Set<TransactionSynchronization> done = Collections.newSetFromMap(new IdentityHashMap<>());
+    for (int known = -1; known < done.size(); ) { // a hook may register another
+      known = done.size();
+      TransactionSynchronizationManager.getSynchronizations().stream().filter(done::add).forEachOrdered(hook -> hook.beforeCommit(false));
+    }
+    TransactionSynchronizationUtils.triggerFlush();
+    status.flush();
+    checkNotRollbackOnly();
+
+    List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();
+    for (TransactionSynchronization hook : hooks) {
+      if (!canRun && awaitsCommit(hook)) {
+        throw new IllegalStateException("an after-commit hook (" + hook.getClass().getName() + ") would never run, because the branch "
+            + "commits after this process has finished with it: use an action after the commit instead");
+      }
+    }
+    TransactionSynchronizationManager.clearSynchronization();
+    TransactionSynchronizationManager.initSynchronization();
+    hooks.forEach(hook -> TransactionSynchronizationManager.registerSynchronization(new Remainder(hook)));
+  }
+
+  private void checkNotRollbackOnly() throws SQLException {
+    if (status.isRollbackOnly()) {
+      throw new SQLException("the local transaction is marked as rollback-only", "25P02");
+    }
+  }
+
+  private static boolean awaitsCommit(TransactionSynchronization hook) {
+    Field field = ReflectionUtils.findField(hook.getClass(), "listener", TransactionalApplicationListener.class);
+    if (field != null) { // a @TransactionalEventListener, whose phase is not exposed
+      ReflectionUtils.makeAccessible(field);
+      return ReflectionUtils.getField(field, hook) instanceof TransactionalApplicationListener<?> listener
+          && listener.getTransactionPhase() == TransactionPhase.AFTER_COMMIT;
+    }
+    Method method = ReflectionUtils.findMethod(hook.getClass(), "afterCommit");
+    return method != null && !method.isDefault() && !(hook instanceof ResourceHolderSynchronization);
+  }
+
+  @Override
+  public boolean awaitsDecision() {
+    return hooksCanRun;
+  }
+
+  @Override
+  public void end(End how) throws SQLException {
+    inDoubt = how == End.IN_DOUBT;
+    if (how == End.COMMIT) {
+      manager.commit(status);
+    } else if (how == End.COMMITTED) {
+      // The manager flushes once more. A write at this point would commit on its own, so it has to fail.
+      try (Statement statement = connection.createStatement()) {
+        statement.execute("SET TRANSACTION READ ONLY");
+      } finally {
+        manager.commit(status);
+      }
+    } else {
+      manager.rollback(status); // which also clears an open-in-view EntityManager for the next try
+    }
+  }
+
+  /** What is left of a hook once its {@code beforeCommit} has run. */
+  private final class Remainder implements TransactionSynchronization {
+    private final TransactionSynchronization hook;
+
+    Remainder(TransactionSynchronization hook) {
+      this.hook = hook;
+    }
+
+    @Override
+    public void beforeCompletion() {
+      hook.beforeCompletion();
+    }
+
+    @Override
+    public void afterCommit() {
+      hook.afterCommit();
+    }
+
+    @Override
+    public void afterCompletion(int outcome) {
+      hook.afterCompletion(inDoubt ? STATUS_UNKNOWN : outcome);
+    }
+  }
+}

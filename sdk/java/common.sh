@@ -1,0 +1,16 @@
+# Shared by the scripts in this directory, which it makes the working directory.
+cd "$(dirname "${BASH_SOURCE[0]}")"
+sdk=$PWD
+
+# These JVMs are short-lived, so they start faster without the optimizing compiler.
+quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto)
+programs=io.github.assenttx.integration
+
+maven() {
+  MAVEN_OPTS="${quick[*]} ${MAVEN_OPTS:-}" mvn --batch-mode --quiet -Dmaven.repo.local="$sdk/.m2" "$@"
+}
+
+# Prints the class path of the programs in the module "integration".
+classpath() {
+  echo "$sdk/integration/target/classes:$(cat "$sdk/integration/target/classpath")"
+}

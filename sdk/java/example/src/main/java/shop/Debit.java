@@ -1,0 +1,3 @@
+package shop;
+
+record Debit(int account, long amount) {}

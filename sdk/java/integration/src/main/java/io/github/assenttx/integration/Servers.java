@@ -1,0 +1,41 @@
+package io.github.assenttx.integration;
+
+import io.github.assenttx.test.TestCoordinator;
+import java.sql.SQLException;
+import java.util.UUID;
+
+/** A coordinator, and a temporary database on the server {@code ASSENT_TEST_DSN} with the agent {@code shop-db}. */
+public final class Servers implements AutoCloseable {
+  private final Postgres server = Postgres.fromVariable("ASSENT_TEST_DSN");
+  private final String name = "java_" + UUID.randomUUID().toString().replace("-", "");
+  final Postgres database = server.database(name);
+  final TestCoordinator coordinator;
+
+  Servers(String schema, String... flags) throws Exception {
+    coordinator = TestCoordinator.start(flags);
+    server.query("CREATE DATABASE " + name);
+    database.query(schema);
+    coordinator.startAgent("shop-db", database.uri().toString());
+  }
+
+  /** Runs the command in the arguments, with {@code ASSENT_URL} and {@code SPRING_DATASOURCE_URL} set. */
+  public static void main(String[] command) throws Exception {
+    int status;
+    try (Servers servers = new Servers("SELECT 1")) {
+      ProcessBuilder builder = new ProcessBuilder(command).inheritIO();
+      builder.environment().put("ASSENT_URL", servers.coordinator.url());
+      builder.environment().put("SPRING_DATASOURCE_URL", servers.database.jdbcUrl());
+      status = builder.start().waitFor();
+    }
+    System.exit(status);
+  }
+
+  @Override
+  public void close() throws SQLException {
+    coordinator.close();
+    for (String gid : database.query("SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()")) {
+      database.query("ROLLBACK PREPARED " + gid);
+    }
+    server.query("DROP DATABASE " + name + " WITH (FORCE)");
+  }
+}

@@ -1,0 +1,387 @@
+package io.github.assenttx.integration;
+
+import static io.github.assenttx.integration.Await.failure;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.assenttx.AbortedException;
+import io.github.assenttx.Assent;
+import io.github.assenttx.AssentException;
+import io.github.assenttx.Database;
+import io.github.assenttx.Lock;
+import io.github.assenttx.NoTransactionException;
+import io.github.assenttx.Refusal;
+import io.github.assenttx.Tx;
+import io.github.assenttx.spring.AssentAction;
+import io.github.assenttx.spring.AssentAutoConfiguration;
+import io.github.assenttx.spring.AssentJoin;
+import io.github.assenttx.spring.AssentOperation;
+import io.github.assenttx.spring.AssentTransactional;
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
+import java.io.IOException;
+import java.lang.reflect.Proxy;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.hibernate.cache.spi.RegionFactory;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.Banner;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Import;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.web.bind.annotation.GetMapping;
+import org.springframework.web.bind.annotation.PathVariable;
+import org.springframework.web.bind.annotation.RestController;
+
+/** Tests the annotations in an application with JPA, Spring Security and signed calls. */
+class SpringTest {
+  private static final HttpClient HTTP = HttpClient.newHttpClient();
+  private static final List<String> EVENTS = new CopyOnWriteArrayList<>();
+
+  private static Servers servers;
+  private static ConfigurableApplicationContext context;
+  private static Shop shop;
+  private static EntityManager entities;
+
+  record Note(String marker, boolean refuse) {}
+
+  @EnableAutoConfiguration
+  @Import(Shop.class)
+  static class Application {
+    @Bean
+    SecurityFilterChain security(HttpSecurity http) throws Exception {
+      return http.authorizeHttpRequests(r -> r.requestMatchers("/join/*", "/error").permitAll().anyRequest().denyAll()).build();
+    }
+  }
+
+  @RestController
+  static class Shop {
+    private final AtomicInteger conflicts = new AtomicInteger();
+
+    @AssentTransactional(locks = "effects/#{#marker}", labels = "marker=#{#marker}")
+    @Transactional
+    public String place(String marker, Executable rest) throws Throwable {
+      entities.persist(new Effect(marker, 1));
+      rest.execute();
+      return Tx.current().id();
+    }
+
+    @AssentTransactional(locks = "effects/argument")
+    public void change(Effect effect, Runnable rest) {
+      rest.run();
+    }
+
+    @AssentTransactional(own = false)
+    public String id() {
+      return Tx.current().id();
+    }
+
+    public void callOnThis() {
+      id();
+    }
+
+    @AssentJoin(locks = "effects/#{#marker}")
+    @GetMapping("/join/{marker}")
+    public void join(@PathVariable String marker) {
+      entities.persist(new Effect(marker, 1));
+      if (marker.equals("hooked")) {
+        context.publishEvent(new Note(marker, false));
+      }
+    }
+
+    @AssentOperation
+    public void record(Note note) {
+      context.getBean(JdbcTemplate.class).update("INSERT INTO conformance_effect (marker, amount) VALUES (?, 10)", note.marker());
+      boolean conflict = note.marker().equals("contended") || note.marker().equals("retried") && conflicts.getAndIncrement() == 0;
+      if (note.refuse() || conflict) {
+        throw new Refusal("no", conflict);
+      }
+    }
+
+    @AssentAction
+    public void sendMail(Note note) {
+      entities.persist(new Effect(note.marker(), 100));
+    }
+
+    @TransactionalEventListener
+    public void committed(Note note) {
+      EVENTS.add(note.marker());
+    }
+  }
+
+  @BeforeAll
+  static void start(@TempDir Path directory) throws Exception {
+    Path cluster = secret(directory.resolve("cluster"), "secure", "signing-key");
+    Path key = secret(directory.resolve("bank"), "service", "key", "bank", "--signing-keys", cluster.toString());
+    servers = new Servers("CREATE TABLE conformance_effect (id bigserial PRIMARY KEY, marker text, amount int)",
+        "--signing-keys", cluster.toString());
+    context = new SpringApplicationBuilder(Application.class).bannerMode(Banner.Mode.OFF).properties("logging.level.root=error",
+        "server.address=127.0.0.1", "server.port=0", "server.servlet.context-path=/app", "spring.datasource.hikari.minimum-idle=1",
+        "spring.datasource.url=" + servers.database.jdbcUrl(), "assent.endpoints=" + servers.coordinator.url(), "assent.own=shop-db",
+        "assent.participant.name=bank", "assent.participant.key-file=" + key).run();
+    shop = context.getBean(Shop.class);
+    entities = context.getBean(EntityManager.class);
+  }
+
+  private static Path secret(Path file, String... arguments) throws Exception {
+    Files.createFile(file, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
+    List<String> command = Stream.concat(Stream.of(System.getenv("ASSENT_BIN")), Stream.of(arguments)).toList();
+    assertEquals(0, new ProcessBuilder(command).redirectOutput(file.toFile()).start().waitFor());
+    return file;
+  }
+
+  @AfterAll
+  static void stop() throws SQLException {
+    if (context != null) {
+      context.close();
+    }
+    servers.close();
+  }
+
+  private static String sum(String marker) throws SQLException {
+    return Effects.sum(context.getBean(DataSource.class), marker);
+  }
+
+  private static int get(String path, Map<String, String> headers) throws Exception {
+    HttpRequest.Builder request =
+        HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + context.getEnvironment().getProperty("local.server.port") + "/app" + path));
+    headers.forEach(request::header);
+    return HTTP.send(request.build(), HttpResponse.BodyHandlers.discarding()).statusCode();
+  }
+
+  @Test
+  void commitsEveryBranchAndRunsHooksAfterwards() throws Throwable {
+    String id = shop.place("placed", () -> {
+      Tx.current().defer("bank", new Note("placed", false));
+      Tx.current().afterCommit("bank", "send-mail", new Note("placed", false));
+      context.publishEvent(new Note("placed", false));
+    });
+    assertTrue(EVENTS.contains("placed"));
+    assertEquals(Map.of("marker", "placed"), context.getBean(Assent.class).get(id).labels());
+    Await.equal("111", () -> sum("placed"));
+  }
+
+  @Test
+  void methodMayHaveNoOwnBranch() {
+    assertEquals(List.of(), context.getBean(Assent.class).get(shop.id()).branches());
+  }
+
+  @Test
+  void abortRunsNoCommitHook() throws Exception {
+    failure(AbortedException.class, "VOTED_NO at bank", () -> shop.place("refused", () -> {
+      Tx.current().defer("bank", new Note("refused", true));
+      context.publishEvent(new Note("refused", false));
+    }));
+    assertFalse(EVENTS.contains("refused"));
+    assertEquals("0", sum("refused"));
+  }
+
+  @Test
+  void checkedExceptionRollsBack() throws Exception {
+    failure(IOException.class, "out of stock", () -> shop.place("checked", () -> {
+      throw new IOException("out of stock");
+    }));
+    assertEquals("0", sum("checked"));
+  }
+
+  @Test
+  void ignoredFailureOfAnInnerTransactionRollsBack() throws Exception {
+    failure(AssentException.class, "ignored an error", () -> shop.place("inner",
+        () -> context.getBean(TransactionTemplate.class).executeWithoutResult(status -> status.setRollbackOnly())));
+    assertEquals("0", sum("inner"));
+  }
+
+  @Test
+  void beforeCommitHookWritesOnceInsideTheBranch() throws Throwable {
+    Function<Note, Executable> hooked = note -> () -> {
+      Tx.current().defer("bank", note);
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void beforeCommit(boolean readOnly) {
+          entities.persist(new Effect(note.marker(), 100));
+        }
+      });
+    };
+    shop.place("before", hooked.apply(new Note("before", false)));
+    Await.equal("111", () -> sum("before"));
+    assertThrows(AbortedException.class, () -> shop.place("before-refused", hooked.apply(new Note("before-refused", true))));
+    assertEquals("0", sum("before-refused"));
+  }
+
+  @Test
+  void retryStartsWithAnEmptyOpenInViewSession() throws Throwable {
+    EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
+    List<Effect> earlier = new ArrayList<>();
+    try (EntityManager open = factory.createEntityManager()) {
+      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(open));
+      shop.place("retried", () -> {
+        earlier.forEach(effect -> assertFalse(open.contains(effect)));
+        earlier.add(open.merge(new Effect("retried", 100)));
+        Tx.current().defer("bank", new Note("retried", false));
+      });
+    } finally {
+      TransactionSynchronizationManager.unbindResource(factory);
+    }
+    assertEquals(2, earlier.size());
+    Await.equal("111", () -> sum("retried"));
+  }
+
+  @Test
+  void managedArgumentPreventsARetry() {
+    EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
+    AtomicInteger tries = new AtomicInteger();
+    try (EntityManager open = factory.createEntityManager()) {
+      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(open));
+      assertThrows(AbortedException.class, () -> shop.change(open.merge(new Effect("argument", 1)), () -> {
+        tries.incrementAndGet();
+        Tx.current().defer("bank", new Note("contended", false));
+      }));
+    } finally {
+      TransactionSynchronizationManager.unbindResource(factory);
+    }
+    assertEquals(1, tries.get());
+  }
+
+  @Test
+  void transactionsLeaveAConnectionForTheOperationsThatTheyWaitFor() throws Exception {
+    List<Callable<String>> orders = IntStream.range(0, 20).<Callable<String>>mapToObj(i -> () -> {
+      try {
+        return shop.place("crowd/" + i, () -> Tx.current().defer("bank", new Note("crowd", false), Lock.exclusive("crowd/" + i)));
+      } catch (Throwable failure) {
+        throw new AssertionError(failure);
+      }
+    }).toList();
+    ExecutorService threads = Executors.newCachedThreadPool();
+    for (Future<String> order : threads.invokeAll(orders)) {
+      order.get();
+    }
+    threads.shutdown();
+    Await.equal("200", () -> sum("crowd"));
+  }
+
+  @Test
+  void joinCommitsWithTheCaller() throws Exception {
+    Assent caller = servers.coordinator.client().build();
+    caller.run(tx -> {
+      assertEquals(200, get("/join/joined", tx.headers()));
+      assertEquals("0", sum("joined"));
+    });
+    Await.equal("1", () -> sum("joined"));
+    assertEquals(500, get("/join/alone", Map.of()));
+    assertEquals("0", sum("alone"));
+    assertThrows(AbortedException.class, () -> caller.run(tx -> assertEquals(500, get("/join/hooked", tx.headers()))));
+  }
+
+  @Test
+  void onlyTheParticipantsRoutesBypassSecurity() throws Exception {
+    assertEquals(401, get("/assent/in-doubt", Map.of()));
+    assertEquals(403, get("/other", Map.of()));
+  }
+
+  @Test
+  void misuseNamesItsCause() {
+    failure(IllegalArgumentException.class, "#marker is null", () -> shop.place(null, () -> {}));
+    failure(IllegalStateException.class, "inside another transaction", () -> context.getBean(TransactionTemplate.class)
+        .executeWithoutResult(status -> {
+          throw assertThrows(IllegalStateException.class, () -> shop.place("nested", () -> {}));
+        }));
+    failure(NoTransactionException.class, "`this`", shop::callOnThis);
+  }
+
+  @Test
+  void secondLevelCacheIsRejected() {
+    Object regions = Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {RegionFactory.class},
+        (proxy, method, arguments) -> method.getReturnType() == boolean.class ? (Object) false : null);
+    LocalContainerEntityManagerFactoryBean cached = new LocalContainerEntityManagerFactoryBean();
+    cached.setDataSource(context.getBean(DataSource.class));
+    cached.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+    cached.setPackagesToScan(Effect.class.getPackageName());
+    cached.setJpaPropertyMap(Map.of("hibernate.cache.region.factory_class", regions));
+    try (AnnotationConfigApplicationContext other = new AnnotationConfigApplicationContext()) {
+      other.register(AssentAutoConfiguration.class);
+      other.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> cached);
+      other.registerBean(DataSource.class, () -> new DelegatingDataSource(context.getBean(DataSource.class)));
+      other.registerBean(JpaTransactionManager.class, () -> new JpaTransactionManager(cached.getObject()));
+      other.refresh();
+      failure(RuntimeException.class, "second-level cache", () -> other.getBean(Database.class));
+    }
+  }
+
+  static class PrivateMethod {
+    @AssentTransactional(own = false)
+    private void place() {}
+  }
+
+  static class NoOwnService {
+    @AssentTransactional
+    public void place() {}
+  }
+
+  static class AsyncOperation {
+    @AssentOperation
+    @Async
+    public void debit(Note note) {}
+  }
+
+  @Transactional(propagation = Propagation.REQUIRES_NEW)
+  static class SeparateTransaction {
+    @AssentTransactional
+    public void place() {}
+  }
+
+  static class NoParticipant {
+    @AssentOperation
+    public void debit(Note note) {}
+  }
+
+  @Test
+  void annotationWithoutEffectStopsTheApplication() {
+    Map.of(PrivateMethod.class, "private", NoOwnService.class, "assent.own", NoParticipant.class, "assent.participant.name",
+            AsyncOperation.class, "@Async", SeparateTransaction.class, "REQUIRES_NEW")
+        .forEach((bean, cause) -> failure(IllegalStateException.class, cause,
+            () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
+  }
+}

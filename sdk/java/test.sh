@@ -1,0 +1,59 @@
+#!/usr/bin/env bash
+# Usage: test.sh [--boot4], with ASSENT_BIN and ASSENT_TEST_DSN set.
+# Lints, builds and tests the SDK. With --boot4, the same jars run under Spring Boot 4 instead of 3.
+set -euo pipefail
+: "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
+. "$(dirname "$0")/common.sh"
+case ${1:-} in
+  "") boot=3.5.16 ;;
+  --boot4) boot=4.2.0 ;;
+  *) echo "usage: test.sh [--boot4]" >&2; exit 2 ;;
+esac
+
+tmp=$(mktemp -d)
+trap 'wait; rm -rf "$tmp"' EXIT
+
+conform() { # SUITE PROGRAM
+  "$ASSENT_BIN" conformance "$1" --dsn "$ASSENT_TEST_DSN" --timeout 60s -- java "${quick[@]}" -cp "$(classpath)" "$programs.$2" "$1"
+}
+
+# Installs the jars as a user would, and runs the guide's example in a project outside the checkout.
+example() {
+  cp -r example "$tmp/shop"
+  cd "$tmp/shop"
+  rm -rf "$sdk/.m2/io/github/assent-tx"
+  for jar in "$sdk"/assent-*/target/assent-*-0.0.0-dev.jar; do
+    (cd "$tmp" && maven org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file -Dfile="$jar")
+  done
+  sed "s/3\.5\.16/$boot/" "$sdk/example/pom.xml" >pom.xml
+  maven compile dependency:build-classpath -Dmdep.outputFile=classpath
+  java "${quick[@]}" -cp "$(classpath)" $programs.Servers java "${quick[@]}" -cp "target/classes:$(cat classpath)" shop.Shop | tee output
+  grep -E '^orders?[ :]' output | diff - <(grep -E '^orders?[ :]' "$sdk/../../docs/guides/java.md")
+}
+
+# Runs a command, and shows its output only if it fails.
+check() {
+  local log status
+  log=$(mktemp "$tmp/log.XXXXXX")
+  set +e
+  (set -e; "$@") >"$log" 2>&1
+  status=$?
+  set -e
+  if [ $status -eq 0 ]; then
+    echo "ok    java: $* (${SECONDS}s)"
+  else
+    cat "$log"
+    echo "FAIL  java: $*"
+    touch "$tmp/failed"
+  fi
+}
+
+rm -rf ./*/target # so that the type checker sees every file
+check maven package -Plint -Dtested-boot.version=$boot
+[ ! -e "$tmp/failed" ]
+
+{ check conform participant SpringProgram; check conform client SpringProgram; } &
+{ check example; check conform participant JdbcProgram; } &
+check conform client JdbcProgram
+wait
+[ ! -e "$tmp/failed" ]
