@@ -1,0 +1,252 @@
+//go:build sdks
+
+package sdks
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+var (
+	transferDuration  = flag.Duration("transfer.duration", 45*time.Second, "how long TestTransfer kills processes; it kills each at least once")
+	transferSeed      = flag.Uint64("transfer.seed", 0, "repeats an order of kills; 0 picks one")
+	transferLanguages = flag.String("transfer.languages", "go,"+strings.Join(languages, ","), "the relays of TestTransfer, at least two; a language may repeat")
+)
+
+const clients = 8
+
+// TestTransfer moves money between the databases of all languages, each transfer in one transaction, while
+// nodes, relays, agents and PostgreSQL servers are killed. After each kill, every relay must commit again.
+func TestTransfer(t *testing.T) {
+	relays := strings.Split(*transferLanguages, ",")
+	if len(relays) < 2 {
+		t.Fatal("-transfer.languages needs at least two relays")
+	}
+	s := startSystem(t, relays)
+	l := startLoad(t, s.sites)
+	l.awaitProgress(t, s, "the start")
+	kills := killAtRandom(t, s, l)
+	transfers := l.finish()
+
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if err := s.cluster.Settled(ctx); err != nil {
+		t.Error(err) // the audit adds what is left in the databases
+	}
+	s.wantRunning(t)
+	snap := s.snapshot(t, transfers)
+	outcomes := map[outcome]int{}
+	for _, tr := range transfers {
+		outcomes[tr.outcome]++
+	}
+	t.Logf("%d kills; %d transfers were reported as committed, %d as aborted and %d as unknown; the coordinator committed %d",
+		kills, outcomes[committed], outcomes[aborted], outcomes[unknown], len(snap.commits))
+	if problems := snap.audit(); problems != nil {
+		t.Fatalf("the audit found %d problems:\n%s", len(problems), strings.Join(problems[:min(len(problems), 30)], "\n"))
+	}
+	if outcomes[aborted] == 0 {
+		t.Error("no transfer was reported as aborted")
+	}
+	t.Run("the audit finds planted faults", func(t *testing.T) { plantFaults(t, s, transfers) })
+}
+
+// killAtRandom kills and restarts one process at a time. Each round takes every process once, and the first
+// round is always completed.
+func killAtRandom(t *testing.T, s *system, l *load) (kills int) {
+	seed := *transferSeed
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+	t.Logf("-transfer.seed %d", seed)
+	dice := rand.New(rand.NewPCG(seed, 0))
+	for end := time.Now().Add(*transferDuration); ; {
+		for _, i := range dice.Perm(len(s.processes)) {
+			if kills >= len(s.processes) && time.Now().After(end) {
+				return kills
+			}
+			p, began := s.processes[i], time.Now()
+			s.wantRunning(t)
+			p.kill()
+			kills++
+			time.Sleep(time.Duration(dice.Int64N(int64(1500 * time.Millisecond)))) // the outage
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			err := p.start(ctx)
+			cancel()
+			if err != nil {
+				t.Fatalf("restart %s: %v", p.name, err)
+			}
+			l.awaitProgress(t, s, "the restart of "+p.name)
+			t.Logf("killed %s; every relay had committed again after %.1fs", p.name, time.Since(began).Seconds())
+		}
+	}
+}
+
+// plantFaults damages real databases, to show that the snapshot sees what the audit looks for.
+func plantFaults(t *testing.T, s *system, transfers []transfer) {
+	id := transfers[slices.IndexFunc(transfers, func(tr transfer) bool { return tr.outcome == committed })].id
+	first, last := s.sites[0], s.sites[len(s.sites)-1]
+	check(t, first.postgres.SQL(t.Context(), "postgres", `DELETE FROM entry WHERE transfer = '`+id+`'`))
+	check(t, last.postgres.SQL(t.Context(), "postgres", `UPDATE account SET balance = balance + 1 WHERE id = 7`, `BEGIN`, `PREPARE TRANSACTION 'planted'`))
+	_, err := last.connect(t).Exec(t.Context(), `BEGIN`)
+	check(t, err)
+
+	snap := s.snapshot(t, transfers)
+	wantProblem(t, snap, id+" (committed) is only in")
+	wantProblem(t, snap, last.name+": account 7 has")
+	wantProblem(t, snap, last.name+" still has prepared transactions: [planted]")
+	wantProblem(t, snap, last.name+" still has 1 open transactions")
+}
+
+// load is the clients, each of which sends one transfer at a time to a random relay.
+type load struct {
+	sites    []*site
+	client   *http.Client
+	stopping chan struct{}
+	running  sync.WaitGroup
+
+	mu        sync.Mutex
+	started   int
+	transfers []transfer // those that have an outcome
+	latest    []int      // by site, the highest number among the committed transfers that it ran
+}
+
+func startLoad(t *testing.T, sites []*site) *load {
+	l := &load{
+		sites: sites, stopping: make(chan struct{}), latest: make([]int, len(sites)),
+		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
+	}
+	t.Cleanup(l.running.Wait)
+	for range clients {
+		l.running.Go(func() {
+			for {
+				backoff := time.Duration(0)
+				if l.sendOne(t) != committed {
+					backoff = 100 * time.Millisecond
+				}
+				select {
+				case <-l.stopping:
+					return
+				case <-t.Context().Done():
+					return
+				case <-time.After(backoff):
+				}
+			}
+		})
+	}
+	return l
+}
+
+// finish waits for the transfers in flight, and returns all transfers.
+func (l *load) finish() []transfer {
+	close(l.stopping)
+	l.running.Wait()
+	return l.transfers
+}
+
+// awaitProgress waits until every relay has committed a transfer that started after this call.
+func (l *load) awaitProgress(t *testing.T, s *system, after string) {
+	t.Helper()
+	l.mu.Lock()
+	before := l.started
+	l.mu.Unlock()
+	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		s.wantRunning(t)
+		l.mu.Lock()
+		stalled := slices.IndexFunc(l.latest, func(n int) bool { return n <= before })
+		l.mu.Unlock()
+		if stalled < 0 {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("relay %s has committed nothing since %s", l.sites[stalled].name, after)
+		}
+	}
+}
+
+func (l *load) sendOne(t *testing.T) outcome {
+	l.mu.Lock()
+	l.started++
+	number := l.started
+	l.mu.Unlock()
+
+	origin := rand.IntN(len(l.sites))
+	tr := randomTransfer(fmt.Sprint("t", number), len(l.sites), origin)
+	var err error
+	if tr.outcome, err = l.send(t.Context(), origin, tr); err != nil {
+		t.Errorf("%s at relay %s: %v", tr.id, l.sites[origin].name, err)
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.transfers = append(l.transfers, tr)
+	if tr.outcome == committed {
+		l.latest[origin] = max(l.latest[origin], number)
+	}
+	return tr.outcome
+}
+
+// randomTransfer debits one random site and credits the others. One in ten overdraws the account, so that
+// work fails in every role while other branches are prepared.
+func randomTransfer(id string, sites, origin int) transfer {
+	tr := transfer{id: id, legs: make([]leg, sites)}
+	payer, scale := rand.IntN(sites), int64(1)
+	if rand.IntN(10) == 0 {
+		scale = 100 * initialBalance
+	}
+	for i := range tr.legs {
+		tr.legs[i].account, tr.legs[i].role = rand.IntN(accounts), []role{roleJoined, roleOperation}[rand.IntN(2)]
+		if i != payer {
+			tr.legs[i].amount = scale * (1 + rand.Int64N(20))
+			tr.legs[payer].amount -= tr.legs[i].amount
+		}
+	}
+	tr.legs[origin].role = roleOwn
+	return tr
+}
+
+// send returns the outcome that the relay reports. A broken connection is not an error, because relays are
+// killed. A relay that hangs or responds with anything but an outcome is.
+func (l *load) send(ctx context.Context, origin int, tr transfer) (outcome, error) {
+	request := transferRequest{Join: []remote{}, Defer: []remote{}}
+	for i, g := range tr.legs {
+		switch g.role {
+		case roleOwn:
+			request.posting = posting{Transfer: tr.id, Account: g.account, Amount: g.amount}
+		case roleJoined:
+			request.Join = append(request.Join, remote{URL: l.sites[i].url + "/join", Account: g.account, Amount: g.amount})
+		case roleOperation:
+			request.Defer = append(request.Defer, remote{Service: l.sites[i].name, Account: g.account, Amount: g.amount})
+		}
+	}
+	rand.Shuffle(len(request.Join), func(i, j int) { request.Join[i], request.Join[j] = request.Join[j], request.Join[i] })
+
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	var body []byte
+	resp, err := post(ctx, l.client, l.sites[origin].url+"/transfer", nil, request)
+	if err == nil {
+		defer resp.Body.Close()
+		body, err = io.ReadAll(resp.Body)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return unknown, fmt.Errorf("no response within %s", patience)
+	} else if err != nil {
+		return unknown, nil //nolint:nilerr // the relay was killed
+	}
+	var r transferResponse
+	if resp.StatusCode != http.StatusOK || json.Unmarshal(body, &r) != nil || !slices.Contains([]outcome{committed, aborted, unknown}, r.Outcome) {
+		return unknown, fmt.Errorf("want an outcome, got %s: %s", resp.Status, body)
+	}
+	return r.Outcome, nil
+}
