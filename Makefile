@@ -13,6 +13,10 @@ MUTANTS  ?=
 PARTS    ?=
 BENCH    ?= .
 
+# Only the command line sets these, because the environment may use the names for something else.
+SDK    =
+MEMORY = 0
+
 # Everything is compiled as a release is, so that checks, tests and packages share what has been compiled.
 export CGO_ENABLED := 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
@@ -28,6 +32,15 @@ CHECKERS    = /internal/test/(check|compat)$$
 # `make check` leaves out these packages, whose tests take minutes or need other programs.
 SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(agent/.*|cluster|console|replog|test/(check|client|e2e|[a-z]+test|sim/(cluster|exhaust|order|sessions|steady))))$$
 
+# `make test-go` leaves out these packages and tests. The console's tests get an accessibility checker from
+# npm, and Kafka runs on Java.
+TOOLCHAIN_PACKAGES = /internal/(console|agent/kafka)$$
+TOOLCHAIN_TESTS    = TestKafkaGuide|TestBenchBrokers/kafka|TestShopBrokers/kafka
+
+# The tests of the SDKs have a build tag, which keeps them out of ./... They run other programs, so the race
+# detector would find nothing, and Go's test cache would miss changes.
+SDKTEST = $(if $(SDK),$(if $(wildcard sdk/$(SDK)/test.sh),,$(error SDK must be typescript, python or java)))$(GOTEST) -tags sdks -count=1 ./internal/test/sdks
+
 # `make lint` includes every check of vet, so `go test` need not repeat them for each kind of build.
 GOTEST = $(GO) test -vet=off
 
@@ -35,27 +48,30 @@ GOTEST = $(GO) test -vet=off
 GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 
 # Go files under version control or about to be; generated ones are formatted too.
-GOFILES = $(shell find . -name '*.go' -not -path './.*/*' -not -path '*/testdata/*')
+GOFILES = $(shell find . \( -name '.?*' -o -name testdata -o -name node_modules \) -prune -o -name '*.go' -print)
 
 # The packages with generated files, or with files for one of the tests' build tags.
 VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|failpoints|previouslevel)' $(GOFILES))))
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build release check test test-real-time test-simulated test-servers test-deploy lint lint-go lint-console
-.PHONY: fmt fuzz sim mutants kill kill-postgres chaos failover versions neighbours history bench proto demo
+.PHONY: help deps build release check test test-go test-real-time test-simulated test-sdks test-servers test-deploy lint lint-go lint-console
+.PHONY: deps-go fmt fuzz sim mutants kill kill-postgres kill-sdks chaos failover versions neighbours history bench bench-sdks proto demo
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
-	@echo "  make sim SEEDS=$(SEEDS) CLUSTERS=$(CLUSTERS)   make fuzz FUZZTIME=$(FUZZTIME)   make kill ROUNDS=$(ROUNDS)   make mutants MUTANTS='name name'"
+	@echo "  make sim SEEDS=$(SEEDS) CLUSTERS=$(CLUSTERS)   make fuzz FUZZTIME=$(FUZZTIME)   make kill ROUNDS=$(ROUNDS)   make mutants MUTANTS='name name'   make test-sdks SDK=python"
 
-deps: ## install the missing programs that the tests need (a C compiler for the race detector, databases, brokers, Prometheus, a browser)
+deps: ## install the missing programs that the tests need (a C compiler for the race detector, databases, brokers, Prometheus, a browser, the SDKs' toolchains)
 	@scripts/install-test-deps.sh
+
+deps-go:
+	@scripts/install-test-deps.sh go
 
 build: ## bin/assent, static
 	$(GO) build -o bin/assent ./cmd/assent
 
-release: ## dist/: binaries, packages, image, SBOM and checksums; VERSION, TARGETS and PUSH are optional
+release: ## dist/: binaries, packages, image, SDKs, SBOM and checksums; VERSION, TARGETS and PUSH are optional
 	$(GO) -C deploy run ./release --out ../dist --version "$(VERSION)" --targets "$(TARGETS)" --push "$(PUSH)"
 
 check: lint ## formatting, linters and the fast tests, in about five minutes with a warm cache
@@ -63,18 +79,26 @@ check: lint ## formatting, linters and the fast tests, in about five minutes wit
 
 # The tests include a bounded share of the long runs below: simulated seeds, the corpora of the fuzz
 # targets, one round of kills, and every planted bug. Each -j2 pairs a job that often waits with one
-# that only computes.
+# that only computes. test-sdks does some of both, and takes the place of whichever job ends first.
 test: ## everything that must pass
 	$(MAKE) -j2 deps lint-go
 	$(MAKE) lint-console
-	$(MAKE) -j2 test-real-time test-simulated
+	$(MAKE) -j2 test-real-time test-simulated test-sdks
+
+test-go: ## the Go tests and linters that need no Node.js, Python or Java; it lists what it leaves out
+	$(MAKE) -j2 deps-go lint-go
+	$(MAKE) -j2 test-real-time test-simulated GO_ONLY=1
+	@echo 'Left out, because they need Node.js, Python or Java (`make test` runs them):'
+	@echo '  targets   lint-console test-sdks'
+	@echo '  packages  $(TOOLCHAIN_PACKAGES)'
+	@echo '  tests     $(TOOLCHAIN_TESTS)'
 
 # Tests that depend on the real clock. The longest packages are named first, so that they start first.
 test-real-time:
 	$(GOTEST) $(call packages,,$(CHECKERS))
 	$(GOTEST) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
-	CGO_ENABLED=1 $(GOTEST) -race -timeout 60m ./internal/test/e2e ./participant ./rm/rmtest \
-		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/(arch|sim/single)$$)
+	CGO_ENABLED=1 $(GOTEST) -race -timeout 60m $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e ./participant ./rm/rmtest \
+		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/(arch|sim/single)$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
 	$(GO) -C deploy test -vet=off ./...
 
 # Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle, so
@@ -83,6 +107,9 @@ test-simulated:
 	nice $(GOTEST) -timeout 90m $(call packages,,$(SIMULATIONS))
 	CGO_ENABLED=1 nice $(GOTEST) -race -timeout 90m ./internal/test/sim/single
 	scripts/mutants.sh $(MUTANTS)
+
+test-sdks: deps ## the SDKs for TypeScript, Python and Java, and an audited transfer across all languages; or only one SDK
+	$(SDKTEST) -timeout 90m $(if $(SDK),-run 'TestSDK/^$(SDK)$$')
 
 test-servers: ## the agents and the SDK against other servers and versions, which it installs, and their long runs; or only PARTS
 	@scripts/install-test-deps.sh servers
@@ -104,7 +131,7 @@ lint: lint-go lint-console ## formatting, vet and other linters, the architectur
 lint-go:
 	@unformatted="$$(gofmt -l $(GOFILES))"; test -z "$$unformatted" || { echo "gofmt -w is needed for:" $$unformatted; exit 1; }
 	$(GOTEST) ./internal/test/arch
-	$(GOLANGCI) run ./...
+	$(GOLANGCI) run --build-tags sdks ./...
 	cd deploy && $(GOLANGCI) run ./...
 	$(GO) vet -tags mutants,failpoints,previouslevel $(VET)
 	scripts/proto.sh --check
@@ -122,7 +149,7 @@ sim: ## SEEDS simulated coordinators, as many with actions and with order keys, 
 	$(GO) test ./internal/test/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seeds $(CLUSTERS)
 
 fuzz: ## every fuzz target for FUZZTIME
-	@set -e; for dir in $$(grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n1 dirname | sort -u); do \
+	@set -e; for dir in $$(grep -rl --include='*_test.go' --exclude-dir=node_modules '^func Fuzz' . | xargs -n1 dirname | sort -u); do \
 		for target in $$(grep -rhoE '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go | cut -c6-); do \
 			echo "== $$dir $$target"; \
 			$(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) $$dir; \
@@ -142,6 +169,9 @@ history: ## HISTORY_SECONDS of killing while clients append and read, with a che
 kill-postgres: ## MINUTES of killing coordinator, servers, agents and service while money moves between two databases
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run KillPostgres -kill.minutes $(MINUTES)
 
+kill-sdks: ## MINUTES of killing nodes, services, agents and databases while money moves between all four languages
+	$(SDKTEST) -timeout 0 -v -run TestTransfer -transfer.duration $(MINUTES)m
+
 chaos: ## MINUTES of breaking nodes, networks, services and databases of a cluster at random, with an audit every 90 s; CHAOS_SEED repeats an order of faults
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestChaos$$' -chaos.minutes $(MINUTES) -chaos.seed $(or $(CHAOS_SEED),0)
 
@@ -157,6 +187,9 @@ versions: ## ROUNDS of changing the nodes of a cluster to this version and back 
 bench: ## benchmarks matching BENCH, then the coordinator as a whole; docs/reference/performance.md says what to expect
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -benchtime 300ms ./...
 	$(GO) run ./cmd/assent bench --suite
+
+bench-sdks: ## each SDK, or only one SDK, beside hand-written HTTP calls; with MEMORY=100000, its heap over that many transactions
+	$(SDKTEST) -timeout 0 -v -run '^$$' -bench 'SDK/$(SDK)' -benchtime 1x -sdk.memory $(MEMORY)
 
 proto: ## generate Go code and api/openapi.json from the proto files
 	scripts/proto.sh

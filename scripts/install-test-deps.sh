@@ -2,7 +2,8 @@
 # Installs what the tests need and this machine lacks. Nothing is installed, and
 # nothing printed, where all is there. Debian and its kin; elsewhere it says what
 # to install. With the argument "deploy" or "servers": for `make test-deploy` or
-# `make test-servers` as well. No system service is started or enabled.
+# `make test-servers` as well. With "go": only for `make test-go`, so without Node.js,
+# Python and Java. No system service is started or enabled.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -21,9 +22,6 @@ command -v pgbouncer >/dev/null || [ -x /usr/sbin/pgbouncer ] || missing+=(pgbou
 command -v mariadbd >/dev/null || [ -x /usr/sbin/mariadbd ] || missing+=(mariadb-server)
 command -v redis-server >/dev/null || missing+=(redis-server)
 [ -d "${ASSENT_TEST_RABBITMQ:-/usr}/lib/rabbitmq" ] || missing+=(rabbitmq-server)
-# Kafka runs from jars that Maven fetches.
-command -v java >/dev/null || missing+=(default-jre-headless)
-command -v mvn >/dev/null || missing+=(maven)
 # Networks that a test cuts, in namespaces of its own: ip.
 command -v ip >/dev/null || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || missing+=(iproute2)
 # The examples of the manual are run as they are written.
@@ -31,11 +29,19 @@ command -v curl >/dev/null || missing+=(curl)
 # The alerts are tested with the programs that run them.
 { command -v prometheus && command -v promtool; } >/dev/null || missing+=(prometheus)
 { command -v prometheus-alertmanager alertmanager && command -v amtool; } >/dev/null || missing+=(prometheus-alertmanager)
-# The console is tested in a browser, which needs a font. npm fetches the accessibility checker.
-command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
-[ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
-command -v node >/dev/null || missing+=(nodejs)
-command -v npm >/dev/null || missing+=(npm)
+if [ "${1:-}" != go ]; then
+	# The console is tested in a browser, which needs a font.
+	command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
+	[ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
+	# For the TypeScript SDK, and the console's checkers.
+	command -v node >/dev/null || missing+=(nodejs)
+	command -v npm >/dev/null || missing+=(npm)
+	# For the Python SDK. Debian's Python cannot create a virtual environment without this package.
+	python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+	# For the Java SDK, and for Kafka, which runs from jars that Maven fetches.
+	command -v javac >/dev/null || missing+=(default-jdk-headless)
+	command -v mvn >/dev/null || missing+=(maven)
+fi
 # The package makes a user, and systemd rates its units.
 command -v useradd >/dev/null || [ -x /usr/sbin/useradd ] || missing+=(passwd)
 command -v systemd-analyze >/dev/null || missing+=(systemd)
@@ -121,7 +127,19 @@ install_packages() (
 )
 [ ${#missing[@]} -eq 0 ] || install_packages
 
-"$root/scripts/install-kafka.sh"
+# too_old reports a toolchain that the SDKs do not support, such as the Node.js of Debian 12.
+too_old() {
+	echo "The SDKs need $1 or later, but found $2. Put a newer one first on the PATH, or run \`make test-go\`." >&2
+	exit 1
+}
+at_least() { printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
+if [ -z "${1:-}" ] || [ "$1" = deploy ]; then
+	found=$(node --version) && at_least v20.19 "$found" || too_old "Node.js 20.19" "$found"
+	found=$(python3 --version) && at_least "Python 3.11" "$found" || too_old "Python 3.11" "$found"
+	found=$(javac -version 2>&1 | grep '^javac') && at_least "javac 17" "$found" || too_old "JDK 17" "$found"
+fi
+
+[ "${1:-}" = go ] || "$root/scripts/install-kafka.sh"
 "$root/scripts/install-nats.sh"
 
 # What Debian lacks comes from conda-forge: install_conda DIRECTORY PACKAGE... installs into bin/DIRECTORY.
