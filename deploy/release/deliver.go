@@ -11,7 +11,10 @@ import (
 	"strings"
 )
 
-const sumsFile = "SHA256SUMS"
+const (
+	sumsFile   = "SHA256SUMS"
+	filePrefix = "assent" // of every other file of a release
+)
 
 // deliver replaces the release in out with the files in stage. It writes the checksum file last, so that
 // file's presence shows that the release is complete.
@@ -47,7 +50,7 @@ func removeRelease(dir string) error {
 		return err
 	}
 	for name := range strings.FieldsSeq(string(sums)) {
-		if !strings.HasPrefix(name, "assent") || name != filepath.Base(name) {
+		if !strings.HasPrefix(name, filePrefix) || name != filepath.Base(name) {
 			continue
 		}
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {

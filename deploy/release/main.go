@@ -19,7 +19,7 @@ func main() {
 	flag.StringVar(&o.root, "root", "..", "the checkout")
 	flag.StringVar(&o.out, "out", "../dist", "where the files go; those of an earlier release there are replaced")
 	flag.StringVar(&o.version, "version", "", "such as v1.2.3 (default: the commit's tag, or its pseudo-version)")
-	flag.StringVar(&o.targets, "targets", "", fmt.Sprint("some of ", allTargets, " (default: all)"))
+	flag.StringVar(&o.targets, "targets", "", fmt.Sprint("some of ", allTargets, " and ", allSDKs, " (default: all)"))
 	flag.StringVar(&o.push, "push", "", "repository to push the image to, such as registry.example.com/assent")
 	flag.Parse()
 	if flag.NArg() > 0 {

@@ -20,7 +20,7 @@ type options struct{ root, out, version, targets, push string }
 
 // release builds a release. It touches neither the output directory nor a registry until every file is built.
 func release(ctx context.Context, o options, log io.Writer) error {
-	targets, err := parseTargets(o.targets)
+	targets, sdks, err := parseTargets(o.targets)
 	if err != nil {
 		return err
 	}
@@ -39,6 +39,17 @@ func release(ctx context.Context, o options, log io.Writer) error {
 	stage := filepath.Join(work, "files")
 	if err := os.Mkdir(stage, 0o700); err != nil {
 		return err
+	}
+
+	// The SDKs come first, so that a missing toolchain is reported before the slow builds.
+	for _, k := range sdks {
+		fmt.Fprintln(log, "building", s.sdkVersion(), "for", k)
+		if err := k.build(ctx, s, work, stage); err != nil {
+			return err
+		}
+	}
+	if len(targets) == 0 {
+		return deliver(stage, o.out, log)
 	}
 
 	// Collect the notices of all targets, so that a file does not depend on which targets are selected.

@@ -54,7 +54,8 @@ func TestAFailedReleaseChangesNothing(t *testing.T) {
 		"no image to push":         {root: empty, targets: "darwin/arm64", push: serveRegistry(t) + "/assent"},
 		"commit these changes":     {root: changed, version: "v1.2.3"},
 		"in a git checkout":        {root: t.TempDir()},
-		"cannot find main module":  {root: empty},
+		"cannot find main module":  {root: empty, targets: "linux/amd64"},
+		"sdk/typescript/build.sh":  {root: empty},
 	} {
 		o.out = t.TempDir()
 		write(t, o.out, "assent_1", "")

@@ -17,23 +17,28 @@ var allTargets = []target{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "am
 
 func (t target) String() string { return t.os + "/" + t.arch }
 
-// parseTargets parses a list separated by commas or spaces. An empty list means all targets.
-func parseTargets(list string) ([]target, error) {
-	var targets []target
+// parseTargets parses a list of platforms and SDKs, separated by commas or spaces. An empty list means all.
+func parseTargets(list string) (targets []target, sdks []sdk, err error) {
 	for name := range strings.FieldsSeq(strings.ReplaceAll(list, ",", " ")) {
+		if i := slices.IndexFunc(allSDKs, func(k sdk) bool { return k.name == name }); i >= 0 {
+			if !slices.Contains(sdks, allSDKs[i]) {
+				sdks = append(sdks, allSDKs[i])
+			}
+			continue
+		}
 		var t target
 		t.os, t.arch, _ = strings.Cut(name, "/")
 		if !slices.Contains(allTargets, t) {
-			return nil, fmt.Errorf("%q is no target: choose from %v", name, allTargets)
+			return nil, nil, fmt.Errorf("%q is no target: choose from %v and %v", name, allTargets, allSDKs)
 		}
 		if !slices.Contains(targets, t) {
 			targets = append(targets, t)
 		}
 	}
-	if targets == nil {
-		return allTargets, nil
+	if targets == nil && sdks == nil {
+		return allTargets, allSDKs, nil
 	}
-	return targets, nil
+	return targets, sdks, nil
 }
 
 // env returns the target's build environment. It overrides local settings that would change the binary.

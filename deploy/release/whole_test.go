@@ -28,8 +28,15 @@ var only = flag.String("targets", "", "the targets of TestWholeRelease, with lin
 // mostBytes makes a new library that weighs much a decision, not an accident.
 const mostBytes = 72e6
 
+// sdkFiles are the packages of v1.2.3. Each SDK's test.sh installs its package and runs it.
+var sdkFiles = map[string][]string{
+	"typescript": {"assent-tx-sdk-1.2.3.tgz"},
+	"python":     {"assent_tx-1.2.3-py3-none-any.whl"},
+	"java":       {"assent-java-1.2.3.jar", "assent-spring-boot-starter-1.2.3.jar"},
+}
+
 func TestWholeRelease(t *testing.T) {
-	targets, err := parseTargets(*only)
+	targets, sdks, err := parseTargets(*only)
 	must(t, err)
 	repo, commit := repository(t)
 	o := options{root: repo, out: t.TempDir(), version: "v1.2.3", targets: *only, push: serveRegistry(t) + "/assent"}
@@ -37,6 +44,9 @@ func TestWholeRelease(t *testing.T) {
 	must(t, release(t.Context(), o, io.MultiWriter(&log, t.Output())))
 
 	files := []string{"assent_1.2.3_image.tar"}
+	for _, k := range sdks {
+		files = append(files, sdkFiles[k.name]...)
+	}
 	for _, target := range targets {
 		base := "assent_1.2.3_" + target.os + "_" + target.arch
 		archive, program := base+".tar.gz", "assent"
