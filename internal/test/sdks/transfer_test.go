@@ -24,7 +24,13 @@ var (
 	transferLanguages = flag.String("transfer.languages", "go,"+strings.Join(languages, ","), "the relays of TestTransfer, at least two; a language may repeat")
 )
 
-const clients = 8
+const (
+	clients = 8
+
+	// slowTransfer is the duration above which a transfer is logged. It exceeds the idle timeout, for which
+	// the transactions of a killed relay keep their locks.
+	slowTransfer = 15 * time.Second
+)
 
 // TestTransfer moves money between the databases of all languages, each transfer in one transaction, while
 // nodes, relays, agents and PostgreSQL servers are killed. After each kill, every relay must commit again.
@@ -182,9 +188,13 @@ func (l *load) sendOne(t *testing.T) outcome {
 
 	origin := rand.IntN(len(l.sites))
 	tr := randomTransfer(fmt.Sprint("t", number), len(l.sites), origin)
+	began := time.Now()
 	var err error
 	if tr.outcome, err = l.send(t.Context(), origin, tr); err != nil {
 		t.Errorf("%s at relay %s: %v", tr.id, l.sites[origin].name, err)
+	}
+	if took := time.Since(began); took > slowTransfer {
+		t.Logf("%s at relay %s took %.1fs: %s, legs %v", tr.id, l.sites[origin].name, took.Seconds(), tr.outcome, tr.legs)
 	}
 
 	l.mu.Lock()
