@@ -38,6 +38,7 @@ if [ "${1:-}" != go ]; then
 	command -v npm >/dev/null || missing+=(npm)
 	# For the Python SDK. Debian's Python cannot create a virtual environment without this package.
 	python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+	command -v git >/dev/null || missing+=(git) # the package is also installed from a git URL
 	# For the Java SDK, and for Kafka, which runs from jars that Maven fetches.
 	command -v javac >/dev/null || missing+=(default-jdk-headless)
 	command -v mvn >/dev/null || missing+=(maven)
