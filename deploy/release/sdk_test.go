@@ -24,7 +24,7 @@ func checkoutWithSDKs(t *testing.T, script string) string {
 }
 
 func TestSDKsAreReleasedWithChecksums(t *testing.T) {
-	o := options{root: checkoutWithSDKs(t, `echo "$SOURCE_DATE_EPOCH" >"$2/assent-$name-$1"`), out: t.TempDir(), targets: "java,python typescript,java"}
+	o := options{root: checkoutWithSDKs(t, `echo "$SOURCE_DATE_EPOCH $(umask)" >"$2/assent-$name-$1"`), out: t.TempDir(), targets: "java,python typescript,java"}
 	want := func(version string) {
 		t.Helper()
 		must(t, release(t.Context(), o, io.Discard))
@@ -32,8 +32,8 @@ func TestSDKsAreReleasedWithChecksums(t *testing.T) {
 		if out := command(t, o.out, []string{"LC_ALL=C"}, "sha256sum", "--check", "--strict", sumsFile); strings.Count(out, ": OK") != 3 {
 			t.Errorf("want three checksums:\n%s", out)
 		}
-		if date := read(t, o.out, "assent-java-"+version); date != "1772600767\n" {
-			t.Errorf("SOURCE_DATE_EPOCH is %q, want the date of the commit", date)
+		if got := read(t, o.out, "assent-java-"+version); got != "1772600767 0022\n" {
+			t.Errorf("SOURCE_DATE_EPOCH and the umask are %q, want the date of the commit and 0022", got)
 		}
 	}
 	want("0.0.0-dev")
