@@ -64,7 +64,7 @@ func TestDrainCountsAllShards(t *testing.T) {
 	if _, out, _ := assent(t, "", put...); !strings.Contains(out, want) {
 		t.Errorf("registered again: %s", out)
 	}
-	if code, out, errText := assent(t, "", "service", "delete", "a", "--request-wait", "100ms", "--url", url, "-o", "json"); code != exitUnknown || !strings.Contains(out, want) {
+	if code, out, errText := assent(t, "", "service", "delete", "a", "--request-wait", "2s", "--url", url, "-o", "json"); code != exitUnknown || !strings.Contains(out, want) {
 		t.Errorf("removed: %d %s%s", code, out, errText)
 	}
 }
