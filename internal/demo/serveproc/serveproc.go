@@ -194,7 +194,7 @@ func (p *Process) Ready(ctx context.Context) error {
 		case <-p.exited:
 			return fmt.Errorf("%w; its log ends:\n%s", ErrExited, p.logTail())
 		case <-ctx.Done():
-			return fmt.Errorf("the coordinator is not ready: %w", ctx.Err())
+			return fmt.Errorf("the coordinator is not ready: %w; its log ends:\n%s", ctx.Err(), p.logTail())
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
