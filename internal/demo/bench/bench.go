@@ -324,7 +324,9 @@ func (b *run) report(rounds []round, used resourceUsage, total int) *Report {
 	}
 	per := used.perTxn(total)
 	r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU, r.CoordinatorRSS = per.coordinatorUs, per.participantsUs, per.clientUs, per.rssMiB
-	r.BusiestCPU = slices.Max(used.nodeUs) / float64(total)
+	for _, us := range used.nodeUs {
+		r.BusiestCPU = max(r.BusiestCPU, us/float64(total))
+	}
 	r.AppendsPerTxn, r.BytesPerTxn, r.FsyncsPerTxn = per.appends, per.bytes, per.fsyncs
 	r.CommandsPerAppend = per.commands / max(per.appends, 1e-9)
 	return r
