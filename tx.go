@@ -25,7 +25,7 @@ type options struct {
 	attempts      int
 	until         until
 	check         *check
-	labels        map[string]string
+	labels        *map[string]string // a pointer keeps the type comparable, as it was released
 }
 
 // until is what Run waits for after the commit decision.
@@ -48,7 +48,7 @@ func WithIdleTimeout(d time.Duration) Option { return func(o *options) { o.idle 
 // WithLabels gives each attempt labels, by which Search finds it. See Submission.Labels.
 func WithLabels(labels map[string]string) Option {
 	labels = maps.Clone(labels)
-	return func(o *options) { o.labels = labels }
+	return func(o *options) { o.labels = &labels }
 }
 
 // WithTries limits the number of attempts. Run always makes at least one. The default is 10.
@@ -168,8 +168,8 @@ func (c *Client) begin(ctx context.Context, retryOf string, o *options) (*Tx, er
 	if o.check != nil {
 		body["check"] = o.check
 	}
-	if len(o.labels) > 0 {
-		body["labels"] = o.labels
+	if o.labels != nil && len(*o.labels) > 0 {
+		body["labels"] = *o.labels
 	}
 	if _, err := c.transactionCall(ctx, id, http.MethodPost, "/v1/transactions:begin", body); err != nil {
 		if c.clock.learn(id, err) {

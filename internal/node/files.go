@@ -22,17 +22,18 @@ type files struct {
 
 const (
 	// ownFiles covers the log's files other than tables, listeners, standard streams and agents.
-	ownFiles   = 64
-	minTables  = 64
-	maxTables  = 256
-	maxHistory = 128
-	maxPeers   = 4096
-	minClients = 16
+	ownFiles    = 64
+	minTables   = 64
+	maxTables   = 256
+	historyFrom = 256 // up to this limit, the history opens its indexes for each search
+	maxHistory  = 128
+	maxPeers    = 4096
+	minClients  = 16
 )
 
 // budgetFiles divides up limit, reserving a quarter for outgoing calls to services and other nodes.
 func budgetFiles(limit int, standalone bool) files {
-	f := files{limit: limit, tables: min(max(limit/8, minTables), maxTables), history: min(limit/64, maxHistory)}
+	f := files{limit: limit, tables: min(max(limit/8, minTables), maxTables), history: min(max(limit-historyFrom, 0)/64, maxHistory)}
 	if !standalone {
 		f.peers = min(limit/4, maxPeers)
 	}
