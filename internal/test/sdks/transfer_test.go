@@ -252,7 +252,7 @@ func (l *load) send(ctx context.Context, origin int, tr transfer) (outcome, erro
 	if errors.Is(err, context.DeadlineExceeded) {
 		return unknown, fmt.Errorf("no response within %s", patience)
 	} else if err != nil {
-		return unknown, nil //nolint:nilerr // the relay was killed
+		return unknown, nil // the relay was killed
 	}
 	var r transferResponse
 	if resp.StatusCode != http.StatusOK || json.Unmarshal(body, &r) != nil || !slices.Contains([]outcome{committed, aborted, unknown}, r.Outcome) {
