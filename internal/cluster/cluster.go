@@ -299,9 +299,12 @@ func (c *Cluster) Health() wire.Health {
 		}
 	}
 	if h.Ready && !r.wasReady.Load() { // a rolling restart moves to the next node once this one is ready
-		if c.isBehind(r) {
+		switch {
+		case c.isBehind(r):
 			h.Ready, h.Message = false, "a replica on this node is not up to date yet"
-		} else {
+		case r.node.HasNewLog() && time.Since(r.begun) < 2*c.cfg.LeaderPatience: // bounded, because a founder may be dead
+			h.Ready, h.Message = false, "the new cluster has not heard from every founder yet"
+		default:
 			r.wasReady.Store(true)
 		}
 	}

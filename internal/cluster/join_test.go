@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,7 +15,9 @@ import (
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -210,6 +213,41 @@ func TestFounderDiesUnheard(t *testing.T) {
 		v, err := at.Cluster(t.Context())
 		return err == nil && len(v.Members) == 2 && len(v.Shards[0].Voters) == 2
 	})
+}
+
+// A new cluster rejects most features until it has heard from every founder, so its nodes wait for a
+// late founder before they report ready, but not for ever.
+func TestReadinessWaitsForALateFounder(t *testing.T) {
+	w := newWorld(t, 2)
+	patient, impatient, late := w.add("n1"), w.add("n2"), w.add("n3")
+	patient.change = func(cfg *node.Config) { cfg.Cluster.LeaderPatience = time.Hour }
+	late.dies = true
+	var all sync.WaitGroup
+	for _, m := range w.members {
+		all.Go(func() {
+			if err := m.start(w.shards, w.members, ""); err != nil {
+				t.Error(m.name, err)
+			}
+		})
+	}
+	all.Wait()
+	w.await("n2 is ready without n3", func() bool { return impatient.Health().Ready })
+	w.await("n1 waits for n3", func() bool {
+		h := patient.Health()
+		if h.Ready {
+			t.Fatalf("n1 is ready at log level %d", patient.Driver.Level())
+		}
+		return strings.Contains(h.Message, "every founder")
+	})
+
+	late.dies = false
+	if err := late.start(w.shards, w.members, ""); err != nil {
+		t.Fatal(err)
+	}
+	w.await("n1 is ready", func() bool { return patient.Health().Ready })
+	if level := patient.Driver.Level(); level != txn.Level {
+		t.Errorf("n1 is ready at log level %d, want %d", level, txn.Level)
+	}
 }
 
 // TestSecondVotesFirst: while one node grows to three, the second has its vote as soon as it has the

@@ -52,6 +52,12 @@ func (n *Node) Replicas() int { return int(n.members.Load().replicas) }
 // Level returns the feature level of shard 0's log.
 func (n *Node) Level() uint32 { return n.members.Load().level }
 
+// HasNewLog reports whether a replica on this node is still at the first level, where a cluster's logs
+// stay until every founder has reported its version.
+func (n *Node) HasNewLog() bool {
+	return slices.ContainsFunc(n.runners, func(r *runner) bool { return r.newLog.Load() })
+}
+
 // PutMember adds or updates a member. This node must lead shard 0. deed is the action to record in the
 // audit trail, and is 0 unless an operator requested the change.
 func (n *Node) PutMember(ctx context.Context, m *txn.Member, deed txn.Deed) error {

@@ -44,6 +44,7 @@ type runner struct {
 
 	index  *index
 	status atomic.Pointer[wire.ShardHealth]
+	newLog atomic.Bool                  // see Node.HasNewLog
 	group  atomic.Pointer[replog.Group] // nil before Start
 
 	// knownFromMs is the timestamp of the ids from which the shard has forgotten none without archiving it.
@@ -265,6 +266,7 @@ func (r *runner) post(ev shard.Event) {
 func (r *runner) report() {
 	st := r.sh.State()
 	leading := r.sh.Leading()
+	r.newLog.Store(st.Booted() && st.Level() <= txn.LevelSpread)
 	old := r.status.Load()
 	h := wire.ShardHealth{Shard: r.idx, Leading: leading, Term: st.Term(), Applied: st.Applied(), Open: st.Live(), Hazards: st.Hazards(), Held: st.Held()}
 	if *old != h {
