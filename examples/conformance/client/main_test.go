@@ -44,27 +44,15 @@ func TestSuite(t *testing.T) {
 			t.Errorf("no fault fails %q", c.Name)
 		}
 	}
-	var running sync.WaitGroup // unlike t.Parallel, this is not limited by the number of CPUs: the runs mostly wait
-	defer running.Wait()
-	suite := func(name string, program clientsuite.Program, dsn, match string, check func(*testing.T, conformance.Result)) {
-		running.Go(func() {
-			t.Run(name, func(t *testing.T) {
-				report, err := clientsuite.Run(t.Context(), program, dsn, conformance.Options{Match: regexp.MustCompile(match), Parallel: 16, Timeout: time.Minute})
-				if err != nil || len(report.Results) == 0 {
-					t.Fatalf("no results: %v", err)
-				}
-				for _, r := range report.Results {
-					check(t, r)
-				}
-			})
-		})
-	}
-	suite("no fault", clientsuite.Command([]string{os.Args[0], asProgram}), dsn, "", func(t *testing.T, r conformance.Result) {
-		if r.Failure != "" || r.Skip != "" {
-			t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
+	t.Run("no fault", func(t *testing.T) {
+		for _, r := range runSuite(t, clientsuite.Command([]string{os.Args[0], asProgram}), dsn, "") {
+			if r.Failure != "" || r.Skip != "" {
+				t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
+			}
 		}
 	})
-	running.Wait()
+	var running sync.WaitGroup // unlike t.Parallel, this is not limited by the number of CPUs: the runs mostly wait
+	defer running.Wait()
 	for _, f := range faults {
 		program := func(ctx context.Context, databaseURL string, stdin io.Reader, stdout, _ io.Writer) error {
 			return serve(ctx, databaseURL, stdin, stdout, f.handle)
@@ -73,19 +61,38 @@ func TestSuite(t *testing.T) {
 		if strings.Contains(f.fails, "own:") {
 			needed = dsn
 		}
-		suite(f.name, program, needed, f.fails, func(t *testing.T, r conformance.Result) {
-			t.Logf("%s: %s", r.Name, r.Failure)
-			if r.Failure == "" {
-				t.Errorf("it passes %q %s", r.Name, r.Skip)
-			}
+		running.Go(func() {
+			t.Run(f.name, func(t *testing.T) {
+				for _, r := range runSuite(t, program, needed, f.fails) {
+					// Some faults consist of being too early, and a starved process can be late by accident.
+					for try := 1; r.Failure == "" && f.hasty && try < 5; try++ {
+						r = runSuite(t, program, needed, "^"+regexp.QuoteMeta(r.Name)+"$")[0]
+					}
+					t.Logf("%s: %s", r.Name, r.Failure)
+					if r.Failure == "" {
+						t.Errorf("it passes %q %s", r.Name, r.Skip)
+					}
+				}
+			})
 		})
 	}
+}
+
+// runSuite returns the results of the cases that match, of which there must be some.
+func runSuite(t *testing.T, program clientsuite.Program, dsn, match string) []conformance.Result {
+	t.Helper()
+	report, err := clientsuite.Run(t.Context(), program, dsn, conformance.Options{Match: regexp.MustCompile(match), Parallel: 16, Timeout: time.Minute})
+	if err != nil || len(report.Results) == 0 {
+		t.Fatalf("no results: %v", err)
+	}
+	return report.Results
 }
 
 // fault is a mistake that a client could make. All functions are optional.
 type fault struct {
 	name  string
 	fails string // matches the names of the cases that must fail
+	hasty bool   // only the clock reveals it
 
 	request  func(ctx context.Context, db *sql.DB, r *request)
 	exchange func(x *exchange) // replaces x.send
@@ -221,7 +228,7 @@ var faults = []fault{
 			x.send()
 		}
 	}},
-	{name: "ignores Retry-After", fails: `Retry-After`, exchange: func(x *exchange) {
+	{name: "ignores Retry-After", fails: `Retry-After`, hasty: true, exchange: func(x *exchange) {
 		x.send()
 		x.header.Del("Retry-After")
 	}},

@@ -348,7 +348,7 @@ var clusterCases = []styleCase{
 	{name: "an endpoint of another cluster gets no token", doc: clustersDoc, run: func(s *scene, y style) {
 		// The other cluster responds last. A client that heard only from it could not know better.
 		ours := make(chan struct{})
-		responded := sync.OnceFunc(func() { time.AfterFunc(50*time.Millisecond, func() { close(ours) }) })
+		responded := sync.OnceFunc(func() { time.AfterFunc(500*time.Millisecond, func() { close(ours) }) })
 		s.inject(func(x *exchange) *reply {
 			if x.node != 1 {
 				defer responded()

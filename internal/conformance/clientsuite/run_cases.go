@@ -104,13 +104,16 @@ var runCases = []clientCase{
 	}},
 	{name: "run: a retry waits for the undos", doc: runDoc, needs: runs, run: func(s *scene) {
 		book := s.action("book")
+		var repeated atomic.Bool
 		s.scripted(book, script{before: func(_ context.Context, phase string) {
 			if phase == "undo" {
-				time.Sleep(500 * time.Millisecond) // time for an impatient client to begin its retry
+				// Hold the undo until the client has either repeated the action or shown, by polling, that it waits.
+				conformance.Poll(s.world.timeout/4, func() bool { return repeated.Load() || len(s.requests(getRequest)) >= 3 })
 			}
 			s.world.services.with(book.Payload.Marker, func(l *ledger) {
 				if phase == "do" && l.effects > 0 {
 					s.Errorf("the retry repeated an action that was not undone yet")
+					repeated.Store(true)
 				}
 			})
 		}})
