@@ -432,13 +432,14 @@ func TestKillAtEveryStep(t *testing.T) {
 				if err := proc.Launch(fmt.Sprintf("ASSENT_FAILPOINT=%s@%d", point, 1+(i+round*7)%5)); err != nil {
 					t.Fatal(err)
 				}
+				h.whole = strings.HasSuffix(point, ":YIELD") // only whole submissions yield, and in a mixed load they rarely do
 				load, stop := context.WithCancel(t.Context())
 				defer stop()
 				var running sync.WaitGroup
 				running.Go(func() { h.clients(load, t, 6) })
 				select {
 				case <-proc.Exited():
-				case <-minute().Done():
+				case <-time.After(5 * time.Minute): // some points need a rare conflict
 					t.Errorf("%s was never reached; %d transactions committed", point, h.done.Load())
 				}
 				proc.Kill()
