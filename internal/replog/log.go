@@ -255,13 +255,17 @@ func (l *Log) openPebble(dir string, mustExist bool) (*pebble.DB, error) {
 	return r.db, r.err
 }
 
+const blockCacheBytes = 8 << 20
+
 func (l *Log) tryPebble(dir string, mustExist bool) (db *pebble.DB, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			db, err = nil, damaged(l.cfg.Dir, "the database panicked: %v", p)
 		}
 	}()
-	cache := pebble.NewCache(8 << 20)
+	// Pebble charges the current memtable and a spare one to the cache. Without room beyond them, every read of an
+	// entry would load and decompress its table's index again.
+	cache := pebble.NewCache(blockCacheBytes + 2*int64(l.cfg.MemTableBytes))
 	defer cache.Unref()
 	db, err = pebble.Open(dir, &pebble.Options{
 		FS:                          l.disk,

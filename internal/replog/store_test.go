@@ -16,12 +16,15 @@ import (
 
 // testStore returns a group's store whose Raft instance never stands for election,
 // so that the test alone uses it.
-func testStore(t *testing.T) *store {
+func testStore(t *testing.T, with ...func(*Config)) *store {
 	t.Helper()
 	cfg := config("data", newRecorder())
 	cfg.FS = vfs.NewMem()
 	cfg.Join, cfg.ClusterID = true, strings.Repeat("0", 32) // it votes for nobody, and appends nothing
 	cfg.OnFatal = func(error) {}
+	for _, change := range with {
+		change(&cfg)
+	}
 	l := open(t, cfg)
 	t.Cleanup(func() { _ = l.Close() })
 	return l.groups[0].store
@@ -311,5 +314,31 @@ func TestSnapshotFiles(t *testing.T) {
 	}
 	if err := s.recover(); s.index.Load() != 12 || err != nil {
 		t.Errorf("newest %d, %v", s.index.Load(), err)
+	}
+}
+
+// Raft reads entries one at a time, also to replay the log and to bring a follower up to date.
+func TestFlushedEntriesAreReadThroughTheCache(t *testing.T) {
+	s := testStore(t, func(cfg *Config) { cfg.MemTableBytes = 2 * blockCacheBytes })
+	const count = 1000
+	if err := s.StoreLogs(entries(1, count)); err != nil {
+		t.Fatal(err)
+	}
+	for s.db.Metrics().MemTable.Size < s.log.cfg.MemTableBytes { // each new memtable doubles in size
+		if err := s.StoreLog(&raft.Log{Index: s.last.Load() + 1, Data: make([]byte, 100<<10)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	before := s.db.Metrics().BlockCache
+	for i := range uint64(count) {
+		if err := s.GetLog(i+1, new(raft.Log)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if after := s.db.Metrics().BlockCache; after.Hits-before.Hits < count {
+		t.Errorf("%d entries were read with %d hits and %d misses", count, after.Hits-before.Hits, after.Misses-before.Misses)
 	}
 }
