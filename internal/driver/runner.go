@@ -42,6 +42,8 @@ type runner struct {
 	acts      needed                           // loop only: like needed, but for actions
 	reminders checkReminders                   // see check_reminder.go
 
+	unhashed latestCapture
+
 	index  *index
 	status atomic.Pointer[wire.ShardHealth]
 	newLog atomic.Bool                  // see Node.HasNewLog

@@ -1,14 +1,49 @@
 package driver
 
-import "github.com/assent-tx/assent/internal/shard"
+import (
+	"sync"
+
+	"github.com/assent-tx/assent/internal/shard"
+)
 
 // hash hashes a captured state outside the loop, and returns the result to the shard as an event.
 func (r *runner) hash(c shard.Capture) {
+	if !r.unhashed.put(c) {
+		return
+	}
 	r.n.loops.Go(func() {
-		done := &shard.Hashed{Index: c.Index, Hash: c.State.Hash()}
-		select {
-		case r.inbox <- request{ev: done}:
-		case <-r.n.stop:
+		for c, ok := r.unhashed.take(); ok; c, ok = r.unhashed.take() {
+			select {
+			case r.inbox <- request{ev: &shard.Hashed{Index: c.Index, Hash: c.State.Hash()}}:
+			case <-r.n.stop:
+				return
+			}
 		}
 	})
+}
+
+// latestCapture passes captures to a single goroutine, and drops those that a newer one overtakes. A replica that
+// replays its log or catches up passes many comparisons at once, and hashing them all would delay it by far more
+// than the entries do.
+type latestCapture struct {
+	mu      sync.Mutex
+	capture shard.Capture // State is nil if there is none
+	taking  bool          // a goroutine will call take
+}
+
+// put reports whether the caller must start a goroutine that calls take until it fails.
+func (l *latestCapture) put(c shard.Capture) (start bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	start = !l.taking
+	l.capture, l.taking = c, true
+	return start
+}
+
+func (l *latestCapture) take() (c shard.Capture, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c, l.capture = l.capture, shard.Capture{}
+	l.taking = c.State != nil
+	return c, l.taking
 }

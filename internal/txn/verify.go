@@ -22,8 +22,9 @@ import (
 // a faulty snapshot or silent corruption.
 //
 // Points and hashes are not replicated state. A replica skips a comparison if it was restored from a snapshot
-// taken after the point, or stops before it has hashed it. The leader's hash is authoritative. Two hashes
-// cannot show which state is correct, and what matters is that the two states do not both continue.
+// taken after the point, or stops or reaches a later point before it has hashed it. The leader's hash is
+// authoritative. Two hashes cannot show which state is correct, and what matters is that the two states
+// do not both continue.
 
 // ErrDiverged is wrapped by the error of a replica whose state differs from the leader's.
 var ErrDiverged = errors.New("the state of this replica differs from the leader's")
