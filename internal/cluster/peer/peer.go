@@ -289,6 +289,8 @@ func (p *Port) route(h *hello) (*queue, string) {
 		return p.calls, ""
 	case h.Kind != kindRaft && (h.Kind != kindStream || p.cfg.NoStreams):
 		return nil, fmt.Sprintf("unknown connection kind %.20q", h.Kind)
+	case stranger && h.Cluster != "":
+		return nil, "this node is still starting, or has not joined a cluster"
 	case stranger:
 		return nil, "a node outside the cluster cannot open a Raft connection"
 	case h.Kind == kindStream:
