@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -164,5 +165,11 @@ func TestAuditBites(t *testing.T) {
 				t.Fatalf("found %q", text)
 			}
 		})
+	}
+}
+
+func TestMissingDirectoryIsCreated(t *testing.T) {
+	if err := open(t, filepath.Join(t.TempDir(), "new", "ledgers"), "bank").Close(); err != nil {
+		t.Error(err)
 	}
 }

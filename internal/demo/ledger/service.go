@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -28,6 +29,9 @@ type service struct {
 }
 
 func openSQLite(dir, name string) (*sql.DB, error) {
+	if err := os.MkdirAll(filepath.Clean(dir), 0o700); err != nil { // SQLite's error would not name the cause
+		return nil, fmt.Errorf("open %s: %w", name, err)
+	}
 	file := url.URL{Path: filepath.Join(dir, name+".db")} // escaped, so that ? and # are not read as a query or fragment
 	dsn := "file:" + file.EscapedPath() + "?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)&_txlock=immediate"
 	db, err := sql.Open("sqlite", dsn)
