@@ -2,6 +2,7 @@
 # Runs every check of the Python SDK.
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
+: "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
 cd "$(dirname "$0")"
 . ./prepare.sh
 

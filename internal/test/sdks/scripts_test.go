@@ -24,7 +24,8 @@ func TestSDK(t *testing.T) {
 	for _, language := range languages {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel() // much of the time goes to downloads and to the timeouts of conformance cases
-			runScript(t, language, "test.sh", scriptEnv(t))
+			unprepared := pgtest.Start(t, "max_prepared_transactions = 0")
+			runScript(t, language, "test.sh", append(scriptEnv(t), "ASSENT_TEST_UNPREPARED_DSN="+unprepared.DSN("postgres")))
 		})
 	}
 }

@@ -60,9 +60,11 @@ class _QuietHandler(WSGIRequestHandler):
 
 
 @contextmanager
-def wsgi_server(app=None):
+def wsgi_server(app=None, tls=None):
     with make_server("127.0.0.1", 0, app, _Server, _QuietHandler) as server:
-        server.url = f"http://127.0.0.1:{server.server_port}"
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         try:
             yield server

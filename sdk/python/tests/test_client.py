@@ -3,6 +3,8 @@
 import asyncio
 import json
 import os
+import ssl
+import subprocess
 
 import pytest
 from sqlalchemy import event, text
@@ -11,7 +13,9 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 from support import wsgi_server
 
-from assent_tx import AlreadyJoined, AsyncClient, Client, NoTransaction, UsageError, new_id
+from assent_tx import AlreadyJoined, AsyncClient, Client, NoTransaction, Rejected, UsageError, new_id
+from assent_tx._admission import Admission
+from assent_tx._io import AsyncIO
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
 
 
@@ -232,3 +236,45 @@ def test_trace_headers_are_sent_and_new_calls_follow_a_new_cluster():
         cluster = "b" * 32
         client.get(id)
     assert received == [["a" * 32, "parent", None], ["b" * 32, "parent", None]]
+
+
+def test_tls_verifies_the_node_and_presents_the_certificate(tmp_path, monkeypatch):
+    subprocess.run([os.environ["ASSENT_BIN"], "secure", "init", tmp_path / "s", "--nodes", "n1=127.0.0.1"], check=True)
+    ca, cert, key = (tmp_path / "s" / "n1" / name for name in ("peer-ca.pem", "peer.pem", "peer.key"))
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
+    tls.load_cert_chain(cert, key)
+    tls.verify_mode = ssl.CERT_REQUIRED
+    id = new_id()
+
+    def coordinator(environ, start_response):
+        start_response("200 OK", [("Assent-Cluster", "a" * 32)])
+        return [json.dumps({"id": id, "state": "active"}).encode()]
+
+    def get(server, deadline, **variables):
+        with monkeypatch.context() as patch:
+            for name, path in variables.items():
+                patch.setenv(f"ASSENT_{name}", str(path))
+            with Client([server.url]) as client:
+                return client.get(id, deadline=deadline)
+
+    with wsgi_server(coordinator, tls) as server:
+        assert get(server, 60, ENDPOINTS_CA=ca, CERT=cert, KEY=key).state == "active"
+        for incomplete in {"CERT": cert, "KEY": key}, {"ENDPOINTS_CA": ca}:
+            with pytest.raises(Rejected):
+                get(server, 0.5, **incomplete)
+
+
+def test_a_waiter_that_gives_up_leaves_no_connection_taken():
+    async def main():
+        admission, io = Admission(3), AsyncIO(ssl.create_default_context())
+        await admission.enter(2, io, 60)
+        with pytest.raises(TimeoutError, match="no connection"):
+            await admission.enter(2, io, 0)
+        canceled, patient = (asyncio.create_task(admission.enter(2, io, 60)) for _ in range(2))
+        await asyncio.sleep(0)  # lets both queue
+        canceled.cancel()
+        admission.leave()  # admits the canceled one, which must pass its place on
+        await patient
+        assert [admission.try_enter(1), admission.try_enter(1)] == [True, False]
+
+    asyncio.run(main())

@@ -1,6 +1,8 @@
 """Participants under WSGI, with a real coordinator."""
 
 import io
+import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from decimal import Decimal
 
@@ -109,6 +111,36 @@ def test_instances_renew_and_deregister(engine, endpoints, monkeypatch):
             httpx2.delete(f"{url}/instances/b", trust_env=False).raise_for_status()
             eventually(lambda: names() == ["a", "b"])
         assert names() == ["a"]
+
+
+def test_waiting_transactions_leave_connections_for_a_participant(database, endpoints, notes):
+    # All of them wait for one key, whose holder needs a connection of the same pool for its operation.
+    engine = create_engine(database, pool_size=4, max_overflow=0)
+    client = Client(endpoints, own=SQLAlchemy(engine, service="shop-db"))
+
+    def place(n):
+        def work(tx):
+            insert(tx.db, f"order {n}")
+            tx.lock("shared-pool", "hot")
+            tx.defer("shared-pool", {"op": "write", "text": f"line {n}"})
+
+        client.run(work, locks=[f"orders/{n}"], tries=100)
+
+    with client, instance("shared-pool", engine, endpoints), ThreadPoolExecutor(8) as threads:
+        list(threads.map(place, range(8)))
+        eventually(lambda: len(notes()) == 16)
+    engine.dispose()
+
+
+def test_a_server_without_prepared_transactions_is_named(endpoints):
+    engine = create_engine(os.environ["ASSENT_TEST_UNPREPARED_DSN"].replace("postgres:", "postgresql:", 1))
+    service = Participant("unprepared", SQLAlchemy(engine), url=LOCAL)
+    service.operation(name="write")(insert)
+    with Client(endpoints, own=SQLAlchemy(engine, service="shop-db")) as client:
+        for misuse in service.start, lambda: client.run(pytest.fail):
+            with pytest.raises(UsageError, match="max_prepared_transactions = 0"):
+                misuse()
+    engine.dispose()
 
 
 def test_misuse_names_its_cause(engine, database):

@@ -5,6 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeAlias, TypeVar
 
+from ._admission import Admission
 from ._errors import UsageError
 from ._settings import log
 
@@ -45,6 +46,7 @@ class Database(ABC, Generic[DB]):
     service: str | None
     pool_size: int | None
     """The most connections that may be open, if that is limited."""
+    admission: Admission | None = None
 
     @abstractmethod
     async def begin(self) -> Local[DB]: ...

@@ -12,6 +12,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import Future
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 import httpx2
@@ -69,6 +70,9 @@ class IO(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
+    async def wait(self, future: Future[None], seconds: float) -> None:
+        """Wait until a future is done, or raise TimeoutError."""
+
     async def gather(self, coroutines: Iterable[Coro[None]]) -> None: ...
 
     async def shield(self, coroutine: Coro[T]) -> T:
@@ -102,6 +106,9 @@ class BlockingIO:
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
+
+    async def wait(self, future: Future[None], seconds: float) -> None:
+        future.result(seconds)
 
     async def gather(self, coroutines: Iterable[Coro[None]]) -> None:
         first, *others = coroutines
@@ -186,6 +193,10 @@ class AsyncIO:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+    async def wait(self, future: Future[None], seconds: float) -> None:
+        async with asyncio.timeout(seconds):
+            await asyncio.wrap_future(future)
 
     async def gather(self, coroutines: Iterable[Coro[None]]) -> None:
         await asyncio.gather(*coroutines)

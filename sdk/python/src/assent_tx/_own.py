@@ -1,12 +1,13 @@
 """The local transaction of an own branch. sdk/sql/README.md describes the sequence."""
 
+import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 from . import _json
 from ._database import EARLY_HOOKS, Database, Hook, SwallowedError, WorkEnded, server_error
 from ._errors import AlreadyJoined, UsageError
-from ._io import Coro
+from ._io import IO, Coro
 from ._model import Locks, present, wire_locks
 
 T = TypeVar("T")
@@ -17,14 +18,23 @@ class Ended(Exception):
 
 
 class OwnBranch:
-    def __init__(self, database: Database[Any], locks: Locks):
-        self._database = database
+    def __init__(self, database: Database[Any], locks: Locks, io: IO, deadline: float):
+        self._database, self._io, self._deadline = database, io, deadline
         self.operation = present(service=database.service, when="own", locks=wire_locks(locks))
         self.hooks: list[Hook] = []
         self.maybe_prepared = False
 
-    async def run(self, ticket: Any, work: Callable[[Any], Coro[T]], *, allow_hooks: bool) -> T:
+    async def run(self, ticket: Any, work: Callable[[Any], Coro[T]], *, spare: int, allow_hooks: bool) -> T:
         """Run the work and prepare it. The connection is released before the caller waits for a decision."""
+        if not (admission := self._database.admission):
+            return await self._run(ticket, work, allow_hooks)
+        await admission.enter(spare, self._io, self._deadline - time.monotonic())
+        try:
+            return await self._run(ticket, work, allow_hooks)
+        finally:
+            admission.leave()
+
+    async def _run(self, ticket: Any, work: Callable[[Any], Coro[T]], allow_hooks: bool) -> T:
         local = await self._database.begin()
         try:
             await _explained(local.call("enter_own", _json.dumps(ticket).decode()))

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import Any, Literal, TypeAlias, TypedDict
 
 from . import _json
+from ._admission import SPARE_FOR_PREPARE, SPARE_FOR_RUN
 from ._database import Database, invoke, run_hooks
 from ._errors import AlreadyJoined, NoTransaction, OutcomeUnknown, Rejected, UsageError
 from ._ids import ID, id_at
@@ -161,7 +162,7 @@ class Protocol:
                 )
             except Unanswered as error:  # if it has begun, it is empty and will time out
                 raise error.rejection from None
-            own = OwnBranch(self._own, locks) if self._own else None
+            own = OwnBranch(self._own, locks, self._io, scope.deadline) if self._own else None
             try:
                 result = await self._attempt(attempt, own, function, idle)
             except Exception as error:
@@ -202,7 +203,7 @@ class Protocol:
             if own:
                 (ticket,) = await attempt.step("operations", "operations", [own.operation], list)
                 try:
-                    result = await own.run(ticket, work, allow_hooks=True)
+                    result = await own.run(ticket, work, spare=SPARE_FOR_RUN, allow_hooks=True)
                 except Ended as ended:
                     raise await attempt.explain_end(str(ended)) from None
             else:
@@ -230,7 +231,8 @@ class Protocol:
             raise NoTransaction(
                 f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
             )
-        attempt, own = Attempt(self._nodes, self._scope(deadline), ids[0]), OwnBranch(self._own, locks)
+        scope = self._scope(deadline)
+        attempt, own = Attempt(self._nodes, scope, ids[0]), OwnBranch(self._own, locks, self._io, scope.deadline)
         step = _json.dumps({"step_key": f"own/{self._own.service}", "operations": [own.operation]})
         try:
             response = await attempt.request("operations", step)
@@ -244,7 +246,10 @@ class Protocol:
             raise abort
         try:
             return await own.run(
-                response["results"][0], lambda db: invoke(self._io.is_async, function, db), allow_hooks=False
+                response["results"][0],
+                lambda db: invoke(self._io.is_async, function, db),
+                spare=SPARE_FOR_PREPARE,
+                allow_hooks=False,
             )
         except Ended as ended:
             raise await attempt.explain_end(str(ended)) from None

@@ -5,11 +5,13 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack
 from importlib.resources import files
 from typing import Any
 from urllib.parse import parse_qsl
 
 from . import _json
+from ._admission import SPARE_FOR_PREPARE
 from ._database import EARLY_HOOKS, Database, Hook, invoke, run_hooks, server_error
 from ._errors import Refusal, UsageError
 from ._handlers import Action, Call, Handler, serving
@@ -240,13 +242,16 @@ class Service:
 
     async def _admit(self, fields: View, branch: str, work: Callable[[Any, View], Coro[list[Any]]]) -> Response:
         # Work may be waiting for the rows of a prepared branch, whose commit then needs a free connection.
-        if not self._slots.acquire(blocking=False):
-            raise HTTPError(503, "the participant is busy")
-        try:
+        with ExitStack() as held:
+            if not self._slots.acquire(blocking=False):
+                raise HTTPError(503, "the participant is busy")
+            held.callback(self._slots.release)
+            if admission := self._database.admission:  # others may share the pool
+                if not admission.try_enter(SPARE_FOR_PREPARE):
+                    raise HTTPError(503, "the participant's pool is busy")
+                held.callback(admission.leave)
             request = _text(fields | {"lock_timeout_ms": round(self._lock_timeout * 1000)})
             return await self._respond(lambda: self._transact(request, fields["phase"], branch, work), branch)
-        finally:
-            self._slots.release()
 
     async def _transact(
         self, request: str, phase: str, branch: str, work: Callable[[Any, View], Coro[list[Any]]]

@@ -12,6 +12,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
 from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
+from ._admission import admission_for
 from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, WorkEnded, check_open, is_standby
 from ._errors import UsageError
 from ._io import spawn, watch_forks
@@ -84,6 +85,7 @@ class _Adapter(Database[DB]):
         overflow = getattr(engine.pool, "_max_overflow", 0)
         limited = isinstance(engine.pool, QueuePool) and engine.pool.size() > 0 and overflow >= 0
         self.pool_size = engine.pool.size() + overflow if limited and isinstance(engine.pool, QueuePool) else None
+        self.admission = admission_for(engine.pool, self.pool_size) if self.pool_size else None
         # These share the engine's pool. Their listeners, and those of the subclass, affect no other code.
         self._autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
         self._transactional = engine.execution_options(isolation_level=isolation)
