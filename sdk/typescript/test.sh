@@ -2,6 +2,7 @@
 # Lints and tests the SDK, and runs both conformance suites for each adapter.
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
+: "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
 cd "$(dirname "$0")"
 scripts/prepare.sh
 node_modules/.bin/oxlint --deny-warnings src test scripts

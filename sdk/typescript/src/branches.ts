@@ -47,7 +47,11 @@ export class Branches<Db> {
   setup(request: object): Promise<Setup> {
     return this.#connected(SPARE.finish, FINISH_QUEUE_MS, async (connection) => {
       await install(connection);
-      return JSON.parse(await connection.query("SELECT assent_v1.setup($1)", [stringify(request)])) as Setup;
+      const found = await connection.query("SELECT assent_v1.setup($1)", [stringify(request)]).catch((error: unknown) => {
+        const cause = serverError(error);
+        throw cause?.sqlstate === "AS005" ? new UsageError(cause.message, { cause: error }) : error;
+      });
+      return JSON.parse(found) as Setup;
     });
   }
 

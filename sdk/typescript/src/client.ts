@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Api, asTransaction } from "./api.js";
 import { Attempt } from "./attempt.js";
 import { type Database, serverError, SPARE } from "./database.js";
@@ -15,6 +16,9 @@ const RUN_TIMEOUT_MS = 60_000;
 const IDLE_TIMEOUT_MS = 10_000;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
+
+/** The transaction whose function is the caller. */
+const running = new AsyncLocalStorage<Attempt>();
 
 export interface AssentOptions<Db> extends ConnectionOptions {
   /** The application's database, for `tx.db` and `join`. `assent agent postgres` must serve it with the same role. */
@@ -124,6 +128,11 @@ export class Assent<Db = never> {
     const options = typeof first === "function" ? {} : first;
     const work = (typeof first === "function" ? first : second) as Work<Tx<Db>, T>;
     if (typeof work !== "function") throw new UsageError("run needs a function as its last argument");
+    const outer = running.getStore();
+    if (outer?.open)
+      throw new UsageError(
+        `a transaction cannot begin inside transaction ${outer.id}, because it would commit by itself: pass tx instead`,
+      );
     const { locks, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = 10, labels } = options;
     const own = locks && this.#ownBranches();
     const begin = { timeout: duration(timeoutMs), idle_timeout: duration(idleTimeoutMs), labels };
@@ -135,7 +144,7 @@ export class Assent<Db = never> {
       const stopHeartbeats = attempt.keepAlive(idleTimeoutMs / 3);
       let commitRequested = false;
       try {
-        const perform = (db?: Db): Promise<T> => attempt.perform(() => work(new Tx(attempt, db)));
+        const perform = (db?: Db): Promise<T> => attempt.perform(() => running.run(attempt, work, new Tx(attempt, db)));
         const ticket = own && (await attempt.step("operations", { operations: [own.operation(locks)] }, ([result]) => result));
         const value = await (own ? own.prepare(ticket, SPARE.run, scope.deadline, perform) : perform()).finally(stopHeartbeats);
         commitRequested = true;

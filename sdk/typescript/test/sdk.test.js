@@ -12,7 +12,7 @@ import { eq, sql } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { integer, pgTable, text } from "drizzle-orm/pg-core";
 import express from "express";
-import { Client } from "pg";
+import { Client, Pool } from "pg";
 import { z } from "zod";
 import { Api } from "../dist/api.js";
 import { Registrar } from "../dist/registrar.js";
@@ -233,6 +233,27 @@ test("a service joins once, through the caller's headers", async () => {
     assert.equal(await exists("joined"), false);
   });
   await until(() => exists("joined"));
+});
+
+test("a transaction cannot begin inside another, but can after its function has returned", async () => {
+  let resume, later;
+  await plain.run({ locks: ["orders/outer"] }, async () => {
+    await exists("outer");
+    await assert.rejects(assent.run(assert.fail), misuse(/inside transaction/));
+    later = new Promise((resolve) => (resume = resolve)).then(() => assent.run(() => "committed"));
+  });
+  resume();
+  assert.equal(await later, "committed");
+});
+
+test("a server without prepared transactions is named as the cause", async (t) => {
+  const pool = new Pool({ connectionString: process.env.ASSENT_TEST_UNPREPARED_DSN });
+  t.after(() => pool.end());
+  const cause = misuse(/max_prepared_transactions = 0/);
+  const client = new Assent({ endpoints: coordinator.url, own: fromPg(pool, { service: "shop-db" }) });
+  await assert.rejects(client.run({ locks: ["a"] }, assert.fail), cause);
+  const service = participant("unprepared", fromPg(pool), { url: server.url, coordinator: { endpoints: coordinator.url } });
+  await assert.rejects(service.operation("a", z.any(), assert.fail).register(), cause);
 });
 
 test("a misconfigured client names the cause", async () => {
