@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Usage: test.sh [--boot4], with ASSENT_BIN and ASSENT_TEST_DSN set.
+# Usage: test.sh [--boot4], with the three variables below set.
 # Lints, builds and tests the SDK. With --boot4, the same jars run under Spring Boot 4 instead of 3.
 set -euo pipefail
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
+: "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
 . "$(dirname "$0")/common.sh"
 case ${1:-} in
   "") boot=3.5.16 ;;

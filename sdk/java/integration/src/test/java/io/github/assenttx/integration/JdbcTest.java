@@ -121,6 +121,18 @@ class JdbcTest {
   }
 
   @Test
+  void serverWithoutPreparedTransactionsIsNamed() {
+    try (HikariDataSource unprepared = Postgres.fromVariable("ASSENT_TEST_UNPREPARED_DSN").pool(4)) {
+      Database database = Database.of(unprepared);
+      String cause = "max_prepared_transactions = 0";
+      failure(AssentException.class, cause,
+          () -> Participant.builder("unprepared", database).operation("a", Json.class, (call, payload) -> {}).build());
+      failure(AssentException.class, cause,
+          () -> servers.coordinator.client().own("shop-db", database).build().run(tx -> note(tx, "unprepared")));
+    }
+  }
+
+  @Test
   void ignoredSqlErrorVotesNo() throws Exception {
     Participant careless = Participant.builder("careless", Database.of(pool)).operation("divide", Json.class,
         (call, payload) -> assertThrows(SQLException.class, () -> Postgres.update(call.db(), "SELECT 1/0"))).build();
