@@ -86,8 +86,12 @@ const scriptTimeout = 45 * time.Minute
 // or if it leaves a process behind that holds its output open.
 func runScript(t testing.TB, language, name string, env []string, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), scriptTimeout)
-	defer cancel()
+	ctx := t.Context()
+	if _, isBenchmark := t.(*testing.B); !isBenchmark { // a benchmark takes as long as its count requires
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, scriptTimeout)
+		defer cancel()
+	}
 	path := scriptPath(t, language, name)
 	p := localserver.Process{Dir: filepath.Dir(path), Env: env}
 	cmd := p.Cmd(ctx, append([]string{path}, args...)...)
