@@ -238,10 +238,7 @@ func (b *batch) startResponse(w http.ResponseWriter) (*http.ResponseController, 
 	h["X-Accel-Buffering"] = []string{"no"} // otherwise nginx holds all lines back until the last is ready
 	// Never send a Content-Length, from which clients conclude that a proxy has buffered the response.
 	h["Transfer-Encoding"] = []string{"chunked"}
-	control := http.NewResponseController(w)
-	// The body has been read, so the connection may now be silent for as long as the lines wait.
-	_ = control.SetReadDeadline(time.Time{}) // not supported by every ResponseWriter
-	return control, &pacedWriter{w, b.s.limits.WriteTimeout}
+	return http.NewResponseController(w), &pacedWriter{w, b.s.limits.WriteTimeout}
 }
 
 func (b *batch) respondToProbe(ctx context.Context, w http.ResponseWriter) {

@@ -146,6 +146,25 @@ func TestSlowBodyIsCutOff(t *testing.T) {
 	}
 }
 
+// Before it responds, net/http reads whatever the handler has left of the body. That needs a deadline too.
+func TestStalledBodyGetsAResponse(t *testing.T) {
+	for name, c := range map[string]struct{ route, body, want string }{
+		"batch":        {"POST /v1/transactions:batch", lineFor("a", "") + "{", `"line":2,"status":400`},
+		"ignored body": {"GET /v1/cluster", "{", theCluster().ID},
+	} {
+		t.Run(name, func(t *testing.T) {
+			url, _ := serve(t, newServer(t, &fake{}, Limits{ReadTimeout: 50 * time.Millisecond}))
+			conn := orPanic(net.Dial("tcp", strings.TrimPrefix(url, "http://")))
+			defer conn.Close()
+			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
+			orPanic(fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n%s", c.route, c.body))
+			if response, err := io.ReadAll(conn); err != nil || !strings.Contains(string(response), c.want) {
+				t.Errorf("got %q, %v; want %s and a closed connection", response, err, c.want)
+			}
+		})
+	}
+}
+
 func TestShutdownLetsRequestsFinishThenEndsTheirWaits(t *testing.T) {
 	entered := make(chan struct{}, 2)
 	s := newServer(t, &fake{ready: true, submit: waiting(entered)}, Limits{})

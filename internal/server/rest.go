@@ -64,10 +64,8 @@ func (s *Server) process(m *method, w http.ResponseWriter, r *http.Request) (any
 	if m.work == submission {
 		p.traceParent = traceOf(r.Header)
 	}
-	// The body has been read, so the connection may now be silent for as long as the request waits. The
-	// write deadline is set when the response is written.
-	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Time{}) // not supported by every ResponseWriter
+	// Leave the read deadline alone. net/http clears it at the end of the body, so it does not limit the wait.
+	// If part of the body is missing, net/http tries to read that before it responds, and needs the deadline.
 	ctx, cancel := s.limits.deadline(r.Context(), req.wait)
 	defer cancel()
 	ctx, forwarding := wire.WithForwarding(ctx)
