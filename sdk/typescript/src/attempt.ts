@@ -33,11 +33,6 @@ export class Attempt implements Steps {
     this.id = id;
   }
 
-  /** Whether the function has yet to return. */
-  get open(): boolean {
-    return !this.#closed;
-  }
-
   get trace(): Record<string, string> | undefined {
     return this.#scope.trace;
   }

@@ -1,10 +1,10 @@
-import { AsyncLocalStorage } from "node:async_hooks";
 import { Api, asTransaction } from "./api.js";
 import { Attempt } from "./attempt.js";
 import { type Database, serverError, SPARE } from "./database.js";
 import { backoffMs, Deadline } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import { Ids } from "./ids.js";
+import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
 import type { ConnectionOptions } from "./settings.js";
@@ -16,9 +16,6 @@ const RUN_TIMEOUT_MS = 60_000;
 const IDLE_TIMEOUT_MS = 10_000;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
-
-/** The transaction whose function is the caller. */
-const running = new AsyncLocalStorage<Attempt>();
 
 export interface AssentOptions<Db> extends ConnectionOptions {
   /** The application's database, for `tx.db` and `join`. `assent agent postgres` must serve it with the same role. */
@@ -128,11 +125,7 @@ export class Assent<Db = never> {
     const options = typeof first === "function" ? {} : first;
     const work = (typeof first === "function" ? first : second) as Work<Tx<Db>, T>;
     if (typeof work !== "function") throw new UsageError("run needs a function as its last argument");
-    const outer = running.getStore();
-    if (outer?.open)
-      throw new UsageError(
-        `a transaction cannot begin inside transaction ${outer.id}, because it would commit by itself: pass tx instead`,
-      );
+    assertOutside();
     const { locks, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = 10, labels } = options;
     const own = locks && this.#ownBranches();
     const begin = { timeout: duration(timeoutMs), idle_timeout: duration(idleTimeoutMs), labels };
@@ -144,7 +137,7 @@ export class Assent<Db = never> {
       const stopHeartbeats = attempt.keepAlive(idleTimeoutMs / 3);
       let commitRequested = false;
       try {
-        const perform = (db?: Db): Promise<T> => attempt.perform(() => running.run(attempt, work, new Tx(attempt, db)));
+        const perform = (db?: Db): Promise<T> => attempt.perform(() => inside(attempt.id, () => work(new Tx(attempt, db))));
         const ticket = own && (await attempt.step("operations", { operations: [own.operation(locks)] }, ([result]) => result));
         const value = await (own ? own.prepare(ticket, SPARE.run, scope.deadline, perform) : perform()).finally(stopHeartbeats);
         commitRequested = true;
@@ -187,7 +180,7 @@ export class Assent<Db = never> {
       throw new UsageError(`${own.service} has already joined transaction ${id}, and can do so only once`, { cause: error });
     });
     try {
-      return await own.prepare(ticket, SPARE.prepare, scope.deadline, work);
+      return await own.prepare(ticket, SPARE.prepare, scope.deadline, (db) => inside(id, () => work(db)));
     } catch (error) {
       // A branch that is not prepared votes no, so only this failure could end in a commit.
       if (error instanceof MaybePrepared && !(await attempt.rollback())) throw new OutcomeUnknown(id, error.message);

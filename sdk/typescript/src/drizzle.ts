@@ -2,7 +2,7 @@ import type { ExtractTablesWithRelations, Logger, RelationalSchemaConfig } from 
 import { type NodePgDatabase, NodePgSession, NodePgTransaction } from "drizzle-orm/node-postgres";
 import type { PgDialect } from "drizzle-orm/pg-core";
 import type { Pool, PoolClient } from "pg";
-import { forgottenAwait } from "./awaited.js";
+import { Calls, forgottenAwait } from "./awaited.js";
 import type { Database, DatabaseOptions } from "./database.js";
 import { UsageError } from "./errors.js";
 import { fromPool } from "./pool.js";
@@ -41,10 +41,12 @@ export function fromDrizzle<Schema extends Record<string, unknown>>(
 
 /**
  * Drizzle runs a statement only when it is awaited, so a forgotten `await` would commit without it. This tracks the
- * writes that were built but never turned into SQL, and returns a function that throws if there are any.
+ * writes that were built but never turned into SQL, and nested transactions. It returns a function that throws if
+ * any was not awaited.
  */
 function watchWrites(root: object): () => void {
   const unsent = new Set<object>();
+  const nested = new Calls();
   const expect = (statement: object, sentBy: string): void => {
     unsent.add(statement);
     afterCall(statement, sentBy, () => unsent.delete(statement));
@@ -61,18 +63,21 @@ function watchWrites(root: object): () => void {
     watchBuilders(tx);
     afterCall(tx, "with", watchBuilders);
     afterCall(tx, "execute", (raw) => expect(raw, "execute"));
-    const nesting = tx as { transaction(work: (inner: object) => unknown): unknown };
+    const nesting = tx as { transaction(work: (inner: object) => unknown): Promise<unknown> };
     const transaction = nesting.transaction.bind(tx);
     nesting.transaction = (work) =>
-      transaction((inner) => {
-        watch(inner);
-        return work(inner);
-      });
+      nested.track(
+        transaction((inner) => {
+          watch(inner);
+          return work(inner);
+        }),
+      );
   }
 
   watch(root);
   return () => {
     if (unsent.size > 0) throw forgottenAwait("Drizzle statement");
+    nested.assertAwaited("nested transaction");
   };
 }
 

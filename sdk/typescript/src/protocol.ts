@@ -3,6 +3,7 @@ import type { Branches, Setup } from "./branches.js";
 import { Refusal } from "./errors.js";
 import { type Call, type Definition, type Handlers, validate } from "./handlers.js";
 import { isObject, members, parse, split, stringify } from "./json.js";
+import { inside } from "./nesting.js";
 import { type Answer, HttpError, type IncomingCall } from "./routes.js";
 import { verifyBody, verifyHeaders, verifySubject } from "./signature.js";
 
@@ -70,7 +71,8 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
     const results = [];
     for (const { payload } of operations) {
       const { schema, handler } = service.handlers.operationFor(payload);
-      results.push(await handler(db, await validate(schema, payload), context));
+      const input = await validate(schema, payload);
+      results.push(await inside(context.transaction, () => handler(db, input, context)));
     }
     return results;
   });
@@ -119,8 +121,8 @@ async function serveAction<Db>(
   const context: Call = { transaction, branch: Number(branch), token: headers["assent-token"] ?? "", headers };
   return service.branches.work(request, `${transaction}/${branch}`, async (db, stored) => {
     const input = await validate(action.schema, payload);
-    if (phase === "do") return [await action.handler(db, input, context)];
-    await action.undo?.(db, input, parse(stored ?? "null"), context);
+    if (phase === "do") return [await inside(transaction, () => action.handler(db, input, context))];
+    await inside(transaction, () => action.undo?.(db, input, parse(stored ?? "null"), context));
     return [];
   });
 }

@@ -1,5 +1,6 @@
 // What the conformance suites cannot see: the API's own shape, its guards, and registration with a real coordinator.
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { Socket } from "node:net";
 import { Readable } from "node:stream";
@@ -143,6 +144,8 @@ for (const [what, forget] of Object.entries({
   "a Drizzle write": (tx) => void tx.db.delete(orders),
   "raw SQL in Drizzle": (tx) => void tx.db.execute(sql`DELETE FROM orders`),
   "a Drizzle write in a savepoint": (tx) => tx.db.transaction(async (inner) => void inner.delete(orders)),
+  "a savepoint that is between statements": (tx) =>
+    new Promise((resolve) => void tx.db.transaction(() => new Promise(() => resolve()))),
   "a Drizzle write with a WITH clause": (tx) => void tx.db.with(tx.db.$with("o").as(tx.db.select().from(orders))).delete(orders),
   "a Drizzle write before one that is inspected": async (tx) => {
     void tx.db.delete(orders);
@@ -244,6 +247,25 @@ test("a transaction cannot begin inside another, but can after its function has 
   });
   resume();
   assert.equal(await later, "committed");
+});
+
+test("a transaction cannot begin inside a join", async () => {
+  const resource = new AsyncResource("the called service");
+  const run = assent.run((tx) =>
+    resource.runInAsyncScope(() => plain.join(tx.headers(), { locks: ["orders/outer"] }, () => assent.run(() => {}))),
+  );
+  await assert.rejects(run, misuse(/inside transaction/));
+});
+
+test("a transaction cannot begin inside a handler", async () => {
+  const nest = () => assent.run(() => "committed").catch((error) => error.message);
+  await define("nesting")
+    .operation("a", z.any(), nest)
+    .action("b", z.any(), nest, { undo() {} })
+    .register();
+  const t = await assent.submit([{ service: "nesting", payload: {} }], { wait: "completed" });
+  assert.match(t.branches[0].results[0], /inside transaction/);
+  assert.match(await assent.run((tx) => tx.act("nesting", "b", {})), /inside transaction/);
 });
 
 test("a server without prepared transactions is named as the cause", async (t) => {
