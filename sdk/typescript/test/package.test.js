@@ -58,9 +58,12 @@ test("the guide's example works with the tarball", async (t) => {
   const coordinator = await startCoordinator();
   cleanups.push(coordinator.stop);
   await coordinator.startAgent("shop-db", shop.dsn);
-  const free = await listen();
-  free.close();
-  const env = { ASSENT_URL: coordinator.url, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, PORT: free.port };
+  const other = await listen();
+  cleanups.push(other.close);
+  const env = { ASSENT_URL: coordinator.url, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, PORT: other.port };
+  // While another server has the port, the bank must fail instead of registering that address.
+  await assert.rejects(run([process.execPath, "bank.js"], env), /EADDRINUSE/);
+  other.close();
   const service = spawn(process.execPath, ["bank.js"], { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
   const exited = once(service, "exit");
   cleanups.push(() => service.kill("SIGKILL") && exited);
