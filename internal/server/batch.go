@@ -27,6 +27,9 @@ var batchMethods = []method{
 // maxBatchLines limits the lines of a batch, including blank ones.
 const maxBatchLines = 1000
 
+// maxSkippedBytes is the size from which net/http closes the connection instead of skipping an unread body.
+const maxSkippedBytes = 256 << 10
+
 // A body that consists of probeLine tests whether lines reach the client while a response is open. It gets
 // readyLine, and the response then stays open for probeHold, so a proxy that buffers delays the line by that much.
 const (
@@ -43,7 +46,11 @@ func batchPage(s *Server, m *method) http.Handler {
 		b := &batch{s: s, meter: lineMeter, began: time.Now(), ids: map[string]int{}, wake: make(chan struct{}, 1)}
 		if err := b.serve(m, w, r); err != nil {
 			p := problemOf(err)
-			s.writeError(w, r, &p)
+			if r.ContentLength < 0 || r.ContentLength >= maxSkippedBytes {
+				s.rejectUpload(w, r, &p)
+			} else { // keep the connection for the client's retry
+				s.writeError(w, r, &p)
+			}
 			meter.done(b.began, &p)
 			return
 		}
@@ -121,7 +128,8 @@ func readLines(body io.Reader, l *Limits, visit func(n int, line []byte, err err
 	var line []byte
 	for n := 1; ; n++ {
 		if n > maxBatchLines {
-			if left, _ := io.CopyN(io.Discard, in, maxDrainBytes); left > 0 { // a read error ends the body
+			// Read all the rest, or a client that is still sending loses the responses to the lines that ran.
+			if left, _ := io.Copy(io.Discard, in); left > 0 { // a read error ends the body
 				visit(n, nil, reason.New(reason.RequestTooLarge, "send the remaining lines in another batch",
 					"a batch has at most %d lines; this line and all later ones were ignored", maxBatchLines).Exceeds("lines", maxBatchLines))
 			}

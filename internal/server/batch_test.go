@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -121,6 +122,32 @@ func TestBatchLineLimit(t *testing.T) {
 	got := sendBatch(t, s, strings.NewReader(strings.Repeat(lineFor("a", ""), maxBatchLines+5)))
 	if len(got) != maxBatchLines+1 || got[maxBatchLines] != "200 committed" || got[maxBatchLines+1] != "413 REQUEST_TOO_LARGE" || len(f.submits) != 2*maxBatchLines {
 		t.Errorf("%d responses, the last is %q; %d submissions", len(got), got[maxBatchLines+1], len(f.submits))
+	}
+}
+
+// Many clients read nothing until they have sent the whole body, and see only a reset if the server closes earlier.
+func TestLargeBatchIsReadToItsEnd(t *testing.T) {
+	base, _ := serve(t, newServer(t, &fake{}, Limits{}))
+	for name, c := range map[string]struct {
+		contentType string
+		size        int
+		want        string
+	}{
+		"too many lines": {rest.LinesContentType, 3 * maxDrainBytes, `"line":1001,"status":413`},
+		"rejected":       {"text/plain", maxDrainBytes - 1, "UNSUPPORTED_MEDIA"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			conn := orPanic(net.Dial("tcp", strings.TrimPrefix(base, "http://")))
+			defer conn.Close()
+			_ = conn.SetDeadline(time.Now().Add(time.Minute))
+			if _, err := fmt.Fprintf(conn, "POST /v1/transactions:batch HTTP/1.0\r\nHost: localhost\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s",
+				c.contentType, c.size, strings.Repeat("\n", c.size)); err != nil {
+				t.Fatal(err)
+			}
+			if response, err := io.ReadAll(conn); err != nil || !strings.Contains(string(response), c.want) {
+				t.Errorf("got %q, %v; want %s", response, err, c.want)
+			}
+		})
 	}
 }
 
