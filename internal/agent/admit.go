@@ -21,6 +21,8 @@ const (
 
 // limitLargeBodies bounds the memory of calls in flight. A large call waits for its share of a budget before
 // its body is read. Validations have their own budget, because one that waits for too long passes unchecked.
+// A batch is exempt, because it consists of small calls and may include validations. The binding limits its size,
+// and how many are read at once.
 func limitLargeBodies(next http.Handler) http.Handler {
 	validations, others := semaphore.NewWeighted(largeBodiesBudget), semaphore.NewWeighted(largeBodiesBudget)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -28,7 +30,7 @@ func limitLargeBodies(next http.Handler) http.Handler {
 		if size < 0 || size > largeBodiesBudget { // such a call runs alone
 			size = largeBodiesBudget
 		}
-		if size > largeBodyBytes {
+		if size > largeBodyBytes && r.URL.Path != path+"/batch" {
 			budget := others
 			if strings.HasSuffix(r.URL.Path, "/"+string(participant.PhaseValidate)) {
 				budget = validations

@@ -19,7 +19,7 @@ func TestLimitLargeBodies(t *testing.T) {
 		call := func(target string, size int64) chan int {
 			status := make(chan int, 1)
 			go func() {
-				r, w := httptest.NewRequest(http.MethodPost, "/actions/publish/"+target, nil), httptest.NewRecorder()
+				r, w := httptest.NewRequest(http.MethodPost, path+"/"+target, nil), httptest.NewRecorder()
 				r.ContentLength = size
 				h.ServeHTTP(w, r)
 				status <- w.Code
@@ -27,14 +27,17 @@ func TestLimitLargeBodies(t *testing.T) {
 			synctest.Wait()
 			return status
 		}
-		huge := call("do?slow", 2*largeBodiesBudget)
-		if len(call("do", largeBodyBytes)) == 0 || len(call("validate", largeBodiesBudget)) == 0 {
+		huge := call("actions/publish/do?slow", 2*largeBodiesBudget)
+		if len(call("actions/publish/do", largeBodyBytes)) == 0 || len(call("actions/publish/validate", largeBodiesBudget)) == 0 {
 			t.Error("a small call or a validation waits for a large call")
 		}
-		if status := <-call("do", -1); status != http.StatusServiceUnavailable {
+		if <-call("batch", 2*largeBodyBytes) != http.StatusOK {
+			t.Error("a batch of small calls or validations waits for a large call")
+		}
+		if status := <-call("actions/publish/do", -1); status != http.StatusServiceUnavailable {
 			t.Errorf("a call of unknown size got %d while the budget was in use", status)
 		}
-		waiting := call("do", largeBodyBytes+1)
+		waiting := call("actions/publish/do", largeBodyBytes+1)
 		if time.Sleep(maxAdmissionWait / 2); len(waiting) > 0 {
 			t.Error("a large call did not wait")
 		}
