@@ -54,7 +54,8 @@ def django_database(database):
 
     url = urlsplit(database)
     address = {"NAME": url.path[1:], "USER": url.username, "PASSWORD": url.password, "HOST": url.hostname}
-    settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "PORT": url.port, **address}})
+    options = {"ENGINE": "django.db.backends.postgresql", "PORT": url.port, **address}
+    settings.configure(DATABASES={"default": options, "second": dict(options)})
     django.setup()
     yield
     connection.close()

@@ -3,8 +3,11 @@
 import asyncio
 import json
 import os
+import signal
 import ssl
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from sqlalchemy import event, text
@@ -13,7 +16,17 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 from support import wsgi_server
 
-from assent_tx import AlreadyJoined, AsyncClient, Client, NoTransaction, Rejected, UsageError, new_id
+from assent_tx import (
+    AlreadyJoined,
+    AsyncClient,
+    Client,
+    NoTransaction,
+    Operation,
+    OutcomeUnknown,
+    Rejected,
+    UsageError,
+    new_id,
+)
 from assent_tx._admission import Admission
 from assent_tx._io import AsyncIO
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
@@ -63,7 +76,7 @@ def test_an_object_from_a_failed_attempt_is_not_skipped(client, notes):
     assert notes() == ["a"]
 
 
-@pytest.mark.parametrize("method", ["rollback", "close", "reset"])
+@pytest.mark.parametrize("method", ["rollback", "close", "reset", "invalidate"])
 def test_discarded_work_is_not_a_commit(client, method):
     with pytest.raises(UsageError, match="discarded"):
         client.run(lambda tx: (tx.db.add(Note(text="lost")), getattr(tx.db, method)()))
@@ -89,6 +102,20 @@ def test_a_swallowed_flush_error_is_not_a_commit(client, notes):
     with pytest.raises(UsageError, match="ignored an error"):
         client.run(work)
     assert notes() == []
+
+
+def test_objects_that_a_flush_hook_adds_are_stored(endpoints, engine, notes):
+    class Audited(Session): ...
+
+    @event.listens_for(Audited, "after_flush")
+    def audit(session, _):
+        session.add_all([Note(text=f"{note.text}!") for note in session.new if not note.text.endswith("a!!")])
+
+    client = Client(endpoints, own=SQLAlchemy(engine, service="shop-db", session_class=Audited))
+    client.run(lambda tx: tx.db.add(Note(text="a")))
+    assert notes() == ["a", "a!", "a!!"]
+    with pytest.raises(UsageError, match="flush hook"):
+        client.run(lambda tx: tx.db.add(Note(text="endless")))
 
 
 def test_session_hooks_wait_for_the_decision(endpoints, engine, notes):
@@ -131,6 +158,24 @@ def test_django_hooks_and_flags(endpoints, notes):
     assert seen == [["a"]]
 
 
+@pytest.mark.usefixtures("django_database")
+def test_django_work_cannot_slip_to_the_default_alias(endpoints, notes):
+    from django.db import connection, connections
+
+    from assent_tx.django import Django
+
+    def write(db, note):
+        db.cursor().execute("INSERT INTO note VALUES (%s)", [note])
+
+    client = Client(endpoints, own=Django("second", service="shop-db"))
+    with pytest.raises(UsageError, match=r"using\('second'\)"):
+        client.run(lambda tx: write(connection, "escaped"))
+    client.run(lambda tx: write(tx.db, "a"))
+    write(connection, "b")
+    connections["second"].close()
+    assert notes() == ["a", "b"]
+
+
 def test_misuse_names_its_cause(client, endpoints, engine):
     async def asynchronous(tx): ...
 
@@ -138,11 +183,16 @@ def test_misuse_names_its_cause(client, endpoints, engine):
         for key in "a", "b":
             client.join(tx.headers(), lambda db: None, locks=key)
 
+    def run_in_join(tx):
+        with ThreadPoolExecutor(1) as called_service:
+            called_service.submit(client.join, tx.headers(), lambda db: plain.run(print)).result()
+
     plain = Client(endpoints)
     for error, cause, misuse in [
         (UsageError, "no own branch", lambda: plain.run(lambda tx: tx.db)),
         (UsageError, "without own=", lambda: plain.run(print, locks=["a"])),
         (UsageError, "inside transaction", lambda: plain.run(lambda tx: plain.run(print))),
+        (UsageError, "inside transaction", lambda: plain.run(run_in_join)),
         (UsageError, "returned a coroutine", lambda: plain.run(asynchronous)),
         (UsageError, "needs AsyncClient", lambda: plain.transactional()(asynchronous)),
         (UsageError, "needs Client", lambda: AsyncClient(endpoints, own=SQLAlchemy(engine, service="shop-db"))),
@@ -166,6 +216,57 @@ def test_a_forgotten_await_rolls_back(endpoints):
 
     with pytest.raises(UsageError, match="not awaited"):
         asyncio.run(main())
+
+
+def run_async(database, endpoints, work):
+    async def main():
+        engine = create_async_engine(database.replace("postgresql:", "postgresql+psycopg:"))
+        try:
+            async with AsyncClient(endpoints, own=AsyncSQLAlchemy(engine, service="shop-db")) as client:
+                await asyncio.gather(*await client.run(work) or ())  # the tasks that it leaves behind
+        finally:
+            await engine.dispose()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    "forget",
+    [
+        lambda db, note: db.execute(text("DELETE FROM note")),
+        lambda db, note: db.delete(note),
+        lambda db, note: db.merge(Note(text="b")),
+        lambda db, note: db.rollback(),
+    ],
+)
+def test_a_forgotten_await_on_the_session_rolls_back(forget, database, endpoints, notes):
+    forgotten = []
+
+    async def work(tx):
+        tx.db.add(note := Note(text="a"))
+        await tx.db.flush()
+        forgotten.append(forget(tx.db, note))
+
+    with pytest.raises(UsageError, match=r"\(\) was not awaited"):
+        run_async(database, endpoints, work)
+    forgotten[0].close()  # avoids Python's own warning
+    assert notes() == []
+
+
+@pytest.mark.parametrize("statement", [False, True])
+def test_the_session_is_unusable_while_its_branch_prepares(statement, database, endpoints, notes):
+    async def late(db):
+        if statement:
+            await db.execute(text("INSERT INTO note VALUES ('late')"))
+        else:
+            db.add(Note(text="late"))
+
+    async def work(tx):
+        return [asyncio.create_task(late(tx.db))]  # it starts at the first statement after the flush
+
+    with pytest.raises(UsageError, match="after its function had returned"):
+        run_async(database, endpoints, work)
+    assert notes() == []
 
 
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
@@ -236,6 +337,43 @@ def test_trace_headers_are_sent_and_new_calls_follow_a_new_cluster():
         cluster = "b" * 32
         client.get(id)
     assert received == [["a" * 32, "parent", None], ["b" * 32, "parent", None]]
+
+
+@pytest.mark.parametrize("committed", [False, True])
+def test_an_interrupted_submission_is_not_a_failure(committed):
+    class TimeLimit(Exception):
+        """What a task queue raises from a signal handler."""
+
+    id, caller, interrupted = new_id(), threading.get_ident(), threading.Event()
+    states = ["committing"] if committed else []
+
+    def interrupt(*_):
+        if not interrupted.is_set():
+            interrupted.set()
+            raise TimeLimit
+
+    def coordinator(environ, start_response):
+        start_response("200 OK", [("Assent-Cluster", "a" * 32)])
+        if environ["REQUEST_METHOD"] == "POST":
+            if states:
+                return [json.dumps({"id": id, "state": states.pop()}).encode()]
+            signal.pthread_kill(caller, signal.SIGUSR1)
+            interrupted.wait()
+        return []
+
+    previous = signal.signal(signal.SIGUSR1, interrupt)
+    with wsgi_server(coordinator) as server, Client([server.url]) as client:
+        with pytest.raises(TypeError, match="cannot be sent as JSON"):
+            client.submit([Operation("bank", object())])
+        try:
+            assert client.submit([Operation("bank", {})], id=id, wait="completed").committed == committed
+        except OutcomeUnknown as unknown:
+            outcome = unknown.id, type(unknown.__cause__)
+        else:
+            outcome = "committed"
+        finally:
+            signal.signal(signal.SIGUSR1, previous)
+    assert outcome == ("committed" if committed else (id, TimeLimit))
 
 
 def test_tls_verifies_the_node_and_presents_the_certificate(tmp_path, monkeypatch):

@@ -12,7 +12,7 @@ from pydantic import BaseModel
 from sqlalchemy import create_engine, text
 from support import eventually, wsgi_server
 
-from assent_tx import Aborted, Client, Operation, Participant, Refusal, Rejected, UsageError, current_call
+from assent_tx import Aborted, Client, Operation, Participant, Refusal, Rejected, UsageError, current_call, new_id
 from assent_tx.sqlalchemy import SQLAlchemy
 
 LOCAL = "http://127.0.0.1:1"  # never registered or called
@@ -41,6 +41,14 @@ def instance(name, engine, endpoints, **options):
         def refuse(db, payload):
             raise Refusal("not today")
 
+        @service.operation
+        def nest(db, payload):
+            try:
+                with Client(endpoints) as client:
+                    client.run(print)
+            except UsageError as error:
+                raise Refusal(str(error)) from error
+
         @service.action(locks=["notes/{text}"])
         def book(db, payload: Write):
             insert(db, payload.text)
@@ -53,6 +61,10 @@ def instance(name, engine, endpoints, **options):
         @service.action
         def send(db, payload):
             insert(db, f"{current_call().token} {payload}")
+
+        @service.action
+        def announce(db, payload: Write):
+            insert(db, payload.text)
 
         server.set_app(service.wsgi())
         service.start()
@@ -82,6 +94,11 @@ def test_declared_operations(plain, notes):
     assert "secret" not in str(aborted.value)
 
 
+def test_a_transaction_cannot_begin_inside_a_handler(plain):
+    with pytest.raises(Aborted, match="inside transaction"):
+        plain.submit([Operation("notes", {"op": "nest"})], timeout=120)
+
+
 def test_an_undo_gets_the_result(plain, notes):
     def work(tx):
         assert tx.act("notes", "book", {"text": "a"}) == "receipt"
@@ -90,6 +107,16 @@ def test_an_undo_gets_the_result(plain, notes):
     with pytest.raises(Aborted, match="not today"):
         plain.run(work)
     eventually(lambda: notes() == ["a", "undone a receipt"])
+
+
+@pytest.mark.usefixtures("plain")
+def test_a_message_is_validated_by_its_type(endpoints):
+    # The coordinator ignores a slow validation, so this calls the registered route itself.
+    url = httpx2.get(f"{endpoints[0]}/v1/services/notes", trust_env=False).json()["actions"]["announce"]["validate"]
+    headers = {"Idempotency-Key": f"{new_id()}/0/validate"}
+    valid, invalid = (httpx2.post(url, json={key: "a"}, headers=headers, trust_env=False) for key in ("text", "typo"))
+    assert (valid.status_code, invalid.status_code) == (200, 422)
+    assert "invalid payload: text" in invalid.json()["reason"]
 
 
 def test_tokens_rise_with_the_order(plain, notes):

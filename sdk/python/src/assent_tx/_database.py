@@ -2,7 +2,9 @@
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from ._admission import Admission
@@ -104,6 +106,28 @@ def server_error(error: BaseException | None) -> tuple[str, str]:
 
 def is_standby(error: BaseException) -> bool:
     return server_error(error)[0] == "25006"
+
+
+_enclosing: ContextVar[Sequence[str]] = ContextVar("assent_tx.enclosing", default=())
+
+
+@contextmanager
+def inside(transaction: str) -> Iterator[None]:
+    """Mark the user's code as part of a transaction."""
+    previous = _enclosing.set(mark := [transaction])
+    try:
+        yield
+    finally:
+        mark.clear()  # tasks that the code has started keep a copy of the context
+        _enclosing.reset(previous)
+
+
+def check_outside() -> None:
+    for transaction in _enclosing.get():
+        raise UsageError(
+            f"a transaction cannot begin inside transaction {transaction}, because it would commit by itself: "
+            "pass tx or db to a plain function instead"
+        )
 
 
 async def invoke(is_async: bool, function: Callable[..., Any], *arguments: Any) -> Any:

@@ -113,6 +113,7 @@ class Action(Generic[P, T]):
     def __init__(self, function: Callable[P, T], is_async: bool, check_unstarted: Callable[[], None]):
         self._function, self._is_async, self._check_unstarted = function, is_async, check_unstarted
         self._phases = {"do": Handler(function, ("db", "payload"), is_async)}
+        self._phases["validate"] = Handler(lambda payload: None, ("payload",), is_async)
         self._declaration: dict[str, Any] = {}
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -128,7 +129,10 @@ class Action(Generic[P, T]):
         return function
 
     def validate(self, function: F) -> F:
-        """Declare a check, `(payload)`, that can refuse an after-commit action before the decision."""
+        """Declare a check, `(payload)`, that can refuse an after-commit action before the decision.
+
+        The payload has already been validated against the action's annotation.
+        """
         self._check_unstarted()
         self._phases["validate"] = Handler(function, ("payload",), self._is_async)
         return function

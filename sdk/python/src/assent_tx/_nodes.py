@@ -49,6 +49,8 @@ class Scope:
     """Set once a cluster may know the transaction, which must then go to no other."""
     hold: float = 2.0
     """How long a node may hold a request. A long wait becomes a series of requests."""
+    sent: bool = False
+    """Whether a request may have reached a node."""
 
     def within(self, seconds: float) -> "Scope":
         return Scope(time.monotonic() + seconds, self.headers, self.cluster)
@@ -149,6 +151,7 @@ class Nodes:
         }
         if body is not None:
             headers["Content-Type"] = "application/json"
+        scope.sent = True
         response = await self._send(url, method, path, headers, body, timeout)
         if isinstance(response, _Failure):
             return response

@@ -4,12 +4,11 @@ import random
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from contextvars import ContextVar
 from typing import Any, Literal, TypeAlias, TypedDict
 
 from . import _json
 from ._admission import SPARE_FOR_PREPARE, SPARE_FOR_RUN
-from ._database import Database, invoke, run_hooks
+from ._database import Database, check_outside, inside, invoke, run_hooks
 from ._errors import AlreadyJoined, NoTransaction, OutcomeUnknown, Rejected, UsageError
 from ._ids import ID, id_at
 from ._model import (
@@ -36,8 +35,6 @@ Labels: TypeAlias = Mapping[str, str]
 
 _GRACE = 10.0  # how much longer than the transaction's timeout the client waits by default
 _SUBMIT_TIMEOUT, _RUN_TIMEOUT, _IDLE_TIMEOUT, _TRIES = 10.0, 60.0, 10.0, 10
-
-_running: ContextVar[Attempt | None] = ContextVar("assent_tx.running", default=None)
 
 
 class RunOptions(TypedDict, total=False):
@@ -118,10 +115,16 @@ class Protocol:
             if id and error.reason == "ID_EXPIRED":  # an earlier call may have used the id
                 raise OutcomeUnknown(id, str(error)) from None
             raise
+        except BaseException as error:  # such as a cancellation, or a time limit that a signal handler raises
+            if scope.sent and isinstance(error, Exception):
+                raise OutcomeUnknown(fields["id"], repr(error)) from error
+            if scope.sent:
+                error.add_note(f"transaction {fields['id']} was submitted, and its outcome is unknown")
+            raise
         if abort := abort_of(view):
             raise abort
         if wait == "completed" and view["state"] != "committed":
-            with suppress(Rejected, Unanswered):  # it is committed either way
+            with suppress(Exception):  # it is committed either way
                 view = await self._open(scope, path, fields, view["id"], lambda v: v.get("state") == "committed")
         return transaction_of(view)
 
@@ -141,11 +144,7 @@ class Protocol:
         self, function: Callable[[Any], Any], locks: Locks, labels: Labels | None, options: RunOptions
     ) -> Any:
         check_options(options, RunOptions)
-        if (outer := _running.get()) and outer.open:
-            raise UsageError(
-                f"a transaction cannot begin inside transaction {outer.id}, because it would commit by itself: "
-                "pass tx to a plain function instead"
-            )
+        check_outside()
         if (locks := lock_list(locks)) and not self._own:
             raise UsageError("locks= names the keys of the own branch, but the client was created without own=")
         timeout, idle = options.get("timeout"), seconds(options.get("idle_timeout", _IDLE_TIMEOUT))
@@ -189,12 +188,11 @@ class Protocol:
 
         async def work(db: Any) -> Any:
             attempt.db = db
-            running = _running.set(attempt)
             try:
-                result = await invoke(self._io.is_async, function, (AsyncTx if self._io.is_async else Tx)(attempt))
+                with inside(attempt.id):
+                    result = await invoke(self._io.is_async, function, (AsyncTx if self._io.is_async else Tx)(attempt))
             finally:
                 attempt.open, attempt.db = False, None
-                _running.reset(running)
             attempt.check_committable()
             return result
 
@@ -244,13 +242,13 @@ class Protocol:
             raise
         if abort := attempt.abort():
             raise abort
+
+        async def work(db: Any) -> Any:
+            with inside(attempt.id):
+                return await invoke(self._io.is_async, function, db)
+
         try:
-            return await own.run(
-                response["results"][0],
-                lambda db: invoke(self._io.is_async, function, db),
-                spare=SPARE_FOR_PREPARE,
-                allow_hooks=False,
-            )
+            return await own.run(response["results"][0], work, spare=SPARE_FOR_PREPARE, allow_hooks=False)
         except Ended as ended:
             raise await attempt.explain_end(str(ended)) from None
         except BaseException as error:

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 
 from . import _json
 from ._admission import SPARE_FOR_PREPARE
-from ._database import EARLY_HOOKS, Database, Hook, invoke, run_hooks, server_error
+from ._database import EARLY_HOOKS, Database, Hook, inside, invoke, run_hooks, server_error
 from ._errors import Refusal, UsageError
 from ._handlers import Action, Call, Handler, serving
 from ._io import Coro, watch_forks
@@ -186,7 +186,7 @@ class Service:
             raise HTTPError(400, "malformed call: the payload is missing, or is not JSON") from None
         context = _context(request, branch, headers.get("assent-token"))
         if phase == "validate":
-            return await self._validate(request, context, handler, payload)
+            return await self._validate(request, context, action, payload)
 
         async def work(db: Any, reply: View) -> list[Any]:
             if phase == "do":
@@ -203,11 +203,13 @@ class Service:
         }
         return await self._admit(fields, branch, work)
 
-    async def _validate(self, request: Request, context: Call, handler: Handler, payload: Any) -> Response:
+    async def _validate(self, request: Request, context: Call, action: Action[..., Any], payload: Any) -> Response:
         for header, ours in ("assent-service", self._name), ("assent-identity", (await self.setup())["identity"]):
             if request.headers.get(header, "") not in ("", ours):
                 raise HTTPError(421, "the call is meant for another service, or for other data")
+        handler = action._phases["validate"]
         try:
+            action._phases["do"].convert(payload)
             await self._invoke(context, handler, handler.convert(payload))
         except Refusal as refusal:
             return Response(422, _json.dumps({"reason": refusal.reason}))
@@ -216,7 +218,8 @@ class Service:
     async def _invoke(self, context: Call, handler: Handler, *arguments: Any) -> Any:
         previous = serving.set(context)
         try:
-            return await invoke(self._database.is_async, handler.function, *arguments)
+            with inside(context.transaction):
+                return await invoke(self._database.is_async, handler.function, *arguments)
         finally:
             serving.reset(previous)
 

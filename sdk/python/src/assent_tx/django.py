@@ -31,11 +31,15 @@ def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None
     return reply
 
 
+def _address(connection: BaseDatabaseWrapper) -> list[str]:
+    return [str(connection.settings_dict[key]) for key in ("HOST", "PORT", "NAME")]
+
+
 class Django(Database[BaseDatabaseWrapper]):
     """Runs each branch in `atomic(durable=True)` on the database `using`, so the ORM works as usual.
 
-    The handle is that database's connection. `service` is needed for own branches: it is the name of the agent that
-    serves this database.
+    The handle is that database's connection. Unless `using` is the default alias, queries must select it, with
+    `using()` or a router. `service` is needed for own branches: it is the name of the agent that serves this database.
     """
 
     def __init__(self, using: str = DEFAULT_DB_ALIAS, *, service: str | None = None):
@@ -93,7 +97,15 @@ class _Local(Local[BaseDatabaseWrapper]):
             check_open(driver)
             return execute(*arguments)
 
+        def reject(*_: Any) -> Any:
+            raise UsageError(
+                f"a query on the default alias would be outside the branch: add using({self._connection.alias!r})"
+            )
+
         self._guard.enter_context(self._connection.execute_wrapper(guard))
+        default = connections[DEFAULT_DB_ALIAS]
+        if default is not self._connection and _address(default) == _address(self._connection):
+            self._guard.enter_context(default.execute_wrapper(reject))
         return self._connection
 
     async def end_work(self) -> list[Hook]:

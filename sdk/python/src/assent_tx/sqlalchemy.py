@@ -4,6 +4,7 @@ import asyncio
 import functools
 from collections.abc import Callable
 from contextlib import suppress
+from inspect import iscoroutinefunction
 from typing import Any, TypeVar
 
 from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, inspect, text
@@ -20,6 +21,8 @@ from ._io import spawn, watch_forks
 __all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
 
 T = TypeVar("T")
+
+_MAX_FLUSHES = 100
 
 
 @functools.cache
@@ -42,7 +45,8 @@ def _reject_early_hooks(session: Session) -> None:
         raise UsageError(f"call flush() instead of commit(): {EARLY_HOOKS}")
 
 
-def _reject_detached(_: Session, instance: object) -> None:
+def _check_attach(session: "_BranchSession", instance: object) -> None:
+    session.check_usable()
     # After a retry, it would look as if its INSERT or UPDATE had been stored.
     if inspect(instance, raiseerr=True).has_identity:
         raise UsageError(
@@ -55,8 +59,15 @@ class _BranchSession(Session):
     """Precedes the user's class, and keeps its work from being lost silently."""
 
     discarded = False
+    flushed = False  # for the last time, so later work would be lost
+    coroutines: list[Any]  # those that its AsyncSession has returned
+
+    def check_usable(self) -> None:
+        if self.flushed:
+            raise UsageError("the session was used after its function had returned")
 
     def get_bind(self, *_: Any, **__: Any) -> Engine | Connection:
+        self.check_usable()
         assert self.bind
         return self.bind  # work that is routed to another connection would never commit
 
@@ -71,6 +82,27 @@ class _BranchSession(Session):
     def reset(self) -> None:
         self.discarded |= self.in_transaction()
         super().reset()
+
+    def invalidate(self) -> None:
+        self.discarded |= self.in_transaction()
+        super().invalidate()
+
+
+def _tracked(name: str) -> Callable[..., Any]:
+    def method(self: Any, *args: Any, **kwargs: Any) -> Any:
+        coroutine = getattr(AsyncSession, name)(self, *args, **kwargs)
+        self.sync_session.coroutines.append(coroutine)
+        return coroutine
+
+    return method
+
+
+# Records its coroutines, because a branch would otherwise commit without a statement that lacks its await.
+_AsyncBranchSession: type[AsyncSession] = type(
+    "AsyncSession",
+    (AsyncSession,),
+    {name: _tracked(name) for name, member in vars(AsyncSession).items() if iscoroutinefunction(member)},
+)
 
 
 class _Adapter(Database[DB]):
@@ -92,7 +124,7 @@ class _Adapter(Database[DB]):
         self._session_class: type[_BranchSession] = type(session_class.__name__, (_BranchSession, session_class), {})
         self._working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
         event.listen(self._session_class, "before_commit", _reject_early_hooks)
-        event.listen(self._session_class, "before_attach", _reject_detached)
+        event.listen(self._session_class, "before_attach", _check_attach)
         event.listen(self._transactional, "before_cursor_execute", self._guard)
         watch_forks(self)
 
@@ -134,6 +166,7 @@ class _Local(Local[DB]):
         self._session = adapter._session_class(
             connection, join_transaction_mode="create_savepoint", expire_on_commit=False, close_resets_only=False
         )
+        self._session.coroutines = []
 
     async def call(self, function: str, argument: str | None) -> str:
         return await self._run(lambda: _call(self._connection, function, argument))
@@ -146,6 +179,9 @@ class _Local(Local[DB]):
         session = self._session
 
         def flush() -> None:
+            for coroutine in session.coroutines:
+                if coroutine.cr_frame:
+                    raise UsageError(f"{coroutine.__qualname__}() was not awaited, so the work is rolled back")
             if not session.is_active:
                 raise SwallowedError
             if session.discarded:
@@ -153,7 +189,12 @@ class _Local(Local[DB]):
             for listener in list(session.dispatch.before_commit):
                 if listener is not _reject_early_hooks:
                     listener(session)
-            session.flush()
+            for _ in range(_MAX_FLUSHES):  # as in commit(), because a flush hook may make further changes
+                session.flush()
+                if not (session.new or session.dirty or session.deleted):
+                    session.flushed = True
+                    return
+            raise UsageError(f"a flush hook still changes the session after {_MAX_FLUSHES} flushes")
 
         await self._run(flush)
         del self._adapter._working[self._connection]
@@ -230,4 +271,4 @@ class AsyncSQLAlchemy(_Adapter[AsyncSession]):
 
     def _handle(self, session: Session) -> AsyncSession:
         existing: Any = lambda **_: session  # noqa: E731
-        return AsyncSession(sync_session_class=existing)
+        return _AsyncBranchSession(sync_session_class=existing)
