@@ -82,6 +82,22 @@ def test_discarded_work_is_not_a_commit(client, method):
         client.run(lambda tx: (tx.db.add(Note(text="lost")), getattr(tx.db, method)()))
 
 
+def test_a_rollback_of_the_session_transaction_is_not_a_commit(client):
+    with pytest.raises(UsageError, match="discarded"):
+        client.run(lambda tx: (tx.db.add(Note(text="lost")), tx.db.flush(), tx.db.get_transaction().rollback()))
+
+
+@pytest.mark.parametrize("begin", ["begin", "begin_nested"])
+def test_a_block_may_roll_back_its_own_work(client, notes, begin):
+    def work(tx):
+        with pytest.raises(ZeroDivisionError), getattr(tx.db, begin)():
+            _ = tx.db.add(Note(text="undone")), tx.db.flush(), 1 / 0
+        tx.db.add(Note(text="a"))
+
+    client.run(work)
+    assert notes() == ["a"]
+
+
 def test_a_session_class_cannot_route_work_out_of_the_branch(endpoints, engine, notes):
     class Routing(Session):
         def get_bind(self, *_, **__):

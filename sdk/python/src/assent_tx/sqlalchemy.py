@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, inspect, text
 from sqlalchemy.engine.interfaces import IsolationLevel
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 from sqlalchemy.util import greenlet_spawn
 
 from ._admission import admission_for
@@ -53,6 +53,11 @@ def _check_attach(session: "_BranchSession", instance: object) -> None:
             f"this {type(instance).__name__} belongs to another session, or to an attempt that was rolled back: "
             "create or load it inside the function, or use merge()"
         )
+
+
+def _note_rollback(session: "_BranchSession", transaction: SessionTransaction) -> None:
+    # A block that the user began may roll back, because it holds only its own work.
+    session.discarded |= transaction.origin is SessionTransactionOrigin.AUTOBEGIN
 
 
 class _BranchSession(Session):
@@ -125,6 +130,7 @@ class _Adapter(Database[DB]):
         self._working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
         event.listen(self._session_class, "before_commit", _reject_early_hooks)
         event.listen(self._session_class, "before_attach", _check_attach)
+        event.listen(self._session_class, "after_soft_rollback", _note_rollback)
         event.listen(self._transactional, "before_cursor_execute", self._guard)
         watch_forks(self)
 
