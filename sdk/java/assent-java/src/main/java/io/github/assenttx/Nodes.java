@@ -119,6 +119,11 @@ final class Nodes {
   }
 
   HttpResponse<byte[]> send(HttpRequest.Builder request, long waitMillis) throws IOException, InterruptedException {
-    return http.send(request.timeout(Duration.ofMillis(waitMillis)).build(), info -> new BoundedBody(waitMillis));
+    HttpRequest built = request.timeout(Duration.ofMillis(waitMillis)).build();
+    try {
+      return http.send(built, info -> new BoundedBody(waitMillis));
+    } catch (RuntimeException e) { // the JDK reports some malformed responses this way, and the request may have been accepted
+      throw new IOException(e);
+    }
   }
 }

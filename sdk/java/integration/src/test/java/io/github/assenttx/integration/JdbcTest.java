@@ -1,6 +1,7 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -16,6 +17,7 @@ import io.github.assenttx.Json;
 import io.github.assenttx.Lock;
 import io.github.assenttx.NoTransactionException;
 import io.github.assenttx.Operation;
+import io.github.assenttx.OutcomeUnknownException;
 import io.github.assenttx.Participant;
 import io.github.assenttx.Registration;
 import io.github.assenttx.RejectedException;
@@ -37,6 +39,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AutoClose;
@@ -193,6 +196,29 @@ class JdbcTest {
     }));
     holder.interrupt();
     holder.join();
+  }
+
+  @Test
+  void malformedResponseLeavesTheOutcomeUnknown() throws IOException {
+    AtomicInteger submissions = new AtomicInteger();
+    HttpServer gateway = Web.listen(0);
+    gateway.createContext("/", exchange -> {
+      try (exchange) {
+        exchange.getRequestBody().readAllBytes();
+        exchange.getResponseHeaders().set("Assent-Cluster", "cluster");
+        if (exchange.getRequestMethod().equals("POST") && submissions.getAndIncrement() == 0) {
+          exchange.getResponseHeaders().set("Content-Length", "12, 12");
+        }
+        exchange.sendResponseHeaders(401, 0);
+        exchange.getResponseBody().write("{\"details\":[{\"domain\":\"assent\",\"reason\":\"UNAUTHENTICATED\"}]}".getBytes(UTF_8));
+      }
+    });
+    try {
+      Assent client = Assent.builder().endpoints(Web.url(gateway)).build();
+      failure(OutcomeUnknownException.class, "may have been accepted", () -> client.submit(Operation.of("bank", new Debit(1, 1))));
+    } finally {
+      gateway.stop(0);
+    }
   }
 
   @Test
