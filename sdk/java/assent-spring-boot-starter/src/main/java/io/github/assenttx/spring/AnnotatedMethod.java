@@ -15,17 +15,20 @@ import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.scheduling.annotation.Async;
-import org.springframework.transaction.annotation.Propagation;
-import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.util.function.SingletonSupplier;
@@ -57,12 +60,19 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
     Class<?> result = method.getReturnType();
     require(!Future.class.isAssignableFrom(result) && !CompletionStage.class.isAssignableFrom(result)
         && !result.getName().startsWith("reactor."), "must not be asynchronous, because its work would be outside the transaction");
-    require(annotation instanceof AssentTransactional || find(beans, Async.class) == null,
+    require(annotation instanceof AssentTransactional || !isAsync(beans),
         "must not be @Async, because its work would be outside the transaction");
-    Transactional local = find(beans, Transactional.class);
-    require(local == null || annotation instanceof AssentTransactional outer && !outer.own()
-        || !Set.of(Propagation.REQUIRES_NEW, Propagation.NOT_SUPPORTED).contains(local.propagation()),
-        "must not have the propagation REQUIRES_NEW or NOT_SUPPORTED, because its work would be outside the transaction");
+    Class<?> type = AutoProxyUtils.determineTargetClass(beans, bean);
+    TransactionAttribute local = new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
+    if (local != null && !(annotation instanceof AssentTransactional outer && !outer.own())) {
+      require(local.getPropagationBehavior() != TransactionDefinition.PROPAGATION_REQUIRES_NEW
+          && local.getPropagationBehavior() != TransactionDefinition.PROPAGATION_NOT_SUPPORTED,
+          "must not have the propagation REQUIRES_NEW or NOT_SUPPORTED, because its work would be outside the transaction");
+      String manager = beans.resolveEmbeddedValue(local.getQualifier());
+      require(manager == null || manager.isEmpty() || beans.getBean(PlatformTransactionManager.class)
+          == BeanFactoryAnnotationUtils.qualifiedBeanOfType(beans, TransactionManager.class, manager),
+          "must use the primary transaction manager, because its work would be outside the transaction");
+    }
     if (annotation instanceof AssentTransactional || annotation instanceof AssentJoin) {
       boolean own = !(annotation instanceof AssentTransactional transactional) || transactional.own();
       require(!own || properties.own() != null, "needs the setting assent.own: the service name of the agent on this database");
@@ -73,10 +83,8 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
     }
   }
 
-  /** Finds another annotation on the method, or else on its bean's class. */
-  private <A extends Annotation> @Nullable A find(ConfigurableListableBeanFactory beans, Class<A> type) {
-    A found = AnnotatedElementUtils.findMergedAnnotation(method, type);
-    return found == null ? beans.findAnnotationOnBean(bean, type) : found;
+  private boolean isAsync(ConfigurableListableBeanFactory beans) {
+    return AnnotatedElementUtils.findMergedAnnotation(method, Async.class) != null || beans.findAnnotationOnBean(bean, Async.class) != null;
   }
 
   void addTo(Participant.Builder builder, BeanFactory beans) {

@@ -2,8 +2,10 @@ package io.github.assenttx.spring;
 
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
+import java.util.Arrays;
 import java.util.Collection;
-import java.util.stream.Stream;
+import java.util.Map;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.orm.jpa.EntityManagerHolder;
@@ -17,7 +19,7 @@ final class JpaCheck {
   /** Returns whether an argument, or an element of one, is an entity of the thread's open-in-view session. */
   static boolean isAnyManaged(Object[] arguments) {
     for (Object resource : TransactionSynchronizationManager.getResourceMap().values()) {
-      if (resource instanceof EntityManagerHolder holder && Stream.of(arguments).anyMatch(a -> isManaged(holder.getEntityManager(), a))) {
+      if (resource instanceof EntityManagerHolder holder && isManaged(holder.getEntityManager(), arguments)) {
         return true;
       }
     }
@@ -25,6 +27,15 @@ final class JpaCheck {
   }
 
   private static boolean isManaged(EntityManager entities, @Nullable Object value) {
+    if (value instanceof Object[] array) {
+      return isManaged(entities, Arrays.asList(array));
+    }
+    if (value instanceof Optional<?> optional) {
+      return isManaged(entities, optional.orElse(null));
+    }
+    if (value instanceof Map<?, ?> map) {
+      return isManaged(entities, map.keySet()) || isManaged(entities, map.values());
+    }
     if (value instanceof Collection<?> elements) {
       return elements.stream().anyMatch(element -> isManaged(entities, element));
     }

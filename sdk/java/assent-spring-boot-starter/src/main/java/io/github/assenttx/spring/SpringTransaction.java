@@ -1,8 +1,8 @@
 package io.github.assenttx.spring;
 
 import io.github.assenttx.LocalTransaction;
+import java.lang.System.Logger.Level;
 import java.lang.reflect.Field;
-import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
@@ -11,6 +11,7 @@ import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -31,7 +32,7 @@ final class SpringTransaction implements LocalTransaction {
   private final TransactionStatus status;
   private final Connection connection;
   private boolean hooksCanRun;
-  private boolean inDoubt;
+  private End ending = End.IN_DOUBT;
 
   private SpringTransaction(PlatformTransactionManager manager, TransactionStatus status, Connection connection) {
     this.manager = manager;
@@ -55,11 +56,19 @@ final class SpringTransaction implements LocalTransaction {
     } catch (TransactionException e) {
       throw new SQLException(e.getMessage(), e);
     }
-    if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
-      return new SpringTransaction(manager, status, holder.getConnection());
+    try {
+      if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
+        return new SpringTransaction(manager, status, holder.getConnection()); // Hibernate may connect only now
+      }
+      throw new IllegalStateException(manager.getClass().getName() + " does not manage the connections of the application's DataSource");
+    } catch (RuntimeException e) {
+      try {
+        manager.rollback(status); // or else later work on this thread would join a transaction that never commits
+      } catch (RuntimeException another) {
+        e.addSuppressed(another);
+      }
+      throw e;
     }
-    manager.rollback(status);
-    throw new IllegalStateException(manager.getClass().getName() + " does not manage the connections of the application's DataSource");
   }
 
   @Override
@@ -106,8 +115,11 @@ final class SpringTransaction implements LocalTransaction {
       return ReflectionUtils.getField(field, hook) instanceof TransactionalApplicationListener<?> listener
           && listener.getTransactionPhase() == TransactionPhase.AFTER_COMMIT;
     }
-    Method method = ReflectionUtils.findMethod(hook.getClass(), "afterCommit");
-    return method != null && !method.isDefault() && !(hook instanceof ResourceHolderSynchronization);
+    // Transacted JMS sessions and RabbitMQ channels commit in the latter two methods.
+    Set<String> names = hook instanceof ResourceHolderSynchronization
+        ? Set.of("afterCommit", "processResourceAfterCommit", "afterCompletion") : Set.of("afterCommit");
+    return Stream.of(ReflectionUtils.getAllDeclaredMethods(hook.getClass())).anyMatch(method -> names.contains(method.getName())
+        && !Set.of(TransactionSynchronization.class, ResourceHolderSynchronization.class).contains(method.getDeclaringClass()));
   }
 
   @Override
@@ -117,7 +129,7 @@ final class SpringTransaction implements LocalTransaction {
 
   @Override
   public void end(End how) throws SQLException {
-    inDoubt = how == End.IN_DOUBT;
+    ending = how;
     if (how == End.COMMIT) {
       manager.commit(status);
     } else if (how == End.COMMITTED) {
@@ -135,6 +147,7 @@ final class SpringTransaction implements LocalTransaction {
   /** What is left of a hook once its {@code beforeCommit} has run. */
   private final class Remainder implements TransactionSynchronization {
     private final TransactionSynchronization hook;
+    private boolean notified;
 
     Remainder(TransactionSynchronization hook) {
       this.hook = hook;
@@ -147,12 +160,25 @@ final class SpringTransaction implements LocalTransaction {
 
     @Override
     public void afterCommit() {
-      hook.afterCommit();
+      notified = true;
+      try {
+        hook.afterCommit();
+      } catch (Throwable failure) { // the caller would take it for a rollback
+        System.getLogger("io.github.assenttx").log(Level.ERROR, "an after-commit hook failed; the work is committed", failure);
+      }
     }
 
     @Override
     public void afterCompletion(int outcome) {
-      hook.afterCompletion(inDoubt ? STATUS_UNKNOWN : outcome);
+      // After a prepare, the manager sees only an empty transaction, whose commit fails if an entity is dirty at every flush.
+      if (ending == End.COMMITTED && !notified) {
+        afterCommit();
+      }
+      hook.afterCompletion(switch (ending) {
+        case COMMITTED -> STATUS_COMMITTED;
+        case IN_DOUBT -> STATUS_UNKNOWN;
+        case COMMIT, ROLLBACK -> outcome;
+      });
     }
   }
 }

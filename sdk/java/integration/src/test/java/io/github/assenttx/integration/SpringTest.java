@@ -14,13 +14,19 @@ import io.github.assenttx.Lock;
 import io.github.assenttx.NoTransactionException;
 import io.github.assenttx.Refusal;
 import io.github.assenttx.Tx;
+import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.AssentAction;
 import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentJoin;
 import io.github.assenttx.spring.AssentOperation;
 import io.github.assenttx.spring.AssentTransactional;
+import jakarta.persistence.AttributeConverter;
+import jakarta.persistence.Convert;
+import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.Id;
+import jakarta.persistence.Table;
 import java.io.IOException;
 import java.lang.reflect.Proxy;
 import java.net.URI;
@@ -30,16 +36,21 @@ import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
@@ -57,8 +68,10 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Primary;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
@@ -66,9 +79,12 @@ import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.ResourceHolderSupport;
+import org.springframework.transaction.support.ResourceHolderSynchronization;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -87,6 +103,37 @@ class SpringTest {
   private static EntityManager entities;
 
   record Note(String marker, boolean refuse) {}
+
+  /** Hibernate updates this at every flush, because the type of its converted attribute has no {@code equals}. */
+  @Entity
+  @Table(name = "conformance_effect")
+  static class AlwaysDirty {
+    @Id
+    long id = -1;
+    @Convert(converter = TextConverter.class)
+    Text marker = new Text("dirty");
+    int amount = 1;
+  }
+
+  static class Text {
+    String value;
+
+    Text(String value) {
+      this.value = value;
+    }
+  }
+
+  static class TextConverter implements AttributeConverter<Text, String> {
+    @Override
+    public String convertToDatabaseColumn(Text text) {
+      return text.value;
+    }
+
+    @Override
+    public Text convertToEntityAttribute(String column) {
+      return new Text(column);
+    }
+  }
 
   @EnableAutoConfiguration
   @Import(Shop.class)
@@ -110,7 +157,7 @@ class SpringTest {
     }
 
     @AssentTransactional(locks = "effects/argument")
-    public void change(Effect effect, Runnable rest) {
+    public void change(Object effects, Runnable rest) {
       rest.run();
     }
 
@@ -220,6 +267,66 @@ class SpringTest {
   }
 
   @Test
+  void hooksLearnOfTheCommitAlthoughTheLastFlushFails() throws Throwable {
+    List<Integer> outcomes = new ArrayList<>();
+    shop.place("dirty", () -> {
+      entities.persist(new AlwaysDirty());
+      context.publishEvent(new Note("dirty", false));
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void afterCommit() {
+          EVENTS.add("dirty hook");
+        }
+
+        @Override
+        public void afterCompletion(int outcome) {
+          outcomes.add(outcome);
+        }
+      });
+    });
+    Await.equal("2", () -> sum("dirty"));
+    assertEquals(List.of(TransactionSynchronization.STATUS_COMMITTED), outcomes);
+    assertEquals(List.of("dirty", "dirty hook"), EVENTS.stream().filter(event -> event.startsWith("dirty")).sorted().toList());
+  }
+
+  @Test
+  void failingHookDoesNotHideTheCommit() throws Throwable {
+    AtomicInteger calls = new AtomicInteger();
+    shop.place("broken", () -> IntStream.range(0, 2).forEach(i ->
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+          @Override
+          public void afterCommit() {
+            calls.incrementAndGet();
+            throw new NoClassDefFoundError("a mail library");
+          }
+        })));
+    assertEquals(2, calls.get());
+    Await.equal("1", () -> sum("broken"));
+  }
+
+  @Test
+  void joinRejectsResourcesThatCommitAfterIt() {
+    ResourceHolderSupport holder = new ResourceHolderSupport() {};
+    Assent callee = context.getBean(Assent.class);
+    Consumer<TransactionSynchronization> join = hook -> servers.coordinator.client().build().run(caller ->
+        CompletableFuture.runAsync(() -> callee.join(caller.headers()::get, TxOptions.defaults(), tx -> {
+          TransactionSynchronizationManager.bindResource(holder, holder);
+          TransactionSynchronizationManager.registerSynchronization(hook);
+          return true;
+        })).join());
+    join.accept(new ResourceHolderSynchronization<>(holder, holder) {});
+    // Transacted JMS sessions commit in the first way, and RabbitMQ channels in the second.
+    failure(CompletionException.class, "would never run", () -> join.accept(new ResourceHolderSynchronization<>(holder, holder) {
+      @Override
+      protected void processResourceAfterCommit(ResourceHolderSupport resource) {}
+    }));
+    failure(CompletionException.class, "would never run", () -> join.accept(new ResourceHolderSynchronization<>(holder, holder) {
+      @Override
+      public void afterCompletion(int outcome) {}
+    }));
+  }
+
+  @Test
   void checkedExceptionRollsBack() throws Exception {
     failure(IOException.class, "out of stock", () -> shop.place("checked", () -> {
       throw new IOException("out of stock");
@@ -272,17 +379,22 @@ class SpringTest {
   @Test
   void managedArgumentPreventsARetry() {
     EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
-    AtomicInteger tries = new AtomicInteger();
-    try (EntityManager open = factory.createEntityManager()) {
-      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(open));
-      assertThrows(AbortedException.class, () -> shop.change(open.merge(new Effect("argument", 1)), () -> {
-        tries.incrementAndGet();
-        Tx.current().defer("bank", new Note("contended", false));
-      }));
-    } finally {
-      TransactionSynchronizationManager.unbindResource(factory);
+    List<Function<Effect, Object>> forms = List.of(e -> e, List::of, e -> new Effect[] {e}, Optional::of, e -> Map.of("key", e),
+        e -> Map.of(e, 1));
+    for (Function<Effect, Object> form : forms) {
+      AtomicInteger tries = new AtomicInteger();
+      try (EntityManager open = factory.createEntityManager()) {
+        TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(open));
+        Object argument = form.apply(open.merge(new Effect("argument", 1)));
+        assertThrows(AbortedException.class, () -> shop.change(argument, () -> {
+          tries.incrementAndGet();
+          Tx.current().defer("bank", new Note("contended", false));
+        }));
+        assertEquals(1, tries.get(), argument.getClass().getName());
+      } finally {
+        TransactionSynchronizationManager.unbindResource(factory);
+      }
     }
-    assertEquals(1, tries.get());
   }
 
   @Test
@@ -335,19 +447,47 @@ class SpringTest {
   void secondLevelCacheIsRejected() {
     Object regions = Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {RegionFactory.class},
         (proxy, method, arguments) -> method.getReturnType() == boolean.class ? (Object) false : null);
-    LocalContainerEntityManagerFactoryBean cached = new LocalContainerEntityManagerFactoryBean();
-    cached.setDataSource(context.getBean(DataSource.class));
-    cached.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
-    cached.setPackagesToScan(Effect.class.getPackageName());
-    cached.setJpaPropertyMap(Map.of("hibernate.cache.region.factory_class", regions));
-    try (AnnotationConfigApplicationContext other = new AnnotationConfigApplicationContext()) {
-      other.register(AssentAutoConfiguration.class);
-      other.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> cached);
-      other.registerBean(DataSource.class, () -> new DelegatingDataSource(context.getBean(DataSource.class)));
-      other.registerBean(JpaTransactionManager.class, () -> new JpaTransactionManager(cached.getObject()));
-      other.refresh();
+    DataSource source = new DelegatingDataSource(context.getBean(DataSource.class));
+    try (ConfigurableApplicationContext other = withJpa(source, Map.of("hibernate.cache.region.factory_class", regions))) {
       failure(RuntimeException.class, "second-level cache", () -> other.getBean(Database.class));
     }
+  }
+
+  @Test
+  void missingConnectionLeavesNoTransactionOnTheThread() throws Exception {
+    Thread main = Thread.currentThread();
+    DataSource source = new DelegatingDataSource(context.getBean(DataSource.class)) {
+      @Override
+      public Connection getConnection() throws SQLException {
+        if (Thread.currentThread() != main) {
+          throw new SQLException("the pool is exhausted");
+        }
+        return super.getConnection();
+      }
+    };
+    // With this setting, Hibernate begins a transaction without a connection.
+    try (ConfigurableApplicationContext other = withJpa(source, Map.of("hibernate.connection.provider_disables_autocommit", "true"))) {
+      Assent assent = servers.coordinator.client().own("shop-db", other.getBean(Database.class)).build();
+      CompletableFuture.runAsync(() -> {
+        failure(RuntimeException.class, "the pool is exhausted", () -> assent.run(tx -> {}));
+        assertFalse(TransactionSynchronizationManager.isActualTransactionActive());
+      }, task -> new Thread(task).start()).get();
+    }
+  }
+
+  private static ConfigurableApplicationContext withJpa(DataSource source, Map<String, Object> properties) {
+    LocalContainerEntityManagerFactoryBean factory = new LocalContainerEntityManagerFactoryBean();
+    factory.setDataSource(source);
+    factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+    factory.setPackagesToScan(Effect.class.getPackageName());
+    factory.setJpaPropertyMap(properties);
+    AnnotationConfigApplicationContext other = new AnnotationConfigApplicationContext();
+    other.register(AssentAutoConfiguration.class);
+    other.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> factory);
+    other.registerBean(DataSource.class, () -> source);
+    other.registerBean(JpaTransactionManager.class, () -> new JpaTransactionManager(factory.getObject()));
+    other.refresh();
+    return other;
   }
 
   static class PrivateMethod {
@@ -372,6 +512,37 @@ class SpringTest {
     public void place() {}
   }
 
+  static class SeparateJakartaTransaction {
+    @AssentTransactional
+    @jakarta.transaction.Transactional(jakarta.transaction.Transactional.TxType.REQUIRES_NEW)
+    public void place() {}
+  }
+
+  static class TwoManagers {
+    @Bean
+    @Primary
+    PlatformTransactionManager orders() {
+      return new JdbcTransactionManager(context.getBean(DataSource.class));
+    }
+
+    @Bean
+    PlatformTransactionManager archive() {
+      return new JdbcTransactionManager(new DelegatingDataSource(context.getBean(DataSource.class)));
+    }
+  }
+
+  static class OtherManager {
+    @AssentTransactional
+    @Transactional("archive")
+    public void place() {}
+  }
+
+  static class PrimaryManager {
+    @AssentTransactional
+    @Transactional("orders")
+    public void place() {}
+  }
+
   static class NoParticipant {
     @AssentOperation
     public void debit(Note note) {}
@@ -383,5 +554,19 @@ class SpringTest {
             AsyncOperation.class, "@Async", SeparateTransaction.class, "REQUIRES_NEW")
         .forEach((bean, cause) -> failure(IllegalStateException.class, cause,
             () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
+  }
+
+  @Test
+  void jakartaPropagationIsCheckedToo() {
+    failure(IllegalStateException.class, "REQUIRES_NEW",
+        () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, SeparateJakartaTransaction.class).close());
+  }
+
+  @Test
+  void onlyThePrimaryTransactionManagerMayBeNamed() {
+    Function<Class<?>, Executable> start = bean ->
+        () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, TwoManagers.class, bean).close();
+    failure(IllegalStateException.class, "primary transaction manager", start.apply(OtherManager.class));
+    failure(IllegalStateException.class, "assent.own", start.apply(PrimaryManager.class)); // the next check
   }
 }
