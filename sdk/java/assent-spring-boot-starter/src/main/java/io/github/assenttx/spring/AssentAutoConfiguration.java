@@ -59,10 +59,16 @@ public class AssentAutoConfiguration {
   @Lazy // a client without an own branch needs no database
   @ConditionalOnMissingBean
   Database assentDatabase(AssentProperties properties, DataSource source, PlatformTransactionManager manager, BeanFactory beans) {
-    if (isPresent("jakarta.persistence.EntityManagerFactory")) {
+    boolean hasJpa = isPresent("jakarta.persistence.EntityManagerFactory") && isPresent("org.springframework.orm.jpa.EntityManagerHolder");
+    if (hasJpa) {
       JpaCheck.run(beans);
     }
-    Database database = Database.of(source, () -> SpringTransaction.begin(manager, source)).withIsolation(properties.isolation());
+    Database database = Database.of(source, () -> {
+      if (hasJpa) {
+        JpaCheck.checkSessionIsEmpty(manager);
+      }
+      return SpringTransaction.begin(manager, source);
+    }).withIsolation(properties.isolation());
     return properties.poolSize() == null ? database : database.withPoolSize(properties.poolSize());
   }
 

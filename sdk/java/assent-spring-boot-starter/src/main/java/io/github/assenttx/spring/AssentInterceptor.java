@@ -26,16 +26,12 @@ import org.springframework.expression.Expression;
 import org.springframework.expression.ParserContext;
 import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
-import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
 import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
 
 /** Runs methods that have {@link AssentTransactional} or {@link AssentJoin}. */
 final class AssentInterceptor implements MethodInterceptor {
-  private static final boolean HAS_JPA = Stream.of("jakarta.persistence.EntityManager", "org.springframework.orm.jpa.EntityManagerHolder")
-      .allMatch(name -> ClassUtils.isPresent(name, AssentInterceptor.class.getClassLoader()));
-
   private final SingletonSupplier<Assent> assent;
   private final ParameterNameDiscoverer parameterNames = new DefaultParameterNameDiscoverer();
   private final Map<String, List<Expression>> templates = new ConcurrentHashMap<>();
@@ -56,10 +52,7 @@ final class AssentInterceptor implements MethodInterceptor {
 
     AssentTransactional transactional = AnnotatedElementUtils.findMergedAnnotation(method, AssentTransactional.class);
     if (transactional != null) {
-      TxOptions options = options(transactional, context);
-      // A rollback detaches entities, so a retry would commit without its changes to an argument.
-      boolean once = HAS_JPA && JpaCheck.isAnyManaged(invocation.getArguments());
-      return assent.obtain().call(once ? options.tries(1) : options, work).orElse(null);
+      return assent.obtain().call(options(transactional, context), work).orElse(null);
     }
     AssentJoin join = Objects.requireNonNull(AnnotatedElementUtils.findMergedAnnotation(method, AssentJoin.class));
     return assent.obtain().join(CurrentRequest::header, locking(join.locks(), join.sharedLocks(), context), work).orElse(null);

@@ -1,46 +1,39 @@
 package io.github.assenttx.spring;
 
-import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
-import java.util.Arrays;
-import java.util.Collection;
-import java.util.Map;
-import java.util.Optional;
-import org.jspecify.annotations.Nullable;
+import java.util.Objects;
+import org.hibernate.Session;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
 
 /** Detects uses of JPA that would lose writes in a branch. */
 final class JpaCheck {
+  private static final boolean HAS_HIBERNATE = ClassUtils.isPresent("org.hibernate.Session", JpaCheck.class.getClassLoader());
+
   private JpaCheck() {}
 
-  /** Returns whether an argument, or an element of one, is an entity of the thread's open-in-view session. */
-  static boolean isAnyManaged(Object[] arguments) {
-    for (Object resource : TransactionSynchronizationManager.getResourceMap().values()) {
-      if (resource instanceof EntityManagerHolder holder && isManaged(holder.getEntityManager(), arguments)) {
-        return true;
-      }
+  /**
+   * Rejects an open-in-view session that may hold entities. They were read before the branch took its locks, so changing
+   * one could overwrite a committed update. A retry would also detach them, and commit without their changes.
+   */
+  static void checkSessionIsEmpty(PlatformTransactionManager manager) {
+    if (!(manager instanceof JpaTransactionManager jpa)) {
+      return;
     }
-    return false;
+    Object resource = TransactionSynchronizationManager.getResource(Objects.requireNonNull(jpa.getEntityManagerFactory()));
+    if (resource instanceof EntityManagerHolder holder && !isEmpty(holder.getEntityManager().getDelegate())) {
+      throw new IllegalStateException("an Assent transaction cannot use the request's EntityManager, whose entities were not read "
+          + "under its locks: set spring.jpa.open-in-view=false");
+    }
   }
 
-  private static boolean isManaged(EntityManager entities, @Nullable Object value) {
-    if (value instanceof Object[] array) {
-      return isManaged(entities, Arrays.asList(array));
-    }
-    if (value instanceof Optional<?> optional) {
-      return isManaged(entities, optional.orElse(null));
-    }
-    if (value instanceof Map<?, ?> map) {
-      return isManaged(entities, map.keySet()) || isManaged(entities, map.values());
-    }
-    if (value instanceof Collection<?> elements) {
-      return elements.stream().anyMatch(element -> isManaged(entities, element));
-    }
-    return entities.getMetamodel().getEntities().stream().anyMatch(type -> type.getJavaType().isInstance(value))
-        && entities.contains(value);
+  /** JPA has no way to count entities, so another provider's session is never known to be empty. */
+  private static boolean isEmpty(Object delegate) {
+    return HAS_HIBERNATE && delegate instanceof Session session && session.getStatistics().getEntityCount() == 0;
   }
 
   /** Rejects features of Hibernate that depend on seeing the local commit. */

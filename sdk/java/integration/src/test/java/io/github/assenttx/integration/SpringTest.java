@@ -41,7 +41,6 @@ import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -156,11 +155,6 @@ class SpringTest {
       return Tx.current().id();
     }
 
-    @AssentTransactional(locks = "effects/argument")
-    public void change(Object effects, Runnable rest) {
-      rest.run();
-    }
-
     @AssentTransactional(own = false)
     public String id() {
       return Tx.current().id();
@@ -182,7 +176,7 @@ class SpringTest {
     @AssentOperation
     public void record(Note note) {
       context.getBean(JdbcTemplate.class).update("INSERT INTO conformance_effect (marker, amount) VALUES (?, 10)", note.marker());
-      boolean conflict = note.marker().equals("contended") || note.marker().equals("retried") && conflicts.getAndIncrement() == 0;
+      boolean conflict = note.marker().equals("retried") && conflicts.getAndIncrement() == 0;
       if (note.refuse() || conflict) {
         throw new Refusal("no", conflict);
       }
@@ -377,24 +371,19 @@ class SpringTest {
   }
 
   @Test
-  void managedArgumentPreventsARetry() {
+  void openInViewSessionWithEntitiesIsRejected() throws Throwable {
     EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
-    List<Function<Effect, Object>> forms = List.of(e -> e, List::of, e -> new Effect[] {e}, Optional::of, e -> Map.of("key", e),
-        e -> Map.of(e, 1));
-    for (Function<Effect, Object> form : forms) {
-      AtomicInteger tries = new AtomicInteger();
-      try (EntityManager open = factory.createEntityManager()) {
-        TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(open));
-        Object argument = form.apply(open.merge(new Effect("argument", 1)));
-        assertThrows(AbortedException.class, () -> shop.change(argument, () -> {
-          tries.incrementAndGet();
-          Tx.current().defer("bank", new Note("contended", false));
-        }));
-        assertEquals(1, tries.get(), argument.getClass().getName());
-      } finally {
-        TransactionSynchronizationManager.unbindResource(factory);
-      }
+    try (EntityManager open = factory.createEntityManager()) {
+      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(open));
+      shop.place("in-view", () -> {}); // its entity stays in the session, and would not be read again under the next lock
+      String message = assertThrows(IllegalStateException.class, () -> shop.place("in-view", () -> {})).getMessage();
+      assertTrue(message.contains("spring.jpa.open-in-view=false"), message);
+      open.clear();
+      shop.place("in-view", () -> {});
+    } finally {
+      TransactionSynchronizationManager.unbindResource(factory);
     }
+    Await.equal("2", () -> sum("in-view"));
   }
 
   @Test
