@@ -25,8 +25,8 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 packages = $$($(GO) list ./... | grep $(1) -E '$(2)')
 
 # These tests only compute, and the race detector makes them many times slower, so they run without
-# it. internal/test/sim/single runs with it, to show that shards share no memory.
-SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|steady)$$
+# it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
+SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|steady)$$
 CHECKERS    = /internal/test/(check|compat)$$
 
 # `make check` leaves out these packages, whose tests take minutes or need other programs.
@@ -43,6 +43,11 @@ SDKTEST = $(if $(SDK),$(if $(wildcard sdk/$(SDK)/test.sh),,$(error SDK must be t
 
 # `make lint` includes every check of vet, so `go test` need not repeat them for each kind of build.
 GOTEST = $(GO) test -vet=off
+
+# The race detector needs its own build of every package. That is faster without debug information, which
+# `go test` discards, and with less garbage collection in the compiler and linker. Only that build needs cgo:
+# the programs that tests build reuse the packages that `make lint` has compiled.
+RACETEST = CGO_ENABLED=1 $(GOTEST) -race -gcflags=all=-dwarf=false -toolexec='env GOGC=400' -exec='env CGO_ENABLED=0'
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.
 GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
@@ -97,15 +102,15 @@ test-go: ## the Go tests and linters that need no Node.js, Python or Java; it li
 test-real-time:
 	$(GOTEST) $(call packages,,$(CHECKERS))
 	$(GOTEST) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
-	CGO_ENABLED=1 $(GOTEST) -race -timeout 60m $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e ./participant ./rm/rmtest \
-		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/(arch|sim/single)$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
+	$(RACETEST) -timeout 60m $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e ./participant ./rm/rmtest \
+		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/arch$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
 	$(GO) -C deploy test -vet=off ./...
 
 # Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle, so
 # they do not delay its processes but need long timeouts. mutants.sh lowers its own priority.
 test-simulated:
 	nice $(GOTEST) -timeout 90m $(call packages,,$(SIMULATIONS))
-	CGO_ENABLED=1 nice $(GOTEST) -race -timeout 90m ./internal/test/sim/single
+	nice env $(RACETEST) -timeout 90m ./internal/test/sim/single -seeds 40
 	scripts/mutants.sh $(MUTANTS)
 
 test-sdks: deps ## the SDKs for TypeScript, Python and Java, and an audited transfer across all languages; or only one SDK

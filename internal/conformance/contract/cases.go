@@ -419,6 +419,8 @@ func malformed(e *env) {
 	}
 	b := e.branch(e.suite.target.Succeed)
 	good := b.body("prepare")
+	oversized := bytes.Repeat([]byte(" "), 64<<20) // a coordinator sends 20 MiB at most
+	copy(oversized[len(oversized)-len(good):], good)
 	for name, body := range map[string][]byte{
 		"empty":         {},
 		"not JSON":      []byte("prepare, please"),
@@ -427,7 +429,7 @@ func malformed(e *env) {
 		"cut off":       good[:len(good)-5],
 		"trailing data": append(append([]byte{}, good...), `{"transaction":1}`...),
 		"deeply nested": []byte(strings.Repeat("[", 100_000)),
-		"64 MiB":        append(bytes.Repeat([]byte(" "), 64<<20), good...), // a coordinator sends 20 MiB at most
+		"64 MiB":        oversized,
 	} {
 		if a := e.post("prepare", 0, body, b.id+"/1/prepare"); a.kind() != "indefinite" {
 			e.Fatalf("%s: prepare returned %s", name, a)

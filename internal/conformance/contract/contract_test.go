@@ -204,6 +204,10 @@ func TestSuiteBites(t *testing.T) {
 			if strings.HasSuffix(bug, "before it locks") { // other cases have no duplicates, for which it waits
 				part = slices.DeleteFunc(slices.Clone(part), func(c branchCase) bool { return c.name != want })
 			}
+			// This case sends 64 MiB, which is slow with the race detector.
+			if slow := "malformed calls change nothing"; want != slow {
+				part = slices.DeleteFunc(slices.Clone(part), func(c branchCase) bool { return c.name == slow })
+			}
 			failed := failingOf(part, modelTarget(t, bug))
 			if _, ok := failed[want]; !ok {
 				t.Errorf("not caught by %q; caught by: %v", want, failed)

@@ -59,6 +59,7 @@ func Seeds(t *testing.T, usual int, run Run) *Batch {
 
 // run runs n seeds starting at first. It stops early when a seed fails, but lower seeds still complete.
 func (b *Batch) run(first uint64, n int, run Run) {
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a run allocates much and keeps little
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	next := 0
