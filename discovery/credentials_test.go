@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func value[T any](v T, err error) T {
@@ -46,7 +47,7 @@ type guarded struct {
 // newGuarded serves TLS if it has an authority.
 func newGuarded(t *testing.T, cluster string, ca *pki.Authority) *guarded {
 	g := &guarded{}
-	g.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	g.Server = porttest.NewUnstartedServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		g.asked.Add(1)
 		who, bearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		if bearer {

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -44,7 +45,7 @@ type fakeNode struct {
 func node(t *testing.T, name string) *fakeNode {
 	t.Helper()
 	n := &fakeNode{name: name, counted: map[string]int{}}
-	n.Server = httptest.NewServer(n)
+	n.Server = porttest.NewServer(t, n)
 	t.Cleanup(n.kill)
 	return n
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -529,7 +530,7 @@ func TestRegister(t *testing.T) {
 	p := start(t, openLedger(t, ledgerFile(t)), with(handler{}))
 	answers := []int{503, 429, 500, 200}
 	var bodies [][]byte
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := porttest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" { // asked when an answer takes long
 			return
 		}
@@ -578,7 +579,7 @@ func TestKeepRegistered(t *testing.T) {
 		defer mu.Unlock()
 		status, answer = s, a
 	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := porttest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		if r.URL.Path == "/readyz" { // asked when an answer takes long

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -81,11 +82,10 @@ func TestRegisterBeforeServing(t *testing.T) {
 		_, _ = io.WriteString(w, `{"state":"draining","open_transactions":1}`)
 	}))
 	defer s.Close()
-	closed := httptest.NewServer(http.NotFoundHandler())
-	closed.Close()
+	closed := "http://" + porttest.Address(t)
 	ctx, cancel := context.WithTimeout(t.Context(), deadline)
 	defer cancel()
-	if err := participant.Register(ctx, nil, s.URL, "x", participant.Registration{HTTP: participant.Endpoints{Commit: closed.URL}}); err != nil {
+	if err := participant.Register(ctx, nil, s.URL, "x", participant.Registration{HTTP: participant.Endpoints{Commit: closed}}); err != nil {
 		t.Error(err)
 	}
 }

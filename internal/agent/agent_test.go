@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"go.uber.org/goleak"
 
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -215,7 +216,7 @@ func TestAnothersWord(t *testing.T) {
 
 func TestKeepsRegistered(t *testing.T) {
 	f := &fakeCoordinator{states: map[string]string{}, gone: true, put: make(chan struct{}, 10)}
-	srv := httptest.NewServer(f)
+	srv := porttest.NewServer(t, f)
 	t.Cleanup(srv.Close)
 	minority := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }))
 	t.Cleanup(minority.Close)

@@ -26,6 +26,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -226,7 +227,7 @@ func (w *world) serve(at *machine, names ...string) {
 	for _, name := range names {
 		l, err := ledger.Open(w.base, name, 20, 100, nil)
 		if err == nil {
-			err = l.Serve("127.0.0.1:0")
+			err = l.Serve(porttest.Address(w.t))
 		}
 		if err != nil {
 			w.t.Fatal(err)

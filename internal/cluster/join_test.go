@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -71,10 +72,7 @@ func farAway(t *testing.T, address string, delay time.Duration) string {
 // between is a listener before another one. It lets a connection through that begins as it should.
 func between(t *testing.T, address string, pass func(greeting []byte) bool, delay time.Duration) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := porttest.Listen(t)
 	var all sync.WaitGroup
 	open, end := context.WithCancel(context.Background())
 	t.Cleanup(func() {

@@ -25,6 +25,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -145,7 +146,7 @@ func (w *world) service(name string) *service {
 	s.answer("rollback", 200, `{"outcome":"rolled_back"}`)
 	s.answer("do", 200, `{"booking":"secret-result"}`)
 	s.answer("undo", 200, `{}`)
-	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.Server = porttest.NewServer(w.t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		answer, _ := s.answers.Load(r.URL.Path)
 		answer.(func(http.ResponseWriter))(w)

@@ -1,11 +1,11 @@
 package console_test
 
 import (
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -199,7 +199,7 @@ func TestSingleActionsWithoutScript(t *testing.T) {
 	w.wantAudit("resolve", "", "ok")
 
 	bank.answer("commit", 200, `{"outcome":"committed"}`)
-	moved := httptest.NewServer(bank.Config.Handler)
+	moved := porttest.NewServer(t, bank.Config.Handler)
 	defer moved.Close()
 	b.open(w.console + "address?service=bank-b")
 	b.fill(bank.URL, moved.URL+"/path")

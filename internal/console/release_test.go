@@ -4,12 +4,12 @@ import (
 	"encoding/hex"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -105,7 +105,7 @@ func TestOrphanIsShownAndSweptAgain(t *testing.T) {
 	b.use("Sweep now")
 	w.reachMetric(`assent_service_orphans{service="bank"} 0`)
 
-	moved := httptest.NewServer(http.NotFoundHandler())
+	moved := porttest.NewServer(t, http.NotFoundHandler())
 	defer moved.Close()
 	b.open(w.console + "address?service=bank")
 	b.fill(bank.URL, `"`+moved.URL+`"`)

@@ -1,10 +1,11 @@
 package console_test
 
 import (
-	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func TestRefreshKeepsThePlaceAndTellsItsAge(t *testing.T) {
@@ -16,7 +17,7 @@ func TestRefreshKeepsThePlaceAndTellsItsAge(t *testing.T) {
 	w.submit("committed", keyless)
 	node, err := url.Parse(w.URL())
 	must(t, err)
-	proxy := httptest.NewServer(httputil.NewSingleHostReverseProxy(node))
+	proxy := porttest.NewServer(t, httputil.NewSingleHostReverseProxy(node))
 	defer proxy.Close()
 
 	b := newTab(t)

@@ -24,6 +24,7 @@ import (
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/rm/queue"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -130,7 +131,7 @@ type fake struct {
 
 func newFake(t *testing.T, name string) *fake {
 	f := &fake{name: name}
-	f.srv = httptest.NewServer(f)
+	f.srv = porttest.NewServer(t, f)
 	t.Cleanup(f.srv.Close)
 	return f
 }

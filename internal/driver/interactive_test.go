@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -26,7 +27,7 @@ func (s *system) addLedger(dir, name string) *ledger.Ledger {
 	s.t.Helper()
 	l, err := ledger.Open(dir, name, 1, 0, nil)
 	if err == nil {
-		err = l.Serve("127.0.0.1:0")
+		err = l.Serve(porttest.Address(s.t))
 	}
 	if err != nil {
 		s.t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -36,10 +38,7 @@ func (b *book) get(member string) []string {
 
 func port(t *testing.T, b *book, member, cluster string, config *tls.Config) *Port {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := porttest.Listen(t)
 	p := New(l, Config{Self: member, Cluster: func() string { return cluster }, Addresses: b.get, TLS: config})
 	p.Handle(map[string]Handler{
 		"echo": func(_ context.Context, from Caller, body []byte) ([]byte, error) {

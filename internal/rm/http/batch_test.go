@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/batch"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/rm/queue"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // batchClient calls one service that has a batch URL.
@@ -341,7 +342,7 @@ func TestBatchIsUndeliveredOnlyIfItWasNeverWritten(t *testing.T) {
 		"the service dies":           func(http.ResponseWriter) { panic(http.ErrAbortHandler) },
 		"its proxy reports and dies": func(w http.ResponseWriter) { w.WriteHeader(http.StatusBadGateway) },
 	} {
-		s := httptest.NewUnstartedServer(nil)
+		s := porttest.NewUnstartedServer(t, nil)
 		s.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			s.Listener.Close()
 			respond(w)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // Only what has certainly reached no participant is told as undelivered: a one-phase
@@ -25,13 +26,12 @@ func TestUndelivered(t *testing.T) {
 			fmt.Fprint(w, "upstream")
 		}).URL
 	}
-	closed := httptest.NewServer(nil)
-	closed.Close()
+	closed := "http://" + porttest.Address(t)
 	for what, c := range map[string]struct {
 		url  string
 		want bool
 	}{
-		"nobody listens":                 {closed.URL, true},
+		"nobody listens":                 {closed, true},
 		"turned away (421)":              {answers(http.StatusMisdirectedRequest), true},
 		"a gateway lost its participant": {answers(http.StatusBadGateway), false},
 		"unavailable, says somebody":     {answers(http.StatusServiceUnavailable), false},

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/trace"
 )
 
@@ -158,17 +159,12 @@ func TestHangingAndSlowAnswersEndAtTheTimeout(t *testing.T) {
 }
 
 func TestRefusedConnectionIsKnownUnsent(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close()
 	cl := newClient(t, Config{})
-	r := ask(t, cl, call(rm.Prepare), at("http://"+l.Addr().String()))
+	e := at("http://" + porttest.Address(t))
+	r := ask(t, cl, call(rm.Prepare), e)
 	if r.Kind != rm.Indefinite || !r.Undelivered || r.Took != 0 || !strings.Contains(r.Reason, "refused") {
 		t.Errorf("%+v", r)
 	}
-	e := at("http://" + l.Addr().String())
 	e.StatusURL = ""
 	if r = ask(t, cl, call(rm.Status), e); r.Kind != rm.Indefinite || !r.Undelivered {
 		t.Errorf("no status URL: %+v", r)

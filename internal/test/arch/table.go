@@ -148,6 +148,7 @@ var Table = map[string]Package{
 	"internal/demo/shop":        {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/demo/localserver", "internal/demo/serveproc", "internal/server/rest", "participant"}},
 	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
 	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/demo/localserver"}}, // only for FreeAddress
+	"internal/test/porttest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc"}},
 	"internal/test/wiretest":    {Ring: Quiet},
 	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
 	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},

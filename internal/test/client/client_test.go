@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -70,7 +71,7 @@ func coordinatorWith(t *testing.T, limits ...server.Limits) (urls []string) {
 	for _, name := range []string{"bank-a", "bank-b"} {
 		l, err := ledger.Open(t.TempDir(), name, 7, 100, nil)
 		if err == nil {
-			err = l.Serve("127.0.0.1:0")
+			err = l.Serve(porttest.Address(t))
 		}
 		if err == nil {
 			err = l.Register(ctx, urls[0])

@@ -18,10 +18,10 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -33,17 +33,8 @@ type machine struct {
 	tells      string // address that it tells clients, if not its own
 }
 
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	address, err := serveproc.FreeAddress() // a connection may not take it while its node is down
-	if err != nil {
-		t.Fatal(err)
-	}
-	return address
-}
-
 func newMachine(t *testing.T, base, name string) *machine {
-	m := &machine{name: name, dir: filepath.Join(base, name), peer: freeAddress(t), http: freeAddress(t)}
+	m := &machine{name: name, dir: filepath.Join(base, name), peer: porttest.Address(t), http: porttest.Address(t)}
 	t.Cleanup(func() {
 		if err := m.kill(); err != nil {
 			t.Error(err)
@@ -158,7 +149,7 @@ func TestLeadersKilled(t *testing.T) {
 	for _, name := range []string{"bank-a", "bank-b"} {
 		l, err := ledger.Open(base, name, 10, 1_000_000, nil)
 		if err == nil {
-			err = l.Serve("127.0.0.1:0")
+			err = l.Serve(porttest.Address(t))
 		}
 		if err == nil {
 			err = l.Register(t.Context(), "http://127.0.0.1:1,"+members[1].url())

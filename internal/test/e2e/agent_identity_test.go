@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // TestOneNameOneDatabase: a second agent with the name of the first and another database ends
@@ -25,7 +26,7 @@ func TestOneNameOneDatabase(t *testing.T) {
 	server := pgtest.Start(t)
 	agent := func(database string) *child {
 		c := &child{
-			args: []string{"agent", "postgres", "--service", "shop", "--coordinator", proc.URL},
+			args: []string{"agent", "postgres", "--service", "shop", "--listen", porttest.Address(t), "--coordinator", proc.URL},
 			env:  []string{"ASSENT_AGENT_DSN=" + server.DSN(database)}, log: filepath.Join(t.TempDir(), database+".log"),
 		}
 		c.start(t, binary)

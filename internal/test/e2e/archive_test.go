@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
@@ -260,7 +261,7 @@ func TestEveryOutcomeIsArchivedOrInAGap(t *testing.T) {
 		awaitArchive(ctx, t, "the removal", func() error {
 			return exec.CommandContext(ctx, c.binary, "cluster", "remove", "n3", "--url", c.Nodes[0].URL).Run()
 		})
-		n4, err := serveproc.New(c.binary, filepath.Join(c.dir, "n4"), append(flags, "--node", "n4", "--peer", freeAddress(t), "--join", join)...)
+		n4, err := serveproc.New(c.binary, filepath.Join(c.dir, "n4"), append(flags, "--node", "n4", "--peer", porttest.Address(t), "--join", join)...)
 		check(err)
 		n4.Name, c.Nodes[2] = "n4", n4
 		check(n4.Start(ctx))

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/natstest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/test/rabbittest"
 )
 
@@ -28,7 +28,7 @@ func TestRabbitMQGuide(t *testing.T) {
 // runBrokerGuide builds a guide's consumer and runs its commands in one shell, changing only the ports.
 func runBrokerGuide(t *testing.T, page, defaultAddress, address string) {
 	dir := t.TempDir()
-	api, grpc := must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress)
+	api, grpc := porttest.Address(t), porttest.Address(t)
 	adapt := strings.NewReplacer(
 		"go build -o bin/assent ./cmd/assent\n", "", // both programs are built below
 		"go build -o bin/billing ./billing\n", "",

@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 var (
@@ -211,7 +212,7 @@ func (c *chaos) participants(ctx context.Context) {
 	c.history = &history{services: map[string]listService{}, alone: map[string]bool{}}
 	for _, name := range []string{"book-a", "book-b"} {
 		c.children[name] = &child{log: filepath.Join(c.dir, name+".log"), args: []string{
-			"ledger", "--name", name, "--dir", c.dir, "--listen", freeAddress(c.t), "--coordinator", c.balance,
+			"ledger", "--name", name, "--dir", c.dir, "--listen", porttest.Address(c.t), "--coordinator", c.balance,
 			"--accounts", fmt.Sprint(accounts), "--balance", fmt.Sprint(balance),
 		}}
 		c.bank.places = append(c.bank.places, &sqlitePlace{name, filepath.Join(c.dir, name+".db"), accounts * balance})
@@ -232,7 +233,7 @@ func (c *chaos) participants(ctx context.Context) {
 		c.children[name] = &child{
 			log: filepath.Join(c.dir, name+".log"), env: []string{"ASSENT_AGENT_DSN=" + server.DSN("postgres")},
 			args: []string{
-				"agent", "postgres", "--service", name, "--listen", freeAddress(c.t), "--coordinator", c.balance,
+				"agent", "postgres", "--service", name, "--listen", porttest.Address(c.t), "--coordinator", c.balance,
 				"--isolation", "read committed", "--sweep-interval", "1s", "--orphan-after", "2s",
 			},
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/check"
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 var historySeconds = flag.Float64("history.seconds", 6, "how long each of TestHistories runs")
@@ -316,7 +317,7 @@ func TestHistories(t *testing.T) {
 			for i, name := range h.names {
 				s := &child{
 					log:  filepath.Join(dir, name+".log"),
-					args: []string{"ledger", "--name", name, "--dir", dir, "--listen", freeAddress(t), "--coordinator", proc.URL},
+					args: []string{"ledger", "--name", name, "--dir", dir, "--listen", porttest.Address(t), "--coordinator", proc.URL},
 				}
 				if i < len(more) {
 					s.args = append(s.args, more[i]...)
@@ -365,7 +366,8 @@ func listsInPostgres(t *testing.T, binary, shards string) (*history, []*pgtest.C
 		if err := s.SQL(t.Context(), "postgres", "CREATE TABLE item (n bigserial PRIMARY KEY, key text NOT NULL, value bigint NOT NULL)"); err != nil {
 			t.Fatal(err)
 		}
-		config += fmt.Sprintf("  - postgres:\n      service: %s\n      dsn: %q\n      sweep-interval: 1s\n      orphan-after: 2s\n", name, s.DSN("postgres"))
+		config += fmt.Sprintf("  - postgres:\n      service: %s\n      dsn: %q\n      listen: %s\n      sweep-interval: 1s\n      orphan-after: 2s\n",
+			name, s.DSN("postgres"), porttest.Address(t))
 		servers = append(servers, s)
 	}
 	file := filepath.Join(dir, "assent.yaml")
@@ -467,6 +469,9 @@ func TestKillAtEveryStep(t *testing.T) {
 	}
 	if err := proc.Start(t.Context()); err != nil {
 		t.Fatal(err)
+	}
+	if names := instanceNames(t.Context(), proc, "a"); len(names) != 1 {
+		t.Errorf("the coordinator still calls addresses that the agent has released: %q", names)
 	}
 	for _, a := range h.judge(t) {
 		t.Errorf("%s: %s", a.Kind, a.Text)

@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/test/redistest"
 	"github.com/assent-tx/assent/participant"
 )
@@ -102,7 +103,7 @@ func instanceNames(ctx context.Context, node *serveproc.Process, service string)
 func (f *agentFleet) startAgent(ctx context.Context, i int) {
 	f.t.Helper()
 	c := &child{
-		args: []string{"agent", "mysql", "--service", "sales", "--coordinator", f.coordinator.URL, "--listen", freeAddress(f.t), "--open-idle", "5m"},
+		args: []string{"agent", "mysql", "--service", "sales", "--coordinator", f.coordinator.URL, "--listen", porttest.Address(f.t), "--open-idle", "5m"},
 		env:  []string{"ASSENT_AGENT_DSN=" + f.server.DSN(f.database)}, log: filepath.Join(f.t.TempDir(), "agent.log"),
 	}
 	c.start(f.t, f.binary)

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // kafkaConsumerMain completes the guide's consumer. The handler fails at the value 1, and the program exits.
@@ -68,7 +68,7 @@ func TestKafkaGuide(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	rest, grpc := must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress)
+	rest, grpc := porttest.Address(t), porttest.Address(t)
 	script := strings.NewReplacer(
 		"go build -o bin/assent ./cmd/assent\n", "", // replaced by the symbolic link
 		"assent serve", "assent serve --http "+rest+" --grpc "+grpc,

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // ledgerChild is `assent ledger` with a book on disk.
@@ -23,7 +25,7 @@ type ledgerChild struct {
 
 func newLedgerChild(t *testing.T, name, coordinator string) *ledgerChild {
 	t.Helper()
-	dir, address := t.TempDir(), freeAddress(t)
+	dir, address := t.TempDir(), porttest.Address(t)
 	return &ledgerChild{url: "http://" + address, child: child{
 		args: []string{"ledger", "--name", name, "--dir", dir, "--listen", address, "--coordinator", coordinator},
 		log:  filepath.Join(dir, "log"),

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // TestMonitoring runs the files of deploy/monitoring against a protected cluster, with other addresses
@@ -81,10 +82,10 @@ type monitoring struct {
 
 func startMonitoring(c *cluster) *monitoring {
 	t := c.t
-	m := &monitoring{t: t, prometheus: freeAddress(t)}
+	m := &monitoring{t: t, prometheus: porttest.Address(t)}
 	hook := httptest.NewServer(m)
 	t.Cleanup(hook.Close)
-	alertmanager := freeAddress(t)
+	alertmanager := porttest.Address(t)
 
 	// adapt copies a file. Each pattern must match, so that no sample address is ever called.
 	adapt := func(name string, changes map[string]string) string {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // TestMySQLGuide runs the commands of the MySQL guide in one shell, changing only the ports. Before the
@@ -26,7 +26,7 @@ func TestMySQLGuide(t *testing.T) {
 	}
 	var addresses [3]string
 	for i := range addresses {
-		addresses[i] = must(t, serveproc.FreeAddress)
+		addresses[i] = porttest.Address(t)
 	}
 	const page, lastCommand = "docs/guides/mysql.md", "kill $SERVE"
 	transfers, _, _ := strings.Cut(blocks(t, page, "", "for amount in")[0], lastCommand)

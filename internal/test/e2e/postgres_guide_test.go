@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // TestPostgreSQLGuide runs the first section of the guide, changing only the ports. The README shows the same
@@ -28,8 +28,8 @@ func TestPostgreSQLGuide(t *testing.T) {
 	if !strings.Contains(script, request) || !strings.Contains(script, blocks(t, "README.md", "yaml", "")[0]) {
 		t.Fatal("the README's example is not part of the guide")
 	}
-	api, grpc := must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress)
-	port := func() string { return strings.TrimPrefix(must(t, serveproc.FreeAddress), "127.0.0.1:") }
+	api, grpc := porttest.Address(t), porttest.Address(t)
+	port := func() string { return strings.TrimPrefix(porttest.Address(t), "127.0.0.1:") }
 	script = strings.Replace(script, request, "{\n"+request+"} >response.json\n", 1)
 	script = "set -euo pipefail\nports=(0 " + port() + " " + port() + ")\n" +
 		"trap 'for n in 1 2; do pg_ctl -D pg/$n -m immediate stop 2>/dev/null || true; done' EXIT\n" +

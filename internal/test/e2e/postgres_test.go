@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 var killMinutes = flag.Float64("kill.minutes", 0.25, "how long TestKillPostgres kills")
@@ -42,7 +43,7 @@ func TestKillPostgres(t *testing.T) {
 	}
 	children["book"] = &child{
 		log:  filepath.Join(dir, "book.log"),
-		args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", freeAddress(t), "--coordinator", proc.URL},
+		args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", porttest.Address(t), "--coordinator", proc.URL},
 	}
 	for _, name := range []string{"agent pg-a", "agent pg-b", "book"} {
 		children[name].start(t, binary)
@@ -128,7 +129,7 @@ func pgAgent(t *testing.T, name, log string, server *pgtest.Cluster, coordinator
 	return &child{
 		log:  log,
 		env:  []string{"ASSENT_AGENT_DSN=" + server.DSN("bank")},
-		args: []string{"agent", "postgres", "--service", name, "--listen", freeAddress(t), "--coordinator", coordinator, "--sweep-interval", "1s", "--orphan-after", "2s"},
+		args: []string{"agent", "postgres", "--service", name, "--listen", porttest.Address(t), "--coordinator", coordinator, "--sweep-interval", "1s", "--orphan-after", "2s"},
 	}
 }
 

@@ -127,12 +127,3 @@ func (c *child) signal(s os.Signal) {
 		_ = c.cmd.Process.Signal(s) // fails only if it is gone already
 	}
 }
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	address, err := serveproc.FreeAddress()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return address
-}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // TestRedisGuide runs the commands of the Redis guide in one shell, changing only the ports.
@@ -23,7 +23,7 @@ func TestRedisGuide(t *testing.T) {
 	if err := os.Symlink(must(t, released), filepath.Join(dir, "bin", "assent")); err != nil {
 		t.Fatal(err)
 	}
-	api, grpc, server := must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress), must(t, serveproc.FreeAddress)
+	api, grpc, server := porttest.Address(t), porttest.Address(t), porttest.Address(t)
 	script := strings.NewReplacer(
 		"go build -o bin/assent ./cmd/assent\n", "", // replaced by the symbolic link
 		"assent serve", "assent serve --http "+api+" --grpc "+grpc,

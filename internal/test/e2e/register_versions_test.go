@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -45,7 +46,7 @@ func registerWhileMixed(t *testing.T, r *release) {
 	dir, database := t.TempDir(), pgBank(ctx, t)
 	// register starts an SDK service and an agent at new addresses, and returns their registrations.
 	register := func(n *serveproc.Process) (list []string) {
-		book := &child{log: filepath.Join(dir, "book.log"), args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", freeAddress(t), "--coordinator", n.URL}}
+		book := &child{log: filepath.Join(dir, "book.log"), args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", porttest.Address(t), "--coordinator", n.URL}}
 		for name, service := range map[string]*child{"book": book, "pg": pgAgent(t, "pg", filepath.Join(dir, "pg.log"), database, n.URL)} {
 			service.start(t, versions[1])
 			t.Cleanup(service.kill)

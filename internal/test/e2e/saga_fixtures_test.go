@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -119,7 +120,7 @@ type sagaBed struct {
 func newSagaBed(t *testing.T) *sagaBed {
 	t.Helper()
 	b := &sagaBed{t: t, dir: t.TempDir(), sagas: map[string]*openSaga{}}
-	address := freeAddress(t)
+	address := porttest.Address(t)
 	b.hotelURL = "http://" + address
 	b.hotel = &child{log: filepath.Join(b.dir, "hotel.log"), args: []string{filepath.Join(b.dir, "hotel.db"), address, ""}}
 	b.front = httptest.NewServer(http.HandlerFunc(b.serve))

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // protect has the nodes start with TLS, logins and signed calls; role is that of the clients.
@@ -110,7 +111,7 @@ func (c *cluster) coveredBooks(ctx context.Context) map[string]*child {
 	books, names := map[string]*child{}, []string{"bank-a", "bank-b"}
 	for _, name := range names {
 		book := &child{log: filepath.Join(c.dir, name+".log"), env: []string{c.endpoints()}, args: []string{
-			"ledger", "--name", name, "--dir", c.dir, "--listen", freeAddress(c.t),
+			"ledger", "--name", name, "--dir", c.dir, "--listen", porttest.Address(c.t),
 			"--accounts", fmt.Sprint(accounts + ownAccounts), "--balance", fmt.Sprint(bookBalance),
 		}}
 		if c.secrets != nil {

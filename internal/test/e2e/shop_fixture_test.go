@@ -25,6 +25,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/kafkatest"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
 	"github.com/assent-tx/assent/internal/test/natstest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/test/rabbittest"
 	"github.com/assent-tx/assent/internal/test/redistest"
 )
@@ -352,7 +353,7 @@ func (s *testShop) embedAgents() {
 		for _, a := range p.Agents {
 			a.Kill()
 		}
-		text += fmt.Sprintf("  - %s:\n      service: %s\n      dsn: %q\n", p.Name, p.Service, p.DSN())
+		text += fmt.Sprintf("  - %s:\n      service: %s\n      dsn: %q\n      listen: %s\n", p.Name, p.Service, p.DSN(), porttest.Address(s.t))
 		if p.Kind == shop.PostgreSQL || p.Kind == shop.MySQL {
 			text += "      isolation: read committed\n"
 		}

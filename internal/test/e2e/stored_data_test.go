@@ -22,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/backup"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 )
@@ -155,7 +156,7 @@ func readBackup(t *testing.T, file string) {
 func openStore(ctx context.Context, t *testing.T, dir, data string) {
 	t.Helper()
 	member := storedMember(t, data)
-	proc := serve(ctx, t, build(t), data, "--peer", freeAddress(t))
+	proc := serve(ctx, t, build(t), data, "--peer", porttest.Address(t))
 	if cluster, err := proc.Get(ctx, "/v1/cluster"); err != nil || !bytes.Contains(cluster, []byte(member)) {
 		t.Errorf("member %s is not in %s, %v", member, cluster, err)
 	}
@@ -256,7 +257,7 @@ func makeStore(t *testing.T, r *release) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
-	old, peer := must(t, r.assent), freeAddress(t)
+	old, peer := must(t, r.assent), porttest.Address(t)
 	proc := serve(ctx, t, old, filepath.Join(dir, "coordinator"), "--shards", "2", "--snapshot-bytes", "1MiB", "--peer", peer, "--cluster", "node-1="+peer)
 	server := pgtest.Start(t)
 	if err := server.SQL(ctx, "postgres", "CREATE DATABASE bank"); err != nil {
@@ -391,7 +392,7 @@ func storedServices(t *testing.T, dir string, server *pgtest.Cluster, proc *serv
 		"pg": pgAgent(t, "pg", filepath.Join(dir, "pg.log"), server, proc.URL),
 		"book": {
 			log:  filepath.Join(dir, "book.log"),
-			args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", freeAddress(t), "--coordinator", proc.URL},
+			args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", porttest.Address(t), "--coordinator", proc.URL},
 		},
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 // TestSweepAsksItsOwnCluster: the agent's coordinator tells an address at which another cluster
@@ -32,7 +33,7 @@ func TestSweepAsksItsOwnCluster(t *testing.T) {
 	if err := server.SQL(ctx, "postgres", "CREATE TABLE account (balance int)", "INSERT INTO account VALUES (100)"); err != nil {
 		t.Fatal(err)
 	}
-	address := freeAddress(t)
+	address := porttest.Address(t)
 	agent := &child{
 		log: filepath.Join(dir, "agent.log"), env: []string{"ASSENT_AGENT_DSN=" + server.DSN("postgres")},
 		args: []string{"agent", "postgres", "--service", "bank", "--listen", address, "--coordinator", far.URL, "--sweep-interval", "100ms", "--orphan-after", "1ms"},

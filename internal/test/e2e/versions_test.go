@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -48,7 +49,7 @@ func mixVersions(t *testing.T, r *release) {
 	var servers []*pgtest.Cluster
 	participants := map[string]*child{"book": {
 		log:  filepath.Join(dir, "book.log"),
-		args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", freeAddress(t), "--coordinator", strings.Join(urls, ",")},
+		args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", porttest.Address(t), "--coordinator", strings.Join(urls, ",")},
 	}}
 	for _, name := range services[:2] {
 		server := pgBank(ctx, t)

@@ -1,11 +1,12 @@
 """Databases, ports and servers for the tests and the benchmark."""
 
 import os
+import random
 import socket
 import threading
 import time
 import uuid
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from socketserver import ThreadingMixIn
 from urllib.parse import urlsplit
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
@@ -36,11 +37,14 @@ def query(url, statement, *parameters):
 
 
 def free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+    """Return unused ports outside the ephemeral range, so that no other socket is assigned one before it is used."""
+    ports = []
+    for port in random.sample(range(10000, 11000), 1000):
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            ports.append(port)
+        if len(ports) == count:
+            return ports
+    raise OSError("no free port")
 
 
 def eventually(condition):

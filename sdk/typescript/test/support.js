@@ -1,4 +1,4 @@
-import { randomUUID } from "node:crypto";
+import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -24,10 +24,17 @@ export async function createDatabase(schema, poolOptions) {
   return { dsn: url.href, pool, value, prepared, drop };
 }
 
-/** Serves on a free port of the loopback interface. */
+/**
+ * Serves on a free port of the loopback interface. The port is outside the ephemeral range, so no other socket is
+ * assigned it after `close`, while a coordinator may still call it.
+ */
 export async function listen(handler, server = createServer()) {
   if (handler) server.on("request", handler);
-  await once(server.listen(0, "127.0.0.1"), "listening");
+  for (let attempts = 100; !server.listening; attempts--) {
+    await once(server.listen(randomInt(11_000, 12_000), "127.0.0.1"), "listening").catch((error) => {
+      if (error.code !== "EADDRINUSE" || attempts === 0) throw error;
+    });
+  }
   const { port } = server.address();
   return { server, port, url: `http://127.0.0.1:${port}`, close: () => server.close().closeAllConnections() };
 }
