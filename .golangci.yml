@@ -215,7 +215,7 @@ linters:
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.
-      - path: ^internal/(demo/(bench|ledger|localserver|serveproc|shop)|test/[a-z]+test)/
+      - path: ^internal/(demo/(bench|freeport|ledger|localserver|serveproc|shop)|test/[a-z]+test)/
         linters: [noctx]
 
 issues:

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // One agent is in a secure node's process and needs no settings. Another runs by itself, at first with
@@ -55,7 +55,7 @@ func TestAgentsOfASecureNode(t *testing.T) {
 		return regexp.MustCompile(` at=(\S+)/assent`).FindStringSubmatch(logged.String())[1]
 	}
 	dir := t.TempDir()
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	check(err)
 	var made struct{ Token string }
 	check(json.Unmarshal([]byte(succeed("secure", "init", dir, "--nodes", "n1="+address, "--json")), &made))

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -241,7 +241,7 @@ func TestAnotherDatabase(t *testing.T) {
 func TestAnotherDatabaseBeside(t *testing.T) {
 	kind, tallies := tallyKind("fruit", "nuts")
 	known := append(slices.Clone(databases), kind)
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,13 +19,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // serving runs a coordinator in this process until the test ends.
 func serving(t *testing.T, flags ...string) (url string, logged *logBuffer) {
 	t.Helper()
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

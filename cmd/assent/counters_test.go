@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // TestCountersFromTheStart: every counter of the manual and the rules is there before its first event, which an
@@ -31,7 +31,7 @@ func TestCountersFromTheStart(t *testing.T) {
 	if len(named) < 15 {
 		t.Fatalf("the manual names %q alone", named)
 	}
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

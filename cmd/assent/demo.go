@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
@@ -260,7 +261,7 @@ func (d *demoCmd) nodes(dir string) ([]*serveproc.Process, error) {
 	}
 	var peers, initialMembers []string
 	for i := range d.Nodes {
-		peer, err := serveproc.FreeAddress()
+		peer, err := freeport.Address()
 		if err != nil {
 			return nil, err
 		}

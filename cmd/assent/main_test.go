@@ -17,7 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -312,7 +312,7 @@ func (b *logBuffer) String() string {
 func TestServe(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	for round := range 2 {
-		address, err := serveproc.FreeAddress()
+		address, err := freeport.Address()
 		if err != nil {
 			t.Fatal(err)
 		}

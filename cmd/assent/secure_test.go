@@ -29,7 +29,7 @@ import (
 	"github.com/assent-tx/assent/internal/auth/pki"
 	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/typed"
 )
 
@@ -52,7 +52,7 @@ func newSecured(t *testing.T) *secured {
 	s.write("n1/identities.yaml", s.read("n1/identities.yaml")+entry)
 	for _, address := range []*string{&s.http, &s.grpc, &s.peer} {
 		var err error
-		*address, err = serveproc.FreeAddress()
+		*address, err = freeport.Address()
 		s.ok(err)
 	}
 	return s

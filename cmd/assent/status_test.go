@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 func TestStatus(t *testing.T) {
@@ -27,7 +27,7 @@ func TestStatus(t *testing.T) {
 			t.Errorf("%s as JSON: %d\n%s", c.body, code, out)
 		}
 	}
-	nobody, err := serveproc.FreeAddress()
+	nobody, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

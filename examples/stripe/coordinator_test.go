@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/participant"
 )
@@ -40,7 +41,7 @@ func must[T any](value T, err error) func(*testing.T) T {
 
 func newShop(ctx context.Context, t *testing.T) *shop {
 	s := &shop{account: newAccount(t)}
-	dir, address := t.TempDir(), must(serveproc.FreeAddress())(t)
+	dir, address := t.TempDir(), must(freeport.Address())(t)
 	_, page, _ := strings.Cut(string(must(os.ReadFile("../../docs/guides/sagas.md"))(t)), "\n## Calling a real provider\n")
 	page = strings.NewReplacer("127.0.0.1:8090", address, "=payments.headers", "="+filepath.Join(dir, "payments.headers")).Replace(page)
 	quoted := func(after, until string) string {

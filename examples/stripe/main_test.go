@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // stripeMock is pinned here rather than in go.mod, so that users of the module do not depend on it.
@@ -41,7 +41,7 @@ func withMock(m *testing.M) (err error) {
 			return fmt.Errorf("go %v: %w\n%s", args, err, out)
 		}
 	}
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		return err
 	}

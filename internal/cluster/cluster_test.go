@@ -20,8 +20,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/cluster"
 	"github.com/assent-tx/assent/internal/cluster/peer"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/reason"
@@ -75,7 +75,7 @@ func newWorld(t *testing.T, shards uint32) *world {
 
 func (w *world) add(name string) *machine {
 	w.t.Helper()
-	peer, err := serveproc.FreeAddress() // a connection may not take it while the node is down
+	peer, err := freeport.Address() // a connection may not take it while the node is down
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/shard"
@@ -217,7 +217,7 @@ type links map[[2]*machine]*link
 func (w *world) foundBehindLinks() links {
 	for i := range 3 {
 		m := w.add(fmt.Sprint("n", i+1))
-		address, err := serveproc.FreeAddress()
+		address, err := freeport.Address()
 		if err != nil {
 			w.t.Fatal(err)
 		}

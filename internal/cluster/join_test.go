@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/reason"
@@ -132,7 +132,7 @@ func TestFollowerMoves(t *testing.T) {
 	moved := w.other(w.leader(0))
 	w.await("everybody knows where it is", func() bool { return w.knows(moved) })
 	moved.stop()
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

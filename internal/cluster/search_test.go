@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -23,7 +23,7 @@ func (w *world) move(t *testing.T) {
 		m.stop()
 	}
 	for _, m := range w.members {
-		address, err := serveproc.FreeAddress()
+		address, err := freeport.Address()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,7 +133,7 @@ func TestStaleOwnAddress(t *testing.T) {
 	w.found("n1", "n2", "n3")
 	m := w.members[2]
 	m.stop()
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/auth/login"
 	"github.com/assent-tx/assent/internal/auth/login/jwttest"
 	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/node"
@@ -93,7 +93,7 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 		must(t, err)
 	}
 	for i := 1; nodes > 1 && i <= nodes; i++ {
-		cfg.Founders[fmt.Sprint("n", i)], err = serveproc.FreeAddress()
+		cfg.Founders[fmt.Sprint("n", i)], err = freeport.Address()
 		must(t, err)
 	}
 	var opening errgroup.Group

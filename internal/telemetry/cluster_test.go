@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/rm/local"
@@ -50,7 +50,7 @@ func newSite(t *testing.T, nodes int) *site {
 	t.Cleanup(inProcess.Close)
 	founders := map[string]string{}
 	for i := range nodes {
-		address, err := serveproc.FreeAddress()
+		address, err := freeport.Address()
 		check(t, err)
 		founders[fmt.Sprint("n", i)] = address
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/test/kafkatest"
 	"github.com/assent-tx/assent/participant"
 )
@@ -87,7 +87,7 @@ func TestAuthentication(t *testing.T) {
 
 func TestOpenIsRetriedWhileUnreachable(t *testing.T) {
 	t.Parallel()
-	unused, err := serveproc.FreeAddress()
+	unused, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

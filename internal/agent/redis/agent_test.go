@@ -20,7 +20,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/auth/signature"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/test/redistest"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
@@ -39,7 +39,7 @@ var (
 
 func TestMain(m *testing.M) {
 	var err error
-	if unusedAddress, err = serveproc.FreeAddress(); err == nil {
+	if unusedAddress, err = freeport.Address(); err == nil {
 		shared, err = redistest.New(redistest.Options{})
 	}
 	if err != nil {

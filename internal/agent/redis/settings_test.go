@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/test/brokertest"
 	"github.com/assent-tx/assent/internal/test/redistest"
 )
@@ -120,7 +120,7 @@ func TestUnsafeServersAreRejected(t *testing.T) {
 
 func TestClusterModeIsRejected(t *testing.T) {
 	t.Parallel()
-	bus, err := serveproc.FreeAddress()
+	bus, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
@@ -17,7 +18,7 @@ func TestReach(t *testing.T) {
 	for _, p := range []*Port{one, two, other} {
 		p.Serve()
 	}
-	nobody, err := serveproc.FreeAddress()
+	nobody, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

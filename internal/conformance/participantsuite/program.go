@@ -20,8 +20,8 @@ import (
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/contract"
 	"github.com/assent-tx/assent/internal/conformance/database"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 const actionName = "add"
@@ -167,7 +167,7 @@ type program struct {
 
 // listen picks the program's port, and starts its registry.
 func (p *program) listen(ctx context.Context) (err error) {
-	if p.address, err = serveproc.FreeAddress(); err != nil {
+	if p.address, err = freeport.Address(); err != nil {
 		return err
 	}
 	_, port, err := net.SplitHostPort(p.address)

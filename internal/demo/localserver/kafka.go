@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // Kafka is one node that is both broker and controller. It needs no authentication, and creates no topics
@@ -36,7 +36,7 @@ func NewKafka(o Options) (*Kafka, error) {
 		return nil, err
 	}
 	k := &Kafka{}
-	if k.Controller, err = serveproc.FreeAddress(); err != nil {
+	if k.Controller, err = freeport.Address(); err != nil {
 		return nil, err
 	}
 	if k.Server, err = newServer("Kafka", o.account(java, libs)); err != nil {

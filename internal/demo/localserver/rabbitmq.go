@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // RabbitMQ is a RabbitMQ node with the user guest, whose password is guest. Its configuration is in the files
@@ -34,10 +34,10 @@ func NewRabbitMQ(o Options) (*RabbitMQ, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Distribution, err = serveproc.FreeAddress(); err != nil {
+	if r.Distribution, err = freeport.Address(); err != nil {
 		return nil, err
 	}
-	mapperAddress, err := serveproc.FreeAddress()
+	mapperAddress, err := freeport.Address()
 	if err != nil {
 		return nil, err
 	}

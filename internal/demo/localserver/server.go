@@ -17,7 +17,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // ErrNotInstalled means that a server's programs were not found.
@@ -48,7 +48,7 @@ type Server struct {
 // newServer allocates a directory and a port. The directory is directly under the system's temporary one,
 // because another user may have to reach it, and because the path of a Unix socket is limited to about 100 bytes.
 func newServer(name string, user *account) (*Server, error) {
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/server/rest"
 )
 
@@ -36,7 +37,7 @@ func newCluster(c *Cluster, binary, dir string, nodes int, extra []string) (*Clu
 	var initialMembers, listen []string
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
-		own, err := FreeAddress()
+		own, err := freeport.Address()
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // Links is a fault-injecting network between nodes. Every connection to a node goes through a proxy, which
@@ -60,7 +62,7 @@ func NewLinks() *Links {
 // Listen starts a proxy for the node that listens at address, and returns the address that other nodes
 // should dial.
 func (l *Links) Listen(node, address string) (string, error) {
-	proxy, err := FreeAddress() // it must stay free while the proxy refuses connections
+	proxy, err := freeport.Address() // it must stay free while the proxy refuses connections
 	if err != nil {
 		return "", err
 	}

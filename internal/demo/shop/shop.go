@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/server/rest"
@@ -115,7 +116,7 @@ type Agent struct {
 
 // AddAgent starts another agent for a part.
 func (s *Shop) AddAgent(ctx context.Context, p *Part) error {
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		return err
 	}

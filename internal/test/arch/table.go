@@ -124,7 +124,7 @@ var Table = map[string]Package{
 	"internal/conformance/contract":         {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/rm", "internal/rm/http"}},
 	"internal/conformance/database":         {Ring: Edge},
 	"internal/conformance/clientsuite":      {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/postgres", "internal/agent/sqlagent", "internal/conformance", "internal/conformance/database", "internal/demo/localserver", "internal/driver", "internal/node"}},
-	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/serveproc", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
+	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/freeport", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
 
 	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed", "internal/agent/sqlagent", "sdk/sql"}},
@@ -138,19 +138,20 @@ var Table = map[string]Package{
 
 	// Test beds and the demo.
 	"internal/test/brokertest":  {Ring: Edge},
-	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/serveproc", "internal/demo/localserver"}},
+	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/freeport", "internal/demo/localserver"}},
 	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/demo/localserver"}},
-	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
+	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/test/brokertest", "internal/demo/localserver"}},
 	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/brokertest", "participant", "rm/rmtest"}},
-	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
+	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/test/brokertest", "internal/demo/localserver"}},
 	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
-	"internal/demo/localserver": {Ring: Edge, Imports: []string{"internal/demo/serveproc"}},
-	"internal/demo/shop":        {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/demo/localserver", "internal/demo/serveproc", "internal/server/rest", "participant"}},
+	"internal/demo/localserver": {Ring: Edge, Imports: []string{"internal/demo/freeport"}},
+	"internal/demo/shop":        {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/demo/localserver", "internal/demo/freeport", "internal/demo/serveproc", "internal/server/rest", "participant"}},
 	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
-	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/demo/localserver"}}, // only for FreeAddress
-	"internal/test/porttest":    {Ring: Edge, Imports: []string{"internal/demo/serveproc"}},
+	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/demo/localserver"}},
+	"internal/test/porttest":    {Ring: Edge, Imports: []string{"internal/demo/freeport"}},
 	"internal/test/wiretest":    {Ring: Quiet},
-	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/server/rest", "internal/txnid"}},
+	"internal/demo/freeport":    {Ring: Edge},
+	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/server/rest", "internal/txnid"}},
 	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
 	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent", "internal/batch", "internal/history", "internal/server/rest", "internal/txn", "internal/wire"}},
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 var codeBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```")
@@ -89,7 +89,7 @@ func TestManual(t *testing.T) {
 	}
 	var ports []string
 	for _, port := range []string{"7070", "7071", "7081", "7082"} {
-		address, err := serveproc.FreeAddress()
+		address, err := freeport.Address()
 		if err != nil {
 			t.Fatal(err)
 		}

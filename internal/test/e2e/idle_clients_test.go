@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // TestIdleClients: more connections than the process may open files, held by clients that do
@@ -27,7 +27,7 @@ func TestIdleClients(t *testing.T) {
 	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n 256 && exec '%s' \"$@\"\n", binary), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	peer, err := serveproc.FreeAddress()
+	peer, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // The user that the broker accepts with SASL PLAIN. Tests create SCRAM users through the admin API.
@@ -107,7 +107,7 @@ func Installation() (string, error) {
 func (b *Broker) configure(settings []string) error {
 	for _, addr := range []*string{&b.SASLAddr, &b.TLSAddr} {
 		var err error
-		if *addr, err = serveproc.FreeAddress(); err != nil {
+		if *addr, err = freeport.Address(); err != nil {
 			return err
 		}
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
 // ProgramVariable is the environment variable that names the nats-server program. The default is
@@ -73,7 +73,7 @@ func StartCluster(t testing.TB) []*Server {
 	listeners := make([]string, 3)
 	for i := range listeners {
 		var err error
-		if listeners[i], err = serveproc.FreeAddress(); err != nil {
+		if listeners[i], err = freeport.Address(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // Bouncer is a PgBouncer in front of a server.
@@ -34,7 +34,7 @@ func (c *Cluster) startBouncer(t testing.TB, settings []string) (*Bouncer, error
 			return nil, errors.New("it is not installed: run `make deps`, or install Debian's package pgbouncer")
 		}
 	}
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		return nil, err
 	}

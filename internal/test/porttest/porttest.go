@@ -11,13 +11,13 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // Address returns a reserved address on which nothing listens.
 func Address(t testing.TB) string {
 	t.Helper()
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/brokertest"
 )
 
@@ -75,7 +75,7 @@ const config = `[{rabbit, [
 `
 
 func (s *Server) configure() (err error) {
-	if s.TLSAddress, err = serveproc.FreeAddress(); err != nil {
+	if s.TLSAddress, err = freeport.Address(); err != nil {
 		return err
 	}
 	if s.TLS, err = brokertest.NewCertificates(s.node.Dir); err != nil {

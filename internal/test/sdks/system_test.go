@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
@@ -86,7 +87,7 @@ func (s *system) startSite(t *testing.T, dir, name, language string) {
 		fmt.Sprintf(`INSERT INTO account SELECT generate_series(0, %d), %d`, accounts-1, initialBalance)))
 	nodes, dsn := "ASSENT_URL="+strings.Join(s.cluster.URLs(), ","), server.DSN("postgres")
 
-	address, err := serveproc.FreeAddress()
+	address, err := freeport.Address()
 	check(t, err)
 	s.startProgram(t, "agent of "+name, "http://"+address+"/healthz", &localserver.Process{
 		Command: []string{binary(t), "agent", "postgres", "--service", name + "-db", "--listen", address},
@@ -94,7 +95,7 @@ func (s *system) startSite(t *testing.T, dir, name, language string) {
 		LogFile: filepath.Join(dir, name+"-agent.log"),
 	})
 
-	address, err = serveproc.FreeAddress()
+	address, err = freeport.Address()
 	check(t, err)
 	_, port, _ := strings.Cut(address, ":")
 	program := &localserver.Process{

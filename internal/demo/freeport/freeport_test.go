@@ -1,9 +1,9 @@
-package serveproc
+package freeport
 
 import "testing"
 
-// TestFreeAddress: no two processes get the same address, though nobody listens there.
-func TestFreeAddress(t *testing.T) {
+// TestAddress: no two processes get the same address, though nobody listens there.
+func TestAddress(t *testing.T) {
 	var processes [2]portAllocator
 	given := map[string]bool{}
 	for range 300 { // more than a range has
