@@ -26,7 +26,7 @@ packages = $$($(GO) list ./... | grep $(1) -E '$(2)')
 
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
-SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|steady)$$
+SIMULATIONS = /internal/(lock|shard|txn|test/sim/(actions|cluster|exhaust|order|sessions|single|steady))$$
 CHECKERS    = /internal/test/(check|compat)$$
 
 # `make check` leaves out these packages, whose tests take minutes or need other programs.
@@ -47,7 +47,9 @@ GOTEST = $(GO) test -vet=off
 # The race detector needs its own build of every package. That is faster without debug information, which
 # `go test` discards, and with less garbage collection in the compiler and linker. Only that build needs cgo:
 # the programs that tests build reuse the packages that `make lint` has compiled.
-RACETEST = CGO_ENABLED=1 $(GOTEST) -race -gcflags=all=-dwarf=false -toolexec='env GOGC=400' -exec='env CGO_ENABLED=0'
+# Pointer checks are off in SQLite, which is translated from C and would spend half its time on them.
+RACETEST = CGO_ENABLED=1 $(GOTEST) -race -gcflags=all=-dwarf=false -gcflags='modernc.org/...=-dwarf=false -d=checkptr=0' \
+	-toolexec='env GOGC=400' -exec='env CGO_ENABLED=0'
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.
 GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
@@ -59,7 +61,7 @@ GOFILES = $(shell find . \( -name '.?*' -o -name testdata -o -name node_modules 
 VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|failpoints|previouslevel)' $(GOFILES))))
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build release check test test-go test-real-time test-simulated test-sdks test-servers test-deploy lint lint-go lint-console
+.PHONY: help deps build release check test test-go test-real-time test-simulated test-packaging test-sdks test-servers test-deploy lint lint-go lint-console
 .PHONY: deps-go fmt fuzz sim mutants kill kill-postgres kill-sdks chaos failover versions neighbours history bench bench-sdks proto demo
 
 help: ## this list
@@ -84,15 +86,15 @@ check: lint ## formatting, linters and the fast tests, in about five minutes wit
 
 # The tests include a bounded share of the long runs below: simulated seeds, the corpora of the fuzz
 # targets, one round of kills, and every planted bug. Each -j2 pairs a job that often waits with one
-# that only computes. test-sdks does some of both, and takes the place of whichever job ends first.
+# that only computes. The remaining jobs take the place of whichever ends first.
 test: ## everything that must pass
 	$(MAKE) -j2 deps lint-go
 	$(MAKE) lint-console
-	$(MAKE) -j2 test-real-time test-simulated test-sdks
+	$(MAKE) -j2 test-real-time test-simulated test-sdks test-packaging
 
 test-go: ## the Go tests and linters that need no Node.js, Python or Java; it lists what it leaves out
 	$(MAKE) -j2 deps-go lint-go
-	$(MAKE) -j2 test-real-time test-simulated GO_ONLY=1
+	$(MAKE) -j2 test-real-time test-simulated test-packaging GO_ONLY=1
 	@echo 'Left out, because they need Node.js, Python or Java (`make test` runs them):'
 	@echo '  targets   lint-console test-sdks'
 	@echo '  packages  $(TOOLCHAIN_PACKAGES)'
@@ -102,9 +104,8 @@ test-go: ## the Go tests and linters that need no Node.js, Python or Java; it li
 test-real-time:
 	$(GOTEST) $(call packages,,$(CHECKERS))
 	$(GOTEST) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
-	$(RACETEST) -timeout 60m $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e ./participant ./rm/rmtest \
+	$(RACETEST) -timeout 60m $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e ./participant ./internal/replog ./internal/test/client \
 		$(call packages,-v,$(SIMULATIONS)|$(CHECKERS)|/internal/test/arch$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
-	$(GO) -C deploy test -vet=off ./...
 
 # Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle, so
 # they do not delay its processes but need long timeouts. mutants.sh lowers its own priority.
@@ -112,6 +113,9 @@ test-simulated:
 	nice $(GOTEST) -timeout 90m $(call packages,,$(SIMULATIONS))
 	nice env $(RACETEST) -timeout 90m ./internal/test/sim/single -seeds 40
 	scripts/mutants.sh $(MUTANTS)
+
+test-packaging:
+	$(GO) -C deploy test -vet=off ./...
 
 test-sdks: deps ## the SDKs for TypeScript, Python and Java, and an audited transfer across all languages; or only one SDK
 	$(SDKTEST) -timeout 90m $(if $(SDK),-run 'TestSDK/^$(SDK)$$')
@@ -186,8 +190,9 @@ failover: ## KILLS of leaders under load: how long nothing commits
 neighbours: ## MINUTES of a cluster with a dead service, a shard that is intermittently absent and a wrong clock, beside a healthy one: unrelated transactions must be unaffected
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestNeighbours$$' -neighbours.minutes $(MINUTES)
 
-versions: ## ROUNDS of changing the nodes of a cluster to this version and back to the last release, under load
+versions: ## ROUNDS of changing the nodes of a cluster to this version and back to each release, under load; then with open sagas
 	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run 'TestVersions$$' -versions.rounds $(ROUNDS)
+	$(GO) test ./internal/test/e2e -count=1 -timeout 0 -v -run TestVersionsWithSagas -versions.all
 
 bench: ## benchmarks matching BENCH, then the coordinator as a whole; docs/reference/performance.md says what to expect
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -benchtime 300ms ./...

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
+
+var allVersions = flag.Bool("versions.all", false, "run TestVersionsWithSagas with every release that has actions, not only the latest")
 
 // TestStoredSagas: this source finishes the sagas and outboxes that a release left open in a data
 // directory or a backup, and the current SDK continues from the release's action table.
@@ -56,7 +59,10 @@ func storedSagas(t *testing.T, r *release, restore bool) {
 // TestVersionsWithSagas: nodes and the SDK change to this version and back, each time with sagas
 // and outbox messages open in every state on every shard. The last change upgrades the last
 // node, so the log level rises while they are open.
-func TestVersionsWithSagas(t *testing.T) { eachRelease(t, (*release).hasActions, mixVersionsWithSagas) }
+func TestVersionsWithSagas(t *testing.T) {
+	latest := releases[len(releases)-1]
+	eachRelease(t, func(r *release) bool { return r == latest || *allVersions && r.hasActions() }, mixVersionsWithSagas)
+}
 
 func mixVersionsWithSagas(t *testing.T, r *release) {
 	versions, hotels := [2]string{must(t, r.assent), build(t)}, [2]string{must(t, r.hotel), must(t, currentHotel)}

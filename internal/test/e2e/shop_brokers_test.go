@@ -45,6 +45,7 @@ func testBroker(t *testing.T, kind *shop.Kind) {
 	p := s.parts[1]
 	steps := publishingSteps(p)
 	progress := func() { s.awaitMore("events", &p.balancer.published, 10) }
+	allKills := kind == shop.NATS || *killSlowServers
 
 	for range *rounds {
 		s.underLoad(func() {
@@ -55,7 +56,7 @@ func testBroker(t *testing.T, kind *shop.Kind) {
 					// Orders commit while the agent or the broker is down, which queues several for each key.
 					s.inject(p, killAgent, at, after, func() { s.awaitCommits(10) })
 					progress()
-					if kind == shop.NATS || *killSlowServers || after && i == len(steps)-1 {
+					if allKills || after && i == len(steps)-1 {
 						s.inject(p, killServer, at, after, func() { s.awaitCommits(30) })
 						progress()
 					}
@@ -79,7 +80,11 @@ func testBroker(t *testing.T, kind *shop.Kind) {
 				trap.release <- true
 				progress()
 			}
-			s.killCoordinator([]string{"BEGIN", "RESERVE", "TICKET", "COMMIT", "ABORT", "ACTED", "DEQUEUE"}, []string{"validate", "do"})
+			records := []string{"DEQUEUE"} // the others do not depend on the broker
+			if allKills {
+				records = []string{"BEGIN", "RESERVE", "TICKET", "COMMIT", "ABORT", "ACTED", "DEQUEUE"}
+			}
+			s.killCoordinator(records, []string{"validate", "do"})
 		})
 		s.audit()
 	}

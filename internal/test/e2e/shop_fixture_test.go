@@ -30,7 +30,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/redistest"
 )
 
-var killSlowServers = flag.Bool("kill.slow", false, "kill Kafka and RabbitMQ, which take seconds to restart, around every step instead of after the last")
+var killSlowServers = flag.Bool("kill.slow", false, "kill Kafka and RabbitMQ, which take seconds to restart, around every step instead of after the last, and their coordinator around every record")
 
 // stepTimeout bounds each wait of the shop's tests, which are too long for one deadline to be useful.
 const stepTimeout = 3 * time.Minute
