@@ -134,7 +134,22 @@ func TestCluster(t *testing.T) {
 	t.Parallel()
 	servers := natstest.StartCluster(t)
 	t.Run("full stream", func(t *testing.T) { testFullStream(t, servers[0], 3) })
+	t.Run("reads are complete", func(t *testing.T) { testReadsAreComplete(t, servers[0]) })
 	t.Run("leader killed", func(t *testing.T) { testLeaderKilled(t, servers) })
+}
+
+// The audits must see every acknowledged message, although their consumer may run on a replica that lags.
+func testReadsAreComplete(t *testing.T, server *natstest.Server) {
+	s := newStream(t, server, jetstream.StreamConfig{Replicas: 3})
+	for want := 1; want <= 100; want++ {
+		eventually(t, func() error {
+			_, err := s.js.Publish(t.Context(), s.config.Name+".paid", nil, jetstream.WithMsgID(fmt.Sprint(want)))
+			return err
+		})
+		if got := len(s.messages(t)); got != want {
+			t.Fatalf("read %d of %d messages", got, want)
+		}
+	}
 }
 
 func testLeaderKilled(t *testing.T, servers []*natstest.Server) {

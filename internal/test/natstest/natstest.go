@@ -166,23 +166,28 @@ func (s *Server) Connect(t testing.TB, options ...nats.Option) jetstream.JetStre
 
 // Messages returns all messages of a stream in order, as a consumer receives them.
 func Messages(ctx context.Context, js jetstream.JetStream, stream string) ([]jetstream.Msg, error) {
-	consumer, err := js.CreateConsumer(ctx, stream, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute})
+	// The count comes from the stream's leader. The consumer may run on a replica that has not caught up yet.
+	s, err := js.Stream(ctx, stream)
 	if err != nil {
 		return nil, err
 	}
-	info := consumer.CachedInfo()
+	count := s.CachedInfo().State.Msgs
+	consumer, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute})
+	if err != nil {
+		return nil, err
+	}
 	var messages []jetstream.Msg
-	if info.NumPending > 0 {
-		batch, err := consumer.Fetch(int(info.NumPending), jetstream.FetchMaxWait(time.Minute))
+	if count > 0 {
+		batch, err := consumer.Fetch(int(count), jetstream.FetchMaxWait(time.Minute))
 		if err != nil {
 			return nil, err
 		}
 		for m := range batch.Messages() {
 			messages = append(messages, m)
 		}
-		if uint64(len(messages)) != info.NumPending {
-			return nil, errors.Join(fmt.Errorf("received %d of %d messages", len(messages), info.NumPending), batch.Error())
+		if uint64(len(messages)) != count {
+			return nil, errors.Join(fmt.Errorf("received %d of %d messages", len(messages), count), batch.Error())
 		}
 	}
-	return messages, js.DeleteConsumer(ctx, stream, info.Name)
+	return messages, s.DeleteConsumer(ctx, consumer.CachedInfo().Name)
 }
