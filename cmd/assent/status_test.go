@@ -27,11 +27,11 @@ func TestStatus(t *testing.T) {
 			t.Errorf("%s as JSON: %d\n%s", c.body, code, out)
 		}
 	}
-	nobody, err := freeport.Address()
+	unreachable, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if code, out, _ := assent(t, "", "status", "--url", "http://"+nobody, "--retry-for", "0s"); code != exitUnknown {
+	if code, out, _ := assent(t, "", "status", "--url", "http://"+unreachable, "--retry-for", "0s"); code != exitUnknown {
 		t.Errorf("nobody is there: %d %s", code, out)
 	}
 }

@@ -18,18 +18,18 @@ func TestReach(t *testing.T) {
 	for _, p := range []*Port{one, two, other} {
 		p.Serve()
 	}
-	nobody, err := freeport.Address()
+	unreachable, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	at := two.Addr().String()
-	b.set("n2@2", nobody, other.Addr().String())
+	b.set("n2@2", unreachable, other.Addr().String())
 	if _, err := one.Call(ctx, "n2@2", "echo", nil); err == nil || !errors.Is(one.DialError("n2@2"), ErrRefused) {
 		t.Fatal(err, one.DialError("n2@2"))
 	}
-	b.set("n2@2", nobody, other.Addr().String(), at)
+	b.set("n2@2", unreachable, other.Addr().String(), at)
 	for {
 		if _, err := one.Call(ctx, "n2@2", "echo", nil); err == nil {
 			break

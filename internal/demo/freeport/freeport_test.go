@@ -2,7 +2,7 @@ package freeport
 
 import "testing"
 
-// TestAddress: no two processes get the same address, though nobody listens there.
+// Two processes never get the same address, even while nothing listens on it.
 func TestAddress(t *testing.T) {
 	var processes [2]portAllocator
 	given := map[string]bool{}

@@ -31,7 +31,7 @@ func TestUndelivered(t *testing.T) {
 		url  string
 		want bool
 	}{
-		"nobody listens":                 {closed, true},
+		"connection refused":             {closed, true},
 		"turned away (421)":              {answers(http.StatusMisdirectedRequest), true},
 		"a gateway lost its participant": {answers(http.StatusBadGateway), false},
 		"unavailable, says somebody":     {answers(http.StatusServiceUnavailable), false},

@@ -139,11 +139,11 @@ var Table = map[string]Package{
 	// Test beds and the demo.
 	"internal/test/brokertest":  {Ring: Edge},
 	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/freeport", "internal/demo/localserver"}},
-	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/demo/localserver"}},
+	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/demo/localserver"}},
 	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/test/brokertest", "internal/demo/localserver"}},
 	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/brokertest", "participant", "rm/rmtest"}},
 	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/test/brokertest", "internal/demo/localserver"}},
-	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/demo/serveproc", "internal/test/brokertest", "internal/demo/localserver"}},
+	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/test/brokertest", "internal/demo/localserver"}},
 	"internal/demo/localserver": {Ring: Edge, Imports: []string{"internal/demo/freeport"}},
 	"internal/demo/shop":        {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/demo/localserver", "internal/demo/freeport", "internal/demo/serveproc", "internal/server/rest", "participant"}},
 	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
