@@ -56,7 +56,10 @@ const (
 	// LevelOwnBranches adds own branches, and the vote and batch URLs of a registration.
 	LevelOwnBranches = LevelHistory
 
-	levelTop = LevelHistory // the highest in this source; a binary may support less, see Level
+	// LevelRestored treats the outcome of a transaction that was undecided in a backup as unknown; see reincarnate.go.
+	LevelRestored = 11
+
+	levelTop = LevelRestored // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.

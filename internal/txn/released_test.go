@@ -54,3 +54,17 @@ func TestLevel9IsAppliedAsReleased(t *testing.T) {
 		t.Errorf("it is not read whole: %v", err)
 	}
 }
+
+// The file was written by commit d9ccf9b.
+func TestLevel10IsAppliedAsReleased(t *testing.T) {
+	released, err := os.ReadFile("testdata/golden/snapshot-v12.bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s := level10State(t); !bytes.Equal(snapshotOf(s), released) {
+		t.Errorf("the same records make another state:\n%s", s)
+	}
+	if s, err := Restore(0, 1, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
+		t.Errorf("it is not read whole: %v", err)
+	}
+}

@@ -23,6 +23,7 @@ import (
 //	10  everything in LevelDoubt
 //	11  order queues, validation, instances and declared operations
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
+//	13  everything in LevelRestored
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -39,11 +40,14 @@ const (
 	snapshotVersion10 = 10
 	snapshotVersion11 = 11
 	snapshotVersion12 = 12
+	snapshotVersion13 = 13
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelRestored:
+		return snapshotVersion13
 	case level >= LevelHistory:
 		return snapshotVersion12
 	case level >= LevelOrder:
