@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -25,6 +26,8 @@ type Agent struct {
 	log       *slog.Logger
 	suspect   map[string]bool // orphan candidates seen by the previous sweep
 	warned    map[string]bool // branches for which a warning has been logged
+
+	registered atomic.Bool // the coordinator has accepted a registration of this process
 }
 
 // Open opens the database. The coordinator will call it under baseURL. Open may be retried after an
@@ -46,11 +49,14 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	}
 	a.registrar = participant.NewRegistrar(coord.nodes, s.Service, participant.RegistrarConfig{
 		Registration: a.registration,
-		OnRegistered: func() { a.log.Info("registered", "coordinator", coord.nodes.String(), "at", baseURL) },
+		OnRegistered: func() {
+			a.registered.Store(true)
+			a.log.Info("registered", "coordinator", coord.nodes.String(), "at", baseURL)
+		},
 	})
 	backend, err := s.Database.Open(ctx, &Environment{
 		Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer,
-		SyncRegistration: a.registrar.Sync, OperationsPending: a.OperationsPending,
+		SyncRegistration: a.registrar.Sync, OperationsPending: a.OperationsPending, UnchangedOperations: a.UnchangedOperations,
 	})
 	if err == nil {
 		err = a.attach(backend, registerer)

@@ -47,6 +47,8 @@ type Environment struct {
 	SyncRegistration func(ctx context.Context) error
 	// OperationsPending is Agent.OperationsPending.
 	OperationsPending func(ctx context.Context) (bool, error)
+	// UnchangedOperations is Agent.UnchangedOperations.
+	UnchangedOperations func(ctx context.Context) ([]string, error)
 }
 
 // Backend is the database or queue that an agent connects to. It must implement at least one of the first two

@@ -6,12 +6,30 @@ import (
 	"net/url"
 )
 
+// operationsStatus is the part of a service that describes a change to its declared operations.
+type operationsStatus struct {
+	Pending   bool     `json:"operations_pending"`
+	Unchanged []string `json:"unchanged_operations"`
+}
+
+func (a *Agent) operationsStatus(ctx context.Context) (status operationsStatus, err error) {
+	err = a.coord.request(ctx, transaction{}, http.MethodGet, "/v1/services/"+url.PathEscape(a.settings.Service), &status)
+	return status, err
+}
+
 // OperationsPending reports whether the coordinator still derives locks from the service's earlier declarations.
 // It makes a request each time, so the result is newer than any call that the agent has received.
 func (a *Agent) OperationsPending(ctx context.Context) (bool, error) {
-	var service struct {
-		Pending bool `json:"operations_pending"`
+	status, err := a.operationsStatus(ctx)
+	return status.Pending, err
+}
+
+// UnchangedOperations returns the operations that a pending change does not affect: every transaction that uses one
+// holds the locks that this agent has declared for it. An earlier version of the coordinator reports none.
+func (a *Agent) UnchangedOperations(ctx context.Context) ([]string, error) {
+	if !a.registered.Load() { // the coordinator would compare only the declarations of other processes
+		return nil, nil
 	}
-	err := a.coord.request(ctx, transaction{}, http.MethodGet, "/v1/services/"+url.PathEscape(a.settings.Service), &service)
-	return service.Pending, err
+	status, err := a.operationsStatus(ctx)
+	return status.Unchanged, err
 }

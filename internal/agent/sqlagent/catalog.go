@@ -30,6 +30,7 @@ const (
 // A file's statements may run only in a transaction that holds that file's locks. After a change, the coordinator
 // derives the locks of both files, and reports the change as pending, until no transaction with only the old
 // locks is left. So the old statements are safe exactly while the change is pending, and the new ones afterwards.
+// An agent that has just started has no old statements. It runs only the operations that the change does not affect.
 //
 // A nil Catalog stands for an agent without a file, which accepts only SQL.
 type Catalog struct {
@@ -41,6 +42,9 @@ type Catalog struct {
 	log      *slog.Logger
 	versions atomic.Pointer[versions]
 	valid    prometheus.Gauge
+
+	fetchUnchanged func(context.Context) ([]string, error)
+	unchanged      sync.Map // by name, the operations of the first file that may run before it has settled
 
 	// Only one goroutine at a time uses the following fields.
 	loaded, seen []byte // the text of the current file, and of the last poll
@@ -90,7 +94,7 @@ func (s *Sessions) OpenCatalog(ctx context.Context, env *agent.Environment, chec
 func loadCatalog(ctx context.Context, s *Sessions, env *agent.Environment, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
 		path: s.Operations, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
-		log: env.Logger.With("service", env.Service),
+		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
@@ -214,6 +218,8 @@ func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Oper
 		return orVote(v.current.expand(name, fields))
 	case sameDeclaration(old, v.current[name]):
 		return orVote(v.previous.expand(name, fields))
+	case v.previous == nil && v.current[name] != nil && c.isUnchanged(ctx, name):
+		return orVote(v.current.expand(name, fields))
 	}
 	// apply learns late that the change has ended, and this transaction may have begun after that.
 	if op, err := v.previous.expand(name, fields); err == nil {
@@ -222,6 +228,22 @@ func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Oper
 		}
 	}
 	return nil, fmt.Errorf("%w: the agent is waiting for the coordinator to apply its declared operations", participant.ErrOverloaded)
+}
+
+// isUnchanged reports whether the change that was pending at the start leaves an operation as it is. A positive result
+// is final, because later transactions take the locks of this agent's file as long as it is registered.
+func (c *Catalog) isUnchanged(ctx context.Context, name string) bool {
+	if _, known := c.unchanged.Load(name); known {
+		return true
+	}
+	names, err := c.fetchUnchanged(ctx)
+	if err != nil {
+		return false // the call is retried
+	}
+	for _, other := range names {
+		c.unchanged.Store(other, true)
+	}
+	return slices.Contains(names, name)
 }
 
 // Declare adds the operations of the latest file to a registration.

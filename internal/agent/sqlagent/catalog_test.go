@@ -47,6 +47,7 @@ type testCatalog struct {
 	*Catalog
 	t          *testing.T
 	isPending  bool
+	unaffected []string // the operations that the coordinator reports as unchanged
 	outage     error
 	onRegister func() error // runs while a change is being applied
 	missing    string       // statements that contain it fail the database's check
@@ -63,6 +64,8 @@ func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
 		Logger:            slog.New(slog.DiscardHandler),
 		SyncRegistration:  func(context.Context) error { return c.onRegister() },
 		OperationsPending: func(context.Context) (bool, error) { return c.isPending, c.outage },
+
+		UnchangedOperations: func(context.Context) ([]string, error) { return c.unaffected, c.outage },
 	}
 	var err error
 	c.Catalog, err = loadCatalog(t.Context(), s, env, func(_ context.Context, s *Statement) error {
