@@ -287,7 +287,11 @@ func (c *Cluster) Heartbeat(ctx context.Context, id string) (wire.Transaction, e
 
 // PutService registers a service, or replaces its endpoints and limits.
 func (c *Cluster) PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error) {
-	if err := c.StillNeeded(ctx, &s); err != nil {
+	r := c.running.Load()
+	if r == nil {
+		return wire.Service{}, notStarted()
+	}
+	if err := r.node.CheckRegistration(ctx, c.Lists, s); err != nil {
 		return wire.Service{}, err
 	}
 	v, err := putServiceCall.at(ctx, c, 0, s)
@@ -305,8 +309,15 @@ func (c *Cluster) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.
 	return renewInstanceCall.at(ctx, c, 0, at)
 }
 
-// RemoveInstance removes an instance of a service, unless it is the last.
+// RemoveInstance removes an instance of a service, unless it is the last, or the only one with a URL that is still needed.
 func (c *Cluster) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error) {
+	r := c.running.Load()
+	if r == nil {
+		return wire.Service{}, notStarted()
+	}
+	if err := r.node.CheckRemoval(ctx, c.Lists, at); err != nil {
+		return wire.Service{}, err
+	}
 	v, err := removeInstanceCall.at(ctx, c, 0, at)
 	return c.Whole(ctx, v, err)
 }

@@ -138,6 +138,10 @@ func (d *declaration) size() (bytes int) {
 	return bytes
 }
 
+func (d *declaration) equal(o *declaration) bool {
+	return slices.Equal(d.params, o.params) && slices.Equal(d.source.Locks, o.source.Locks)
+}
+
 // group returns the set's actions, or else its operations.
 func (s *Set) group(actions bool) map[string]*declaration {
 	if actions {
@@ -150,8 +154,7 @@ func (s *Set) group(actions bool) map[string]*declaration {
 func (s *Set) within(o *Set) bool {
 	for _, actions := range [...]bool{false, true} {
 		for name, d := range s.group(actions) { // order does not matter: all must match
-			other := o.group(actions)[name]
-			if other == nil || !slices.Equal(d.params, other.params) || !slices.Equal(d.source.Locks, other.source.Locks) {
+			if other := o.group(actions)[name]; other == nil || !d.equal(other) {
 				return false
 			}
 		}

@@ -64,7 +64,7 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 			uncovered = append(uncovered, s)
 			continue
 		}
-		locks, err := d.appendLocks(out.Locks, members, isAction)
+		locks, err := d.appendLocks(out.Locks, members, isAction, allParams)
 		if repeated != nil {
 			err = fmt.Errorf("the payload %w", repeated)
 		}
@@ -77,7 +77,9 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 		case current && misfit == nil:
 			misfit = reason.New(reason.InvalidParameter, "give each of its parameters once: "+d.signature(), "%q: %v", name, err)
 		}
-		if !isAction || len(d.templates) > 0 {
+		if locks, err := d.appendLocks(out.Locks, members, isAction, lockedParams); err == nil && repeated == nil {
+			out.Locks = locks
+		} else if !isAction || len(d.templates) > 0 {
 			out.Locks = append(out.Locks, wholeService)
 		}
 	}
@@ -102,10 +104,45 @@ func (r *Rules) Accepts(s *Set, action string, payload []byte) bool {
 		name, _ = members.Op()
 	}
 	if d := s.group(action != "")[name]; d != nil {
-		_, err := d.appendLocks(nil, members, action != "")
+		_, err := d.appendLocks(nil, members, action != "", allParams)
 		return err == nil
 	}
 	return action != "" || !slices.ContainsFunc(r.Current, func(o *Set) bool { return o.operations[name] != nil })
+}
+
+// Knows reports whether s has every parameter that the payload gives and that any current version declares. It is
+// also true if s does not declare the operation or action at all.
+func (r *Rules) Knows(s *Set, action string, payload []byte) bool {
+	members, _ := Fields(payload) // Derive has rejected repeated names
+	name := action
+	if action == "" {
+		name, _ = members.Op()
+	}
+	own := s.group(action != "")[name]
+	unknown := func(p param) bool { return members[p.name] != nil && own.source.Params[p.name] == "" }
+	return own == nil || !slices.ContainsFunc(r.Current, func(o *Set) bool {
+		d := o.group(action != "")[name]
+		return d != nil && slices.ContainsFunc(d.params, unknown)
+	})
+}
+
+// Unchanged returns the sorted names of the operations that have the same declaration in every version that has them.
+// Any transaction that uses one has derived its locks from that declaration, because a version without the operation
+// rejects it. A version without any operations rejects nothing, so then there are none.
+func (r *Rules) Unchanged() (names []string) {
+	all := slices.Concat(r.Current, r.Retired)
+	if slices.ContainsFunc(all, func(s *Set) bool { return len(s.operations) == 0 }) {
+		return nil
+	}
+	for _, s := range r.Current {
+		for name, d := range s.operations { // order does not matter: the names are sorted
+			if !slices.ContainsFunc(all, func(o *Set) bool { return o.operations[name] != nil && !d.equal(o.operations[name]) }) {
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // HasLocks reports whether a current version declares locks for the action.
@@ -113,10 +150,21 @@ func (r *Rules) HasLocks(action string) bool {
 	return slices.ContainsFunc(r.Current, func(s *Set) bool { return s.actions[action] != nil && len(s.actions[action].templates) > 0 })
 }
 
+// paramScope selects the parameters that a payload must have.
+type paramScope bool
+
+const (
+	allParams    paramScope = false
+	lockedParams paramScope = true // only those that a lock uses
+)
+
 // appendLocks checks a payload's parameters and appends its locks.
-func (d *declaration) appendLocks(dst []wire.DeclaredLock, members Payload, isAction bool) ([]wire.DeclaredLock, error) {
+func (d *declaration) appendLocks(dst []wire.DeclaredLock, members Payload, isAction bool, scope paramScope) ([]wire.DeclaredLock, error) {
 	values := make([][]spellings, len(d.params))
 	for i, p := range d.params {
+		if scope == lockedParams && !d.locked[i] {
+			continue
+		}
 		value, given := members[p.name]
 		if !given {
 			return nil, fmt.Errorf("parameter %q is missing", p.name)

@@ -105,36 +105,70 @@ func (e *registered) firstKey(op *wire.Operation) string {
 	return locks[0].Key
 }
 
-// eligible returns the names of the instances that should get a call, or nil if all may. While instances
-// disagree, work goes only to those that declare it. Of these, new work under derived locks goes to the ones whose
-// declarations the locks were derived from, if any remain. Other calls must not wait for those: they may have
-// stopped, and the nameless instance never expires.
-func (e *registered) eligible(c *shard.Call) []string {
-	if e.service.Version == 0 || len(e.service.Instances) < 2 || len(c.Operations) == 0 {
+// eligible returns the names of the instances that should get a call, or nil if all may.
+func (e *registered) eligible(c *shard.Call) (names []string) {
+	all := e.service.Instances
+	if len(all) < 2 {
 		return nil
 	}
-	d := e.declarations()
+	list := all
+	if c.Phase == shard.PhaseDo && !c.AfterCommit { // an instance without the undo may not record what that needs
+		list = prefer(list, func(o *txn.Service) bool { return o.Action(c.Action) != nil && o.Action(c.Action).UndoURL != "" })
+	}
+	if e.service.Version > 0 && len(c.Operations) > 0 {
+		list = e.declarations().choose(list, c)
+	}
+	if len(list) == len(all) {
+		return nil
+	}
+	for _, instance := range list {
+		names = append(names, cmp.Or(instance.Instance, wire.Nameless))
+	}
+	return names
+}
+
+// prefer returns the instances that satisfy ok, or all of them if none does.
+func prefer(list []*txn.Service, ok func(*txn.Service) bool) []*txn.Service {
+	unfit := func(o *txn.Service) bool { return !ok(o) }
+	if !slices.ContainsFunc(list, unfit) || !slices.ContainsFunc(list, ok) {
+		return list
+	}
+	return slices.DeleteFunc(slices.Clone(list), unfit)
+}
+
+// choose narrows the instances for a call while their declarations disagree.
+func (d *declarations) choose(list []*txn.Service, c *shard.Call) []*txn.Service {
 	if len(d.stored) < 2 || d.unreadable {
-		return nil
+		return list
 	}
-	accepts := make([]bool, len(d.stored))
-	for i, set := range d.rules.Current {
-		accepts[i] = !slices.ContainsFunc(c.Operations, func(payload []byte) bool { return !d.rules.Accepts(set, c.Action, payload) })
-	}
+	list = prefer(list, d.forAllPayloads(c, d.rules.Accepts))
+
+	// New work under derived locks goes to the instances whose declarations the locks were derived from. Other calls
+	// must not wait for those: they may have stopped, and the nameless instance never expires.
 	begins := !c.Opened && c.Executed == 0 && c.Phase != shard.PhaseUndo && !c.AfterCommit
-	restricted := begins && (c.Action == "" || d.rules.HasLocks(c.Action))
-	var covered, newer []string
-	for _, instance := range e.service.Instances {
-		switch name := cmp.Or(instance.Instance, wire.Nameless); {
-		case !accepts[slices.IndexFunc(d.stored, func(stored []byte) bool { return bytes.Equal(stored, instance.Operations) })]:
-		case !restricted || instance.SinceVersion <= c.Version:
-			covered = append(covered, name)
-		default:
-			newer = append(newer, name)
-		}
+	if begins && (c.Action == "" || d.rules.HasLocks(c.Action)) {
+		list = prefer(list, func(o *txn.Service) bool { return o.SinceVersion <= c.Version })
 	}
-	if len(covered) > 0 {
-		return covered
+
+	// An instance that lacks a parameter would ignore or refuse it. That matters less than losing an open local
+	// transaction, or than waiting for the nameless instance alone.
+	if c.Action == "" && (c.Opened || c.Executed > 0 || c.First > 0) {
+		return list
 	}
-	return newer
+	if complete := prefer(list, d.forAllPayloads(c, d.rules.Knows)); len(complete) > 1 || complete[0].Instance != "" {
+		return complete
+	}
+	return list
+}
+
+// forAllPayloads returns whether an instance's declarations pass a test for every payload of a call. The test runs
+// once for each distinct declaration.
+func (d *declarations) forAllPayloads(c *shard.Call, test func(s *declare.Set, action string, payload []byte) bool) func(*txn.Service) bool {
+	passes := make([]bool, len(d.stored))
+	for i, set := range d.rules.Current {
+		passes[i] = !slices.ContainsFunc(c.Operations, func(payload []byte) bool { return !test(set, c.Action, payload) })
+	}
+	return func(o *txn.Service) bool {
+		return passes[slices.IndexFunc(d.stored, func(stored []byte) bool { return bytes.Equal(stored, o.Operations) })]
+	}
 }

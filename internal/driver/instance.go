@@ -25,9 +25,7 @@ func (n *Node) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Dur
 
 // RemoveInstance removes an instance of a service. It fails with LAST_INSTANCE if there is no other.
 func (n *Node) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error) {
-	if at.Instance == wire.Nameless {
-		at.Instance = ""
-	}
+	at.Instance = storedInstanceName(at.Instance)
 	token := shard.Token(n.tokens.Add(1))
 	rep := n.runners[0].do(ctx, token, &shard.RemoveInstance{Token: token, Service: at.Service, Instance: at.Instance}, &shard.Cancel{Name: at.Service})
 	return n.serviceResult(&rep)

@@ -27,6 +27,7 @@ type registry struct {
 // registered is one service's entry in the registry. It is immutable.
 type registered struct {
 	service  *txn.Service
+	offered  *txn.Service // see txn.Service.Offered
 	endpoint rm.Endpoint
 	// declarations compiles them on first use, outside the shard's loop unless a call needs them first.
 	declarations func() *declarations
@@ -46,7 +47,8 @@ func (r *runner) publish() {
 	for _, v := range services {
 		e := old.byName[v.Name]
 		if e == nil || e.service != v {
-			e = &registered{service: v, endpoint: r.n.endpoint(v), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
+			offered := v.Offered()
+			e = &registered{service: v, offered: offered, endpoint: r.n.endpoint(offered), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
 			r.endpoints++
 			e.endpoint.Version = r.endpoints
 			changed = append(changed, e)
@@ -127,7 +129,7 @@ func (n *Node) split(reg *registry, home uint32, set []lock.Need) (here []lock.N
 	return here, foreign
 }
 
-// active returns the named service, or an error if it is unknown or draining.
+// active returns what the named service offers, or an error if it is unknown or draining.
 func (reg *registry) active(name string) (*txn.Service, *reason.Error) {
 	switch e := reg.byName[name]; {
 	case e == nil:
@@ -135,7 +137,7 @@ func (reg *registry) active(name string) (*txn.Service, *reason.Error) {
 	case e.service.Draining:
 		return nil, drainingError(name)
 	default:
-		return e.service, nil
+		return e.offered, nil
 	}
 }
 

@@ -6,30 +6,95 @@ import (
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// StillNeeded rejects a registration that omits an endpoint that some transaction still has to call.
-// It may miss a transaction that begins during the check. Such a transaction loses nothing: it retries
-// until the URL is registered again or its branch is settled.
-func (l Lists) StillNeeded(ctx context.Context, spec *wire.ServiceSpec) error {
-	old, err := l.Parts.ServicesAt(ctx, spec.Name)
-	if err != nil || len(old) == 0 {
+// This file rejects a change to a service's instances if no instance would be left with a URL that some transaction
+// still has to call. The check may miss a transaction that begins meanwhile, or a concurrent change, and instances
+// expire regardless. Such a transaction loses nothing: it retries until the URL is registered again or its branch
+// is settled.
+
+// CheckRegistration returns STILL_NEEDED if a registration would drop such a URL. l must cover all shards.
+func (n *Node) CheckRegistration(ctx context.Context, l Lists, spec wire.ServiceSpec) error {
+	old, err := n.latestService(ctx, l, spec.Name)
+	if err != nil || old == nil {
 		return err
 	}
-	if (spec.Prepares() || !old[0].Prepares()) && !slices.ContainsFunc(old[0].Actions, func(a wire.Action) bool { return lacks(spec, a.Name, a.UndoURL != "") != "" }) {
+	put, err := n.service(&spec)
+	if err != nil {
+		return err
+	}
+	c := instanceChange{
+		before: old.Offered(), after: old.OfferedWith(put),
+		subject: "the registration omits", hint: "keep it until the transaction's branch has ended, or settle that branch",
+	}
+	return c.check(ctx, l)
+}
+
+// CheckRemoval is like CheckRegistration, for the removal of an instance.
+func (n *Node) CheckRemoval(ctx context.Context, l Lists, at wire.InstanceRef) error {
+	old, err := n.latestService(ctx, l, at.Service)
+	if err != nil || old == nil {
+		return err
+	}
+	c := instanceChange{
+		before: old.Offered(), after: old.OfferedWithout(storedInstanceName(at.Instance)),
+		subject: "no other instance has", hint: "register another instance that has it, wait until the transaction's branch has ended, or settle that branch",
+	}
+	return c.check(ctx, l)
+}
+
+func storedInstanceName(name string) string {
+	if name == wire.Nameless {
+		return ""
+	}
+	return name
+}
+
+// latestService returns a service from this node's copy of the registry, once that has caught up with shard 0's
+// leader. It returns nil if the service is not registered.
+func (n *Node) latestService(ctx context.Context, l Lists, name string) (*txn.Service, error) {
+	list, err := l.Parts.ServicesAt(ctx, name)
+	if err != nil || len(list) == 0 {
+		return nil, err
+	}
+	var v *txn.Service
+	caughtUp := func(reg *registry) bool {
+		e := reg.byName[name]
+		if e == nil {
+			return false
+		}
+		v = e.service
+		updated := unixMs(v.UpdatedMs) // a removal leaves it unchanged
+		return updated.After(list[0].Updated) || updated.Equal(list[0].Updated) && len(v.Instances) <= len(list[0].Instances)
+	}
+	if !n.awaitRegistry(ctx, caughtUp) {
+		return nil, registryBehind()
+	}
+	return v, nil
+}
+
+// instanceChange describes what a service offers before and after a change.
+type instanceChange struct {
+	before, after *txn.Service
+	subject, hint string // for the error
+}
+
+func (c *instanceChange) check(ctx context.Context, l Lists) error {
+	if !c.dropsAny() {
 		return nil
 	}
 	// Scan the states in the order in which transactions pass through them, so that none is missed.
 	for _, state := range []string{"active", "preparing", "in_doubt", "outbox"} {
-		q := wire.ListQuery{State: state, Service: spec.Name, PageSize: 1000}
+		q := wire.ListQuery{State: state, Service: c.before.Name, PageSize: 1000}
 		for more := true; more; more = q.PageToken != "" {
 			page, err := l.Transactions(ctx, q)
 			if err != nil {
 				return err
 			}
 			for i := range page.Transactions {
-				if err := misses(&page.Transactions[i], spec); err != nil {
+				if err := c.strands(&page.Transactions[i]); err != nil {
 					return err
 				}
 			}
@@ -39,34 +104,38 @@ func (l Lists) StillNeeded(ctx context.Context, spec *wire.ServiceSpec) error {
 	return nil
 }
 
-// misses returns an error if the transaction could not end under the registration.
-func misses(t *wire.Transaction, spec *wire.ServiceSpec) error {
+// strands returns an error if the transaction could not end after the change.
+func (c *instanceChange) strands(t *wire.Transaction) error {
 	over := []string{"committed", "rolled_back", "read_only", "refused", "hazard", "not_contacted", "done", "undone", "dropped"}
 	for i := range t.Branches {
 		b := &t.Branches[i]
-		if b.Service != spec.Name || t.Terminal() && slices.Contains(over, b.State) {
+		if b.Service != c.before.Name || t.Terminal() && slices.Contains(over, b.State) {
 			continue
 		}
-		if what := lacks(spec, b.Action, b.When == "before_commit"); what != "" {
-			err := reason.New(reason.StillNeeded, "keep it until the transaction's branch has ended, or settle that branch",
-				"the registration omits %s, which branch %s of transaction %s still needs", what, b.ID, t.ID)
-			err.Details = map[string]string{"service": spec.Name, "id": t.ID}
+		if what := c.drops(b.Action, b.When == "before_commit"); what != "" {
+			err := reason.New(reason.StillNeeded, c.hint, "%s %s, which branch %s of transaction %s still needs", c.subject, what, b.ID, t.ID)
+			err.Details = map[string]string{"service": b.Service, "id": t.ID}
 			return err
 		}
 	}
 	return nil
 }
 
-// lacks describes what a registration is missing for the action, or for prepare if action is empty.
-// It returns "" if nothing is missing.
-func lacks(spec *wire.ServiceSpec, action string, undo bool) string {
-	switch at := slices.IndexFunc(spec.Actions, func(a wire.Action) bool { return a.Name == action }); {
-	case action == "" && !spec.Prepares():
+// dropsAny reports whether the change drops a URL that a transaction could need.
+func (c *instanceChange) dropsAny() bool {
+	return c.drops("", false) != "" || slices.ContainsFunc(c.before.Actions, func(a txn.ServiceAction) bool { return c.drops(a.Name, true) != "" })
+}
+
+// drops describes what the change takes from an action, or from prepared branches if action is empty. It returns ""
+// if that is nothing.
+func (c *instanceChange) drops(action string, undo bool) string {
+	switch before, after := c.before.Action(action), c.after.Action(action); {
+	case action == "" && c.before.PrepareURL != "" && c.after.PrepareURL == "":
 		return `"http"`
-	case action == "":
-	case at < 0:
+	case before == nil:
+	case after == nil:
 		return "action " + strconv.Quote(action)
-	case undo && spec.Actions[at].UndoURL == "":
+	case undo && before.UndoURL != "" && after.UndoURL == "":
 		return "the undo of action " + strconv.Quote(action)
 	}
 	return ""

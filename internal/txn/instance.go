@@ -66,26 +66,38 @@ func (v *Service) sameGeneration(o *Service) bool {
 	return v.Isolated == o.Isolated && v.Capabilities == o.Capabilities && max(v.Partitions, 1) == max(o.Partitions, 1)
 }
 
-// addInstance completes the new registration v of a service with the instances of the old one, which may be nil.
-// instance is v as it was registered. It replaces the instance of the same name, and any other at its address.
-// If it starts a new generation it replaces all, since the others may lack the capabilities that calls now rely on.
-func (v *Service) addInstance(old, instance *Service) reason.Code {
+// instancesWith returns the instances that the service has after a registration. That replaces the instance of the
+// same name, and any other at its address. If it starts a new generation it replaces all, since the others may lack
+// the capabilities that calls now rely on. v may be nil.
+func (v *Service) instancesWith(instance *Service) []*Service {
 	list := []*Service{instance}
-	if old != nil && old.sameGeneration(v) {
-		for _, other := range old.EachInstance() {
-			if other.Instance != instance.Instance && !other.sameAddress(instance) {
-				if other == old { // it was the only instance, and so had no entry of its own
-					other = old.asRegistered()
-					other.RegisteredMs, other.UpdatedMs, other.SinceVersion = old.RegisteredMs, old.UpdatedMs, old.SinceVersion
-				}
-				list = append(list, other)
+	if v == nil || !v.sameGeneration(instance) {
+		return list
+	}
+	for _, other := range v.EachInstance() {
+		if other.Instance != instance.Instance && !other.sameAddress(instance) {
+			if other == v { // it was the only instance, and so had no entry of its own
+				other = v.asRegistered()
+				other.RegisteredMs, other.UpdatedMs, other.SinceVersion = v.RegisteredMs, v.UpdatedMs, v.SinceVersion
 			}
+			list = append(list, other)
 		}
 	}
+	slices.SortFunc(list, func(a, b *Service) int { return byInstance(a, b.Instance) })
+	return list
+}
+
+func (v *Service) instancesWithout(instance string) []*Service {
+	return slices.DeleteFunc(slices.Clone(v.Instances), func(o *Service) bool { return o.Instance == instance })
+}
+
+// addInstance completes the new registration v of a service with the instances of the old one, which may be nil.
+// instance is v as it was registered.
+func (v *Service) addInstance(old, instance *Service) reason.Code {
+	list := old.instancesWith(instance)
 	if len(list) > MaxInstances {
 		return reason.TooManyInstances
 	}
-	slices.SortFunc(list, func(a, b *Service) int { return byInstance(a, b.Instance) })
 	v.setInstances(list)
 	return v.advanceVersion(old, instance)
 }
@@ -134,7 +146,7 @@ func (s *State) applyRemoveInstance(name, instance string) {
 		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.LastInstance})
 	default:
 		v := *old
-		v.setInstances(slices.DeleteFunc(slices.Clone(old.Instances), func(o *Service) bool { return o.Instance == instance }))
+		v.setInstances(old.instancesWithout(instance))
 		v.advanceVersion(old, nil) // it can only fail for new declarations
 		s.storeService(&v)
 		s.emit(Effect{Kind: EffectInstanceRemoved, Name: name, Service: &v})
