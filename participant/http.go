@@ -139,6 +139,10 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		watch.inTransit.Add(-1)
 		defer watch.inTransit.Add(1)
 	}
+	if identity := identityOf(h.resource); identity != "" {
+		// It distinguishes this service's responses from those of a program that takes over its address.
+		w.Header().Set("Assent-Identity", identity)
+	}
 	if !h.auth.checkCaller(w, r) {
 		return
 	}

@@ -249,7 +249,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 }
 
 // failureLabels name the causes of failed calls at a service that is reachable.
-var failureLabels = map[string]string{rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors"}
+var failureLabels = map[string]string{rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors", rm.WrongResponder: "wrong responder"}
 
 func healthText(s *rest.Service) string {
 	h := &s.Health

@@ -59,9 +59,7 @@ func (r *runner) publish() {
 		if next.byName[name] == nil {
 			r.n.metrics.forgetService(name)
 			r.n.hints.forget(name)
-			if len(old.byName[name].endpoint.Instances) > 0 {
-				r.n.caller.Update(name, rm.Endpoint{}) // drops the health of its instances
-			}
+			r.n.caller.Update(name, rm.Endpoint{}) // drops what is known about its instances
 		}
 	}
 	r.n.registry.Store(next)
@@ -78,7 +76,7 @@ func (r *runner) publish() {
 
 func (n *Node) endpoint(v *txn.Service) rm.Endpoint {
 	return rm.Endpoint{
-		Generation: v.Generation,
+		Generation: v.Generation, UpdatedMs: v.UpdatedMs,
 		PrepareURL: v.PrepareURL, CommitURL: v.CommitURL, RollbackURL: v.RollbackURL, StatusURL: v.StatusURL, ExecuteURL: v.ExecuteURL,
 		ReadOnly: v.Capabilities&txn.ReadOnly != 0, OnePhase: v.Capabilities&txn.OnePhase != 0,
 		MaxInFlight:    int(v.MaxInFlight),

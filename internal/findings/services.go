@@ -41,7 +41,7 @@ func failingCalls(h *wire.ServiceHealth) bool {
 }
 
 func respondsWithErrors(h *wire.ServiceHealth) bool {
-	return h.Cause == rm.ErrorInBody || strings.HasPrefix(h.LastError, "status ")
+	return h.Cause == rm.ErrorInBody || h.Cause == rm.WrongResponder || strings.HasPrefix(h.LastError, "status ")
 }
 
 // configRemedies returns a remedy that names the setting that may be wrong, if the cause of a failed call
@@ -52,6 +52,11 @@ func configRemedies(cause string) []Way {
 		return []Way{{Case: "It is slow", Advice: "Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls."}}
 	case rm.ErrorInBody:
 		return []Way{{Case: "That response body means success", Advice: "Register the action with any_body. Until then, a 2xx with an HTML page or a JSON error counts as a failure."}}
+	case rm.WrongResponder:
+		return []Way{
+			{Case: "Another program has its address", Advice: "Start the service again, at this address or another. The calls are retried until it responds."},
+			{Case: "It was downgraded, or a gateway drops the header", Advice: "An instance that renews is trusted again within a minute. Register any other service again."},
+		}
 	case rm.InProgress:
 		return []Way{{Case: "202 means success", Advice: "Add 202 to the action's done statuses. Until then, the request is repeated."}}
 	}

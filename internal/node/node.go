@@ -131,6 +131,7 @@ func (m *Node) assemble() error {
 	c.Calls.Logger = c.Logger
 	calls := rmhttp.New(c.Calls)
 	countBatches(c.Registry, calls)
+	c.Queue.Renewed = m.instanceRenewed
 	m.caller = queue.New(c.Queue, m.Agents, calls) // the first transport that reaches a service is used
 	if err := m.setUpCluster(); err != nil {
 		return err

@@ -83,7 +83,7 @@ func Settled(p Phase, doubtful, word *Result) Result {
 		}
 	}
 	if r.Kind == Indefinite {
-		r.RetryAfter, r.TimedOut = max(doubtful.RetryAfter, word.RetryAfter), word.TimedOut
+		r.RetryAfter, r.TimedOut, r.Unavailable = max(doubtful.RetryAfter, word.RetryAfter), word.TimedOut, word.Unavailable
 	}
 	r.Reason = Printable(r.Reason, MaxReasonBytes)
 	return r

@@ -15,6 +15,9 @@ const (
 	Slow        = "SLOW"          // the attempt timed out
 	InProgress  = "IN_PROGRESS"   // an action responded with 202
 	ErrorInBody = "ERROR_IN_BODY" // an action responded with a successful status and an HTML page or a JSON error
+
+	// WrongResponder means that the response did not echo the service's identity.
+	WrongResponder = "WRONG_RESPONDER"
 )
 
 // denied is the prefix of the Reason of a call that failed authentication. A participant cannot forge
@@ -30,6 +33,8 @@ const (
 	slow        = "no answer within "
 	inProgress  = "status 202: accepted"
 	errorInBody = "error in the body of a response with "
+
+	wrongResponder = "the response may be from another program: "
 )
 
 // TimedOut returns the result of an attempt that was sent and got no complete response in time.
@@ -55,6 +60,17 @@ func FailedInBody(status int, what, excerpt string) Result {
 	return Result{Reason: Printable(fmt.Sprintf("%sstatus %d: %s (if this is a success, set the action's any_body)%s", errorInBody, status, what, excerpt), MaxReasonBytes)}
 }
 
+// Misdirected returns the result of a call whose response, r, may not be the participant's. An error response
+// keeps its reason, which says more.
+func Misdirected(r *Result, why string) Result {
+	out := *r
+	if r.Kind != Indefinite || r.Unclear {
+		out = Result{Reason: wrongResponder + why, Responded: true, Resent: r.Resent, Unclear: r.Unclear}
+	}
+	out.Unavailable = true
+	return out
+}
+
 // Cause returns the stable code for the Reason of an Indefinite result, or "" if it has none.
 func Cause(reason string) string {
 	switch {
@@ -66,6 +82,8 @@ func Cause(reason string) string {
 		return InProgress
 	case strings.HasPrefix(reason, errorInBody):
 		return ErrorInBody
+	case strings.HasPrefix(reason, wrongResponder):
+		return WrongResponder
 	}
 	return ""
 }

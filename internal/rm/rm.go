@@ -40,6 +40,9 @@ func (p Phase) Works() bool { return p == Prepare || p == Execute }
 // Acts reports whether the call is for an action. See Endpoint.Actions.
 func (p Phase) Acts() bool { return p == Do || p == Undo || p == Validate }
 
+// IdentityHeader carries Call.Identity in the request of an action, and Result.Identity in any response.
+const IdentityHeader = "Assent-Identity"
+
 // Call is one request to a participant. It must not be modified after it is passed to a Caller.
 type Call struct {
 	Phase      Phase
@@ -166,6 +169,13 @@ type Result struct {
 	Took      time.Duration // from send to response; zero if Undelivered
 	Instance  string        // the instance that was called; empty if the service has only its nameless one
 
+	// Responded means that a response arrived, whatever it said. Identity is the one that it echoed, if any.
+	Responded bool
+	Identity  string
+
+	// Unavailable, with Indefinite, means that the failure is not specific to this call: the instance cannot reach
+	// its server, or another program has its address.
+	Unavailable bool
 	// Undelivered, with Indefinite, means that the call certainly has not reached a participant and
 	// never will. It was not sent, or its receiver rejected it as misdirected.
 	Undelivered bool
@@ -214,6 +224,7 @@ func (r *Result) Lost() bool {
 type Endpoint struct {
 	Generation uint64
 	Version    uint64 // increases with every registration of any service; the higher version wins
+	UpdatedMs  uint64 // when this registration last changed
 	PrepareURL, CommitURL,
 	RollbackURL, StatusURL string // StatusURL may be empty
 	ExecuteURL     string        // empty if the service executes nothing before prepare

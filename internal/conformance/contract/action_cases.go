@@ -175,6 +175,17 @@ var actionCases = []actionCase{
 		e.checkStatus(r, "do", http.StatusMisdirectedRequest)
 		in.effects(0)
 	}},
+	{name: "an action echoes the identity always or never", doc: echoDoc, needs: []feature{identifies}, run: func(e *actionEnv) {
+		in := e.invocation(e.target.Succeed)
+		responses := []response{in.must("do", rm.Executed)}
+		if in.result = responses[0].Results[0]; e.target.Undo {
+			responses = append(responses, in.must("undo", rm.Done))
+		}
+		if e.target.Invalid != nil {
+			responses = append(responses, e.invocation(e.target.Invalid).must("validate", rm.Refused))
+		}
+		e.checkEchoes(responses...)
+	}},
 	{name: "a failed do is no refusal", doc: actionDoc, needs: []feature{actionThrows}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Throw)
 		e.check(in.try("do"), "do", "indefinite")

@@ -51,6 +51,9 @@ func (m *actionModel) restart() {
 
 func (m *actionModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	status, body := m.serve(r)
+	if m.fault != "echoes the identity only in do" || path.Base(r.URL.Path) == "do" {
+		w.Header().Set("Assent-Identity", modelIdentity)
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, body)
@@ -271,6 +274,7 @@ func TestActionCasesDetectFaults(t *testing.T) {
 		{"accepts old calls", "only a do that can be undone must be recent"},
 		{"rejects all old calls", "only a do that can be undone must be recent"},
 		{"ignores the identity", "a call for other data has no effect"},
+		{"echoes the identity only in do", "an action echoes the identity always or never"},
 		{"refuses after a failure", "a failed do is no refusal"},
 		{"succeeds after a hidden error", "a do that hides an SQL error reports what happened"},
 		{"stores refusals after the commit", "a refusal after the commit is not stored"},

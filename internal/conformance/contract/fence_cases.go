@@ -13,6 +13,10 @@ var fenceCases = []branchCase{
 	{name: "calls for other data are rejected", doc: requestsDoc, needs: []feature{identifies}, run: func(e *env) {
 		e.rejectsEach(http.StatusMisdirectedRequest, func(b *branch) { b.identity = otherIdentity })
 	}},
+	{name: "the identity is echoed always or never", doc: echoDoc, needs: []feature{identifies}, run: func(e *env) {
+		c, r := e.branch(e.suite.target.Succeed), e.branch(e.suite.target.Succeed)
+		e.checkEchoes(c.expect("prepare", "yes"), c.expect("commit", "done"), r.expect("rollback", "done"), r.expect("prepare", "no"))
+	}},
 	{name: "calls of another cluster are rejected", doc: featuresDoc, needs: []feature{oneCluster}, run: func(e *env) {
 		e.rejectsEach(http.StatusMisdirectedRequest, func(b *branch) { b.cluster = strings.Repeat("d", 32) })
 	}},
@@ -64,6 +68,19 @@ var fenceCases = []branchCase{
 			b.effects(1)
 		}
 	}},
+}
+
+// checkEchoes checks that all of the responses echo the identity, or none. The echo is optional, but a coordinator that
+// has seen it requires it.
+func (e *env) checkEchoes(responses ...response) {
+	for _, a := range responses {
+		switch {
+		case a.identity != "" && a.identity != e.suite.target.Identity:
+			e.Fatalf("the response %s echoes the identity %q, want %q", a, a.identity, e.suite.target.Identity)
+		case a.identity != responses[0].identity:
+			e.Fatalf("only one of the responses %s and %s echoes the identity", responses[0], a)
+		}
+	}
 }
 
 // rejectsEach checks that every call that change has altered gets the given status and changes nothing.

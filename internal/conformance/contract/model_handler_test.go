@@ -64,6 +64,8 @@ func TestHandlerAndFenceCasesDetectFaults(t *testing.T) {
 		{"overwrites a tombstone after slow work", "a rollback during slow work is final"},
 		{"fills its pool", "a commit is served while slow work fills the pool"},
 		{"ignores the identity", "calls for other data are rejected"},
+		{"echoes the identity only in votes", "the identity is echoed always or never"},
+		{"echoes another identity", "the identity is echoed always or never"},
 		{"serves any cluster", "calls of another cluster are rejected"},
 		{"forgets the incarnation at restart", "an older incarnation is rejected, also after a restart"},
 		{"keeps the first incarnation", "a newer incarnation replaces the older"},

@@ -113,6 +113,12 @@ func outcome(status int, o string) modelAnswer {
 }
 
 func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch {
+	case m.bug == "echoes another identity":
+		w.Header().Set("Assent-Identity", otherIdentity)
+	case m.bug == "echoes the identity only in votes" && path.Base(r.URL.Path) == "prepare":
+		w.Header().Set("Assent-Identity", modelIdentity)
+	}
 	if path.Base(r.URL.Path) == "in-doubt" {
 		writeAnswer(w, m.list(r.URL.Query()))
 		return

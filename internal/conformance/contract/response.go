@@ -14,6 +14,7 @@ var phases = map[string]rm.Phase{"prepare": rm.Prepare, "execute": rm.Execute, "
 type response struct {
 	status      int // 0 if there was no response
 	contentType string
+	identity    string // as echoed in the header
 	body        string
 	rm.Result
 }

@@ -210,6 +210,7 @@ const (
 	protocolDoc   = "reference/participant-protocol.md#"
 	contractDoc   = protocolDoc + "the-contract"
 	requestsDoc   = protocolDoc + "requests"
+	echoDoc       = protocolDoc + "echoing-the-identity"
 	limitsDoc     = protocolDoc + "limits"
 	malformedDoc  = protocolDoc + "malformed-calls"
 	prepareDoc    = protocolDoc + "prepare"

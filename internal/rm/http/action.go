@@ -24,7 +24,7 @@ func (r *outgoing) describeAction(c *rm.Call, transaction string) {
 	r.add("Assent-Service", c.Service)
 	r.add("Assent-Action", c.Action)
 	r.add("Assent-Cluster", c.Cluster)
-	r.add("Assent-Identity", c.Identity)
+	r.add(rm.IdentityHeader, c.Identity)
 	r.add("Assent-Token", c.Token)
 	r.add("Assent-Term", strconv.FormatUint(c.Term, 10))
 	r.add("Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10))
@@ -60,7 +60,7 @@ func actionBody(c *rm.Call) []byte {
 // actionReading is the response to a do or an undo, with the rules by which it is read.
 type actionReading struct {
 	rm.Action
-	anyBody bool // the body cannot contradict the status
+	anyBody bool // a JSON body is the handler's result, and cannot contradict the status
 	hidden  secrets
 
 	status      int
@@ -115,10 +115,12 @@ func (a *actionReading) refuses() bool {
 // contradiction describes a body that contradicts its successful status, or returns "".
 func (a *actionReading) contradiction() (what string) {
 	switch {
-	case a.anyBody:
+	case a.AnyBody:
 		return ""
 	case isPage(a.contentType, a.body), a.unusable != nil && len(a.body) == 0 && labelledHTML(a.contentType):
 		return "an HTML page"
+	case a.anyBody:
+		return ""
 	case !successful(a.status): // a listed status such as 409 "already refunded" comes with an error by design
 		return ""
 	}

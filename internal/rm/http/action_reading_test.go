@@ -80,7 +80,8 @@ func TestErrorsInSuccessfulResponses(t *testing.T) {
 			}
 			identified := act(phase)
 			identified.Identity = "data-1"
-			if r := ask(t, cl, identified, offering(a)); r.Kind != success {
+			page := c.failed && strings.Contains(r.Reason, "an HTML page")
+			if r := ask(t, cl, identified, offering(a)); (r.Kind != success) != page {
 				t.Errorf("%s %.60q with an identity: %.200s", phase, c.body, told(r))
 			}
 			a.AnyBody = true

@@ -138,7 +138,7 @@ func (b *callBatch) receive(resp *response) error {
 	// An endless response must end, but one oversized line must not cost the other calls their responses.
 	resp.conn.left = math.MaxInt
 	body := &io.LimitedReader{R: resp.reader(), N: int64(len(b.members)+maxBytesPerByte) * batch.MaxResponseLineBytes}
-	flaw, err := b.readLines(body, resp.again)
+	flaw, err := b.readLines(body, resp)
 	b.mu.Lock()
 	b.conn = nil // must precede reuse of the connection
 	missing := b.waiting > 0
@@ -159,9 +159,8 @@ func (b *callBatch) receive(resp *response) error {
 	return errors.New("the response to the batch has no line for a call")
 }
 
-// readLines reads a response to its end. flaw describes its first line that violates the protocol. again means that
-// the batch was sent twice.
-func (b *callBatch) readLines(body io.Reader, again bool) (flaw, err error) {
+// readLines reads the body of resp to its end. flaw describes its first line that violates the protocol.
+func (b *callBatch) readLines(body io.Reader, resp *response) (flaw, err error) {
 	r := lineReaders.Get().(*bufio.Reader)
 	defer lineReaders.Put(r)
 	defer r.Reset(nil)
@@ -195,14 +194,15 @@ func (b *callBatch) readLines(body io.Reader, again bool) (flaw, err error) {
 			err = fmt.Errorf("the response to the batch has a second line with the id %d", line.ID)
 		default:
 			received[line.ID-1] = true
-			b.deliver(&line, err, again)
+			b.deliver(&line, err, resp)
 		}
 		flaw = cmp.Or(flaw, err)
 	}
 }
 
-// deliver ends a call with its line, or with err if the line is invalid.
-func (b *callBatch) deliver(line *BatchLine, err error, again bool) {
+// deliver ends a call with its line, or with err if the line is invalid. The identity is that in the header of resp,
+// the batch's response: one in the line would pass a gateway that drops it from the responses to single calls.
+func (b *callBatch) deliver(line *BatchLine, err error, resp *response) {
 	if line.Rejected != "" {
 		b.batcher.report(errors.New("the service rejected a line of the batch: " + line.Rejected))
 	}
@@ -217,9 +217,11 @@ func (b *callBatch) deliver(line *BatchLine, err error, again bool) {
 	case err != nil:
 		b.end(m, outcome{err: err})
 	case line.Rejected != "":
-		b.end(m, outcome{alone: true, delivered: again})
+		b.end(m, outcome{alone: true, delivered: resp.again})
 	default:
 		m.buf.Write(line.Body[:min(len(line.Body), rm.MaxAnswerBytes+1)])
-		b.end(m, outcome{resp: &response{status: line.Status, header: line.Header, contentType: line.Header.Get("Content-Type"), again: again}})
+		b.end(m, outcome{resp: &response{
+			status: line.Status, header: line.Header, contentType: line.Header.Get("Content-Type"), identity: resp.identity, again: resp.again,
+		}})
 	}
 }

@@ -454,16 +454,16 @@ func FuzzBatchResponse(f *testing.F) {
 	defer q.Close()
 	q.Call(call(rm.Prepare), rm.Endpoint{PrepareTimeout: 100 * time.Hour}, func(rm.Result) {})
 	attempt := <-waiting
-	f.Fuzz(func(t *testing.T, response []byte) {
+	f.Fuzz(func(t *testing.T, lines []byte) {
 		in := &callBatch{batcher: transport.batcherFor("ledger", "http://a/batch")}
 		for range 2 {
 			in.add(&member{attempt: attempt, buf: new(bytes.Buffer), done: make(chan struct{})}, 1)
 		}
-		if _, err := in.readLines(bytes.NewReader(response), false); err != nil {
+		if _, err := in.readLines(bytes.NewReader(lines), &response{}); err != nil {
 			t.Fatal(err)
 		}
 		want := map[int]BatchLine{}
-		for r := bufio.NewReader(bytes.NewReader(response)); ; {
+		for r := bufio.NewReader(bytes.NewReader(lines)); ; {
 			text, err := r.ReadBytes('\n')
 			if err != nil {
 				break

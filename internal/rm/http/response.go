@@ -16,6 +16,7 @@ type response struct {
 	status      int
 	header      http.Header // nil if no header is relevant
 	contentType string      // may be empty if it does not affect how the body is read
+	identity    string      // the value of rm.IdentityHeader
 	body        io.Reader   // nil if the complete body is in whole
 	whole       []byte      // aliases the connection's buffer
 	last        bool        // the connection cannot be reused
@@ -31,7 +32,7 @@ func (c *conn) readResponse() (*response, error) {
 	buffered, _ := c.br.Peek(c.br.Buffered()) // cannot fail
 	if body, contentType, ok := plainOK(buffered); ok {
 		_, _ = c.br.Discard(len(buffered)) // cannot fail
-		return &response{status: http.StatusOK, whole: body, contentType: contentType}, nil
+		return &response{status: http.StatusOK, whole: body, contentType: contentType, identity: identityIn(buffered)}, nil
 	}
 	for {
 		resp, err := http.ReadResponse(c.br, nil) //nolint:bodyclose // release or drop takes care of the connection
@@ -39,7 +40,10 @@ func (c *conn) readResponse() (*response, error) {
 			return nil, err
 		}
 		if resp.StatusCode >= 200 || resp.StatusCode == http.StatusSwitchingProtocols { // c.left bounds the 1xx responses
-			return &response{status: resp.StatusCode, header: resp.Header, contentType: resp.Header.Get("Content-Type"), body: resp.Body, last: resp.Close || resp.StatusCode < 200}, nil
+			return &response{
+				status: resp.StatusCode, header: resp.Header, contentType: resp.Header.Get("Content-Type"), identity: resp.Header.Get(rm.IdentityHeader),
+				body: resp.Body, last: resp.Close || resp.StatusCode < 200,
+			}, nil
 		}
 	}
 }
@@ -82,6 +86,19 @@ func plainOK(b []byte) (body []byte, contentType string, ok bool) {
 		}
 	}
 	return b, contentType, ok && string(length) == strconv.Itoa(len(b))
+}
+
+// identityIn returns the value of rm.IdentityHeader in a response that plainOK has accepted.
+func identityIn(b []byte) string {
+	for {
+		var line []byte
+		if line, b, _ = bytes.Cut(b, lineEnd); len(line) == 0 {
+			return ""
+		}
+		if name, value, _ := bytes.Cut(line, []byte(":")); is(name, rm.IdentityHeader) {
+			return string(bytes.TrimSpace(value))
+		}
+	}
 }
 
 // commonType reports whether a Content-Type is JSON or plain text in UTF-8.

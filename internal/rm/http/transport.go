@@ -189,11 +189,13 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	case cut != nil:
 		r.Reason = rm.Printable(fmt.Sprintf("status %d, body: %s", resp.status, t.describe(cut, a, hidden)), rm.MaxReasonBytes)
 	case c.Phase.Acts():
-		read := actionReading{Action: action, anyBody: action.AnyBody || c.Identity != "", hidden: hidden, status: resp.status, contentType: resp.contentType}
+		read := actionReading{Action: action, anyBody: c.Identity != "", hidden: hidden, status: resp.status, contentType: resp.contentType}
 		read.body, read.unusable = decodeBody(resp, body)
 		if r, body = read.read(c.Phase), read.body; r.Unmasked != nil {
 			r.Unmasked = withReferences(r.Unmasked, credential)
 		}
+		// A service with an identity fails this way only with a page, which is most likely another program's.
+		r.Unavailable = c.Identity != "" && resp.identity == "" && rm.Cause(r.Reason) == rm.ErrorInBody
 	case len(body) > rm.MaxAnswerBytes:
 		r.Reason = fmt.Sprintf("status %d, response over the limit of %d bytes", resp.status, rm.MaxAnswerBytes)
 	case c.Phase == rm.List:
@@ -212,6 +214,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	// that only if it has an identity: an adapter may pass on the status of its second upstream call.
 	r.Undelivered = r.Kind == rm.Indefinite && resp.status == http.StatusMisdirectedRequest && !resp.again && (!c.Phase.Acts() || c.Identity != "")
 	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.again, retryAfter(resp.header)
+	r.Responded, r.Identity = true, resp.identity
 	return r
 }
 

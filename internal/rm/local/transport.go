@@ -62,6 +62,7 @@ func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		}
 	}()
 	r = p.call(ctx, c, e.ReadOnly)
+	r.Responded, r.Identity = true, c.Identity // no other program can be in between
 	if r.Kind == rm.Indefinite && ctx.Err() != nil && t.ctx.Err() == nil && a.Hurried() == "" {
 		r = rm.TimedOut(c.Phase, a.Timeout())
 	}

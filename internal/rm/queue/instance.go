@@ -41,7 +41,7 @@ func (q *Queue) Failures(service string) map[string]Failure {
 // the call has reached none of them.
 func (q *Queue) route(j *job) rm.Result {
 	if len(j.end.Instances) == 0 {
-		return q.send(j, &j.end)
+		return q.send(j, "", &j.end)
 	}
 	var out rm.Result
 	for n, in := range q.candidates(j) {
@@ -51,7 +51,7 @@ func (q *Queue) route(j *job) rm.Result {
 		q.mu.Lock()
 		j.url = in.URL(j.call)
 		q.mu.Unlock()
-		r := q.send(j, &in.Endpoint)
+		r := q.send(j, in.Name, &in.Endpoint)
 		r.Instance = in.Name
 		q.observe(j, in.Name, &r)
 		switch {
@@ -123,7 +123,7 @@ func rotated(list []*rm.Instance, by uint64) []*rm.Instance {
 func (q *Queue) observe(j *job, instance string, r *rm.Result) {
 	service := j.call.Service
 	// An error response may be about one message. That must not move an exclusive service to another instance.
-	failed := r.Kind == rm.Indefinite && (r.Undelivered || r.TimedOut || !j.end.Exclusive)
+	failed := r.Kind == rm.Indefinite && (r.Undelivered || r.TimedOut || r.Unavailable || !j.end.Exclusive)
 	if failed && j.attempt.Hurried() != "" {
 		return
 	}

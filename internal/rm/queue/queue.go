@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -15,12 +16,16 @@ type Config struct {
 	// MaxWaitingFinishes is the same limit for each of a service's other queues: commit, rollback and
 	// status; do; and undo. The default is 100,000.
 	MaxWaitingFinishes int
+
+	// Renewed returns when an instance last renewed its registration, or the zero time. It may be nil.
+	Renewed func(ctx context.Context, service, instance string) (time.Time, error)
 }
 
 // Queue implements rm.Caller on top of transports. It is safe for concurrent use.
 type Queue struct {
 	cfg        Config
 	transports []Transport // the first one that reaches a service is used
+	echoes     echoes
 
 	mu        sync.Mutex // guards the fields below; never held while calling a transport or done
 	closed    bool
@@ -52,6 +57,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 	}
 	q := &Queue{cfg: cfg, transports: transports, services: make(map[lane]*service), prepares: make(map[branch]*job), failures: make(map[string]map[string]*Failure)}
 	q.ended.L = &q.mu
+	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
 	return q
 }
 
@@ -100,6 +106,7 @@ func (q *Queue) Update(name string, e rm.Endpoint) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.forgetFailures(name, &e)
+	q.echoes.forget(name, &e)
 	for _, l := range lanesOf(name) {
 		s := q.services[l]
 		if s == nil {

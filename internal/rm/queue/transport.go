@@ -18,10 +18,10 @@ type Transport interface {
 
 // send sends the call, followed by a status request if the response is doubtful or decides the
 // transaction. The timeout starts here, so time in the queue is not charged to the participant.
-func (q *Queue) send(j *job, e *rm.Endpoint) rm.Result {
+func (q *Queue) send(j *job, instance string, e *rm.Endpoint) rm.Result {
 	began := time.Now()
 	c := j.call
-	r := q.request(j, e, c)
+	r := q.request(j, instance, e, c)
 	// If the branch may have committed in one phase, the response to its rollback is what aborts the
 	// transaction. "Done" must therefore come from a participant that keeps a tombstone, and not from a
 	// gateway.
@@ -31,7 +31,7 @@ func (q *Queue) send(j *job, e *rm.Endpoint) rm.Result {
 	case e.StatusURL != "":
 		query := *c
 		query.Phase = rm.Status
-		status := q.request(j, e, &query)
+		status := q.request(j, instance, e, &query)
 		if decides {
 			r = rm.Result{Kind: rm.Done, Reason: "rollback returned done"}
 		}
@@ -46,11 +46,11 @@ func (q *Queue) send(j *job, e *rm.Endpoint) rm.Result {
 }
 
 // request sends one request through the first transport that reaches the service.
-func (q *Queue) request(j *job, e *rm.Endpoint, c *rm.Call) rm.Result {
+func (q *Queue) request(j *job, instance string, e *rm.Endpoint, c *rm.Call) rm.Result {
 	a := j.attempt.begin(e.Timeout(c))
 	for _, t := range q.transports {
 		if r, mine := t.Ask(a, c, e); mine {
-			return r
+			return q.echoes.verify(instance, c, e, &r)
 		}
 	}
 	return rm.Result{Reason: "this version of the coordinator does not support the service's protocol", Undelivered: true}

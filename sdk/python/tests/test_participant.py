@@ -94,6 +94,13 @@ def test_declared_operations(plain, notes):
     assert "secret" not in str(aborted.value)
 
 
+def test_every_response_echoes_the_identity(plain, endpoints):
+    service = httpx2.get(f"{endpoints[0]}/v1/services/notes").json()
+    for route, status in ("in_doubt", 200), ("commit", 405):
+        response = httpx2.get(service["http"][route])
+        assert (response.status_code, response.headers["assent-identity"]) == (status, service["identity"])
+
+
 def test_a_transaction_cannot_begin_inside_a_handler(plain):
     with pytest.raises(Aborted, match="inside transaction"):
         plain.submit([Operation("notes", {"op": "nest"})], timeout=120)

@@ -14,7 +14,7 @@ import {
 } from "./handlers.js";
 import { dispatch, type Service } from "./protocol.js";
 import { instanceName, Registrar } from "./registrar.js";
-import { type Answer, HttpError, type IncomingCall, serveFetch, serveNode } from "./routes.js";
+import { type Answer, HttpError, type IncomingCall, type Serve, serveFetch, serveNode } from "./routes.js";
 import { type ConnectionOptions, env, isLoopback, lines, parseUrl, readSecret, reloading } from "./settings.js";
 import { parseKeys } from "./signature.js";
 
@@ -51,6 +51,7 @@ export class Participant<Db> {
   readonly #report: (message: string, error: unknown) => void;
   readonly #localOnly: boolean;
   #started = false;
+  #headers: Record<string, string> = { "content-type": "application/json" };
   #deniedAt = -Infinity;
 
   /** @internal */
@@ -68,9 +69,16 @@ export class Participant<Db> {
     const report = (this.#report = (message, error) => onError(`assent: ${name}: ${message}`, error));
     const handlers = new Handlers<Db>();
     const branches = new Branches(database, report);
-    const setup = (): Promise<Setup> => {
+    const setup = async (): Promise<Setup> => {
       this.#started = true;
-      return branches.setup({ service: name, prepared: handlers.operations.size > 0, actions: handlers.actions.size > 0 });
+      const data = await branches.setup({
+        service: name,
+        prepared: handlers.operations.size > 0,
+        actions: handlers.actions.size > 0,
+      });
+      // The echo distinguishes this service's responses from those of a program that takes over its address.
+      this.#headers = { ...this.#headers, "assent-identity": data.identity };
+      return data;
     };
     this.#service = { name, handlers, branches, keys, lockTimeoutMs: options.lockTimeoutMs, setup: once(setup) };
     this.#registrar = new Registrar(new Api(options.coordinator ?? {}), {
@@ -139,7 +147,9 @@ export class Participant<Db> {
     return this;
   }
 
-  readonly #serve = async (read: () => Promise<IncomingCall>): Promise<Answer> => {
+  readonly #serve: Serve = async (read) => ({ ...(await this.#answer(read)), headers: this.#headers });
+
+  async #answer(read: () => Promise<IncomingCall>): Promise<Answer> {
     try {
       const call = await read();
       if (this.#localOnly) checkLocal(call);
@@ -157,7 +167,7 @@ export class Participant<Db> {
       }
       return failure(error.status, error.message);
     }
-  };
+  }
 }
 
 const failure = (status: number, error: string): Answer => ({ status, body: JSON.stringify({ error }) });

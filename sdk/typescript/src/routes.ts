@@ -3,7 +3,6 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { UsageError } from "./errors.js";
 
 const MAX_BODY_BYTES = 20 << 20;
-const JSON_TYPE = { "content-type": "application/json" };
 
 /** A request from the coordinator. The names of its headers are in lowercase. */
 export interface IncomingCall {
@@ -31,7 +30,7 @@ export class HttpError extends Error {
 }
 
 /** Serves the call that `read` returns. It turns every error into an answer. */
-export type Serve = (read: () => Promise<IncomingCall>) => Promise<Answer>;
+export type Serve = (read: () => Promise<IncomingCall>) => Promise<Answer & { headers: Record<string, string> }>;
 
 /** Work is not canceled when the coordinator disconnects: its retry gets the recorded vote. */
 export async function serveNode(
@@ -39,7 +38,7 @@ export async function serveNode(
   request: IncomingMessage & { body?: unknown; rawBody?: unknown },
   response: ServerResponse,
 ): Promise<void> {
-  const { status, body } = await serve(async () => ({
+  const { status, headers, body } = await serve(async () => ({
     method: request.method ?? "",
     url: request.url ?? "",
     headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
@@ -49,18 +48,18 @@ export async function serveNode(
       : readBody(request.iterator({ destroyOnReturn: false }))),
   }));
   if (response.headersSent) return; // a framework's timeout has responded
-  response.writeHead(status, { ...JSON_TYPE, "content-length": Buffer.byteLength(body) }).end(body);
+  response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) }).end(body);
   request.resume();
 }
 
 export async function serveFetch(serve: Serve, request: Request): Promise<Response> {
-  const { status, body } = await serve(async () => ({
+  const { status, headers, body } = await serve(async () => ({
     method: request.method,
     url: request.url,
     headers: Object.fromEntries(request.headers),
     body: await (request.bodyUsed ? keptBody(undefined) : readBody(request.body ?? [])),
   }));
-  return new Response(body, { status, headers: JSON_TYPE });
+  return new Response(body, { status, headers });
 }
 
 function keptBody(body: unknown): Uint8Array {

@@ -384,6 +384,20 @@ test("an instance deregisters when it is closed", async () => {
   );
 });
 
+test("every response echoes the identity", async () => {
+  const { identity } = await serviceAt("bank");
+  for (const [route, status] of [
+    ["in-doubt", 200],
+    ["commit", 405],
+  ]) {
+    const response = await fetch(`${server.url}/bank/${route}`);
+    await response.text();
+    assert.deepEqual([response.status, response.headers.get("assent-identity")], [status, identity]);
+  }
+  const viaFetch = await services[0].fetch(new Request(`${server.url}/bank/commit`));
+  assert.equal(viaFetch.headers.get("assent-identity"), identity);
+});
+
 test("an instance renews, and registers again once it is forgotten", async (t) => {
   const requests = [];
   const node = await listen((request, response) => {

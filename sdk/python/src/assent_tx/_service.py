@@ -92,6 +92,10 @@ class Service:
         return self._setup
 
     async def serve(self, request: Request) -> Response:
+        response = await self._serve(request)
+        return Response(response.status, response.body, self._setup["identity"] if self._setup else "")
+
+    async def _serve(self, request: Request) -> Response:
         try:
             return await self._route(request)
         except HTTPError as error:

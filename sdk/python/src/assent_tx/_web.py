@@ -37,10 +37,12 @@ class Request:
 class Response:
     status: int
     body: bytes
+    identity: str = ""  # distinguishes the service from a program that takes over its address
 
     def headers(self) -> dict[str, str]:
         challenge = {"www-authenticate": "Assent-Signature"} if self.status == 401 else {}
-        return {"content-type": "application/json", "content-length": str(len(self.body)), **challenge}
+        echo = {"assent-identity": self.identity} if self.identity else {}
+        return {"content-type": "application/json", "content-length": str(len(self.body)), **challenge, **echo}
 
 
 class HTTPError(Exception):

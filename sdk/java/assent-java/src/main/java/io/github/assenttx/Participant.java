@@ -42,7 +42,7 @@ public final class Participant {
   /** A call from the coordinator. {@code path} is relative to the base URL, as in {@code /prepare}; the query and the body are raw. */
   public record Request(String method, String path, @Nullable String query, Headers headers, InputStream body, boolean fromLoopback) {}
 
-  /** The response to a call. Send it as {@code application/json} in UTF-8. */
+  /** The response to a call. Send it in UTF-8, with {@link Participant#responseHeaders}. */
   public record Response(int status, String body) {
     static Response error(int status, String message) {
       return new Response(status, Json.object("error", message).toString());
@@ -70,6 +70,14 @@ public final class Participant {
     return routes.serve(request);
   }
 
+  /**
+   * Returns the headers of every response. They include the identity of the service's data, which distinguishes its responses from
+   * those of a program that takes over its address.
+   */
+  public Map<String, String> responseHeaders() {
+    return Map.of("Content-Type", "application/json", "Assent-Identity", identity);
+  }
+
   /** Returns a handler for the JDK's HTTP server. The server needs an executor with many threads, because calls wait for each other. */
   public HttpHandler httpHandler() {
     return exchange -> {
@@ -80,7 +88,7 @@ public final class Participant {
             exchange.getRequestHeaders()::getFirst, exchange.getRequestBody(),
             exchange.getRemoteAddress().getAddress().isLoopbackAddress()));
         byte[] body = response.body().getBytes(UTF_8);
-        exchange.getResponseHeaders().set("Content-Type", "application/json");
+        responseHeaders().forEach(exchange.getResponseHeaders()::set);
         exchange.sendResponseHeaders(response.status(), body.length);
         exchange.getResponseBody().write(body);
       }

@@ -38,7 +38,7 @@ final class ParticipantFilter implements Filter {
         request::getHeader, request.getInputStream(), isLocal(request)));
     byte[] body = result.body().getBytes(UTF_8);
     response.setStatus(result.status());
-    response.setContentType("application/json");
+    participant.obtain().responseHeaders().forEach(response::setHeader);
     response.setContentLength(body.length);
     response.getOutputStream().write(body);
   }

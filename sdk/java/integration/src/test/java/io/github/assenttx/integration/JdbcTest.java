@@ -254,6 +254,15 @@ class JdbcTest {
   }
 
   @Test
+  void everyResponseEchoesTheIdentity() throws Exception {
+    for (String route : List.of("/in-doubt", "/commit")) {
+      HttpRequest request = HttpRequest.newBuilder(URI.create(Web.url(server) + "/assent" + route)).build();
+      String echo = HTTP.send(request, HttpResponse.BodyHandlers.discarding()).headers().firstValue("Assent-Identity").orElseThrow();
+      assertTrue(get("/v1/services/bank").contains('"' + echo + '"'), route);
+    }
+  }
+
+  @Test
   void consumedBodyIsReported() throws IOException {
     assertTrue(call(Map.of("Content-Length", "12"), true).body().contains("already been read"));
   }

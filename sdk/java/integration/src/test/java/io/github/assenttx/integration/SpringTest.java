@@ -227,10 +227,14 @@ class SpringTest {
   }
 
   private static int get(String path, Map<String, String> headers) throws Exception {
+    return send(path, headers).statusCode();
+  }
+
+  private static HttpResponse<Void> send(String path, Map<String, String> headers) throws Exception {
     HttpRequest.Builder request =
         HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + context.getEnvironment().getProperty("local.server.port") + "/app" + path));
     headers.forEach(request::header);
-    return HTTP.send(request.build(), HttpResponse.BodyHandlers.discarding()).statusCode();
+    return HTTP.send(request.build(), HttpResponse.BodyHandlers.discarding());
   }
 
   @Test
@@ -420,6 +424,11 @@ class SpringTest {
   void onlyTheParticipantsRoutesBypassSecurity() throws Exception {
     assertEquals(401, get("/assent/in-doubt", Map.of()));
     assertEquals(403, get("/other", Map.of()));
+  }
+
+  @Test
+  void responsesEchoTheIdentity() throws Exception {
+    assertEquals(32, send("/assent/in-doubt", Map.of()).headers().firstValue("Assent-Identity").orElseThrow().length());
   }
 
   @Test
