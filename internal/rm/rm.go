@@ -97,6 +97,9 @@ type Call struct {
 
 	Timeouts uint32 // earlier attempts of this call that timed out; each extends the next timeout
 
+	// Inherited means that an earlier leader may have made this call. It is scheduled like a retry.
+	Inherited bool
+
 	// The fields below choose among the service's instances.
 
 	Instance string   // the Result.Instance that may hold the branch, and is tried first; may be empty

@@ -7,7 +7,8 @@
 // A slow, hanging or hostile participant uses up only its own service's slots. Every service has its
 // own queue and in-flight limit, and queued calls hold no goroutine. Some of each service's slots are
 // reserved for commit, rollback and status, so that a flood of prepares cannot starve the calls that
-// end transactions.
+// end transactions. Retries have their own queues and a bounded share of the slots, so that calls which
+// keep failing cannot starve first attempts. All shards of a node share a service's queues.
 //
 // A service's actions have a separate queue and slots, with some reserved for undo. After-commit actions
 // (messages) have a third set. Among those, messages that have timed out before have the lowest priority

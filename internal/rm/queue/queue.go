@@ -10,8 +10,8 @@ import (
 
 // Config holds the limits of a Queue. Zero values take the defaults.
 type Config struct {
-	// MaxWaitingPrepares limits the prepares and executes queued per service. Further calls are rejected
-	// without being sent. The default is 10,000.
+	// MaxWaitingPrepares limits the prepares and executes queued per service, and separately their retries.
+	// Further calls are rejected without being sent. The default is 10,000.
 	MaxWaitingPrepares int
 	// MaxWaitingFinishes is the same limit for each of a service's other queues: commit, rollback and
 	// status; do; and undo. The default is 100,000.
@@ -190,9 +190,10 @@ func (q *Queue) work(j *job) {
 	defer q.end()
 	next := make(chan *job, 1)
 	for {
-		j.done(q.route(j))
+		r := q.route(j)
+		j.done(r)
 		var ok bool
-		if j, ok = q.next(j, next); ok {
+		if j, ok = q.next(j, r.Kind != rm.Indefinite, next); ok {
 			continue
 		}
 		if j, ok = <-next; !ok {
@@ -212,14 +213,15 @@ func (q *Queue) end() {
 
 // next passes finished's slot to a queued call of the same service. If there is none, the worker becomes
 // idle, or its channel is closed to make it exit.
-func (q *Queue) next(finished *job, worker chan *job) (*job, bool) {
+func (q *Queue) next(finished *job, definite bool, worker chan *job) (*job, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := finished.service
-	s.finish(finished)
+	s.finish(finished, definite)
 	q.forget(finished)
 	if j, ok := q.pop(s); ok { // nothing is queued after Close
 		s.start(j)
+		q.startWaiting(s) // retries may have earned another slot
 		return j, true
 	}
 	if s.idle() && q.services[laneOf(finished.call)] == s {

@@ -54,52 +54,82 @@ func lanesOf(service string) [4]lane {
 // class is a kind of call that has its own queue and its own share of a lane's slots.
 type class uint8
 
-// The classes, in the order in which they get a free slot.
 const (
-	// finishing calls end transactions.
+	// finishing calls end transactions. They get a free slot first.
 	finishing class = iota
 	// beginning calls do new work. Unlike a prepare or execute, a do is never dropped for waiting too
 	// long: its response is needed even if its transaction has aborted in the meantime.
 	beginning
-	// hanging calls are outbox messages that have timed out before.
+	// finishingAgain and beginningAgain are the retries of those. They take turns with beginning calls.
+	finishingAgain
+	beginningAgain
+	// hanging calls are outbox messages that have timed out before. They get a free slot last.
 	hanging
 	classes
 )
 
 func classOf(c *rm.Call) class {
+	begins := c.Phase.Works() || c.Phase == rm.Do
+	retry := c.Failures > 0 || c.Timeouts > 0 || c.Inherited
 	switch {
 	case c.AfterCommit && c.Timeouts > 0:
 		return hanging
-	case c.Phase.Works() || c.Phase == rm.Do:
+	case begins && retry:
+		return beginningAgain
+	case begins:
 		return beginning
+	case retry:
+		return finishingAgain
 	}
 	return finishing
 }
 
 // service holds the queues and slots of one lane. Queue.mu guards it.
 //
-// Invariant: inFlight[k] <= limits[k], and the total in flight <= maxInFlight, unless the limit was
-// lowered while calls were running.
+// Invariant: len(active) <= maxInFlight, unless the limit was lowered while calls were running.
 type service struct {
 	maxInFlight int
-	limits      [classes]int
 	inFlight    [classes]int
 	queues      [classes]fifo
+	// earned is the number of slots that a class of retries has beyond its minimum. Each retry that gets a
+	// definite response adds one and each that fails removes one, so a backlog drains quickly unless it is blocked.
+	earned [classes]int
+	turn   int // index in takingTurns of the class that is next
 
 	end    rm.Endpoint       // the latest known endpoint
 	active map[*job]struct{} // calls in flight
 }
 
-// setLimit withholds a quarter of the slots (at least one, if there are two) from beginning calls. In the
-// outbox, that quarter keeps hanging messages from starving. They get at most half of the slots.
-func (s *service) setLimit(maxInFlight int) {
-	n := max(maxInFlight, 1)
-	s.maxInFlight = n
-	s.limits = [classes]int{finishing: n, beginning: max(n-max(n/4, 1), 1), hanging: max(n/2, 1)}
-}
+var takingTurns = [...]class{beginning, finishingAgain, beginningAgain}
 
+// share returns a fraction of the slots, and at least one.
+func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) }
+
+// mayStart reports whether a call of the class may take a slot now.
+//
+// New work leaves a quarter of the slots free, and retries of finishing calls leave an eighth, so neither can block
+// the first attempt of a commit. In the outbox, that quarter keeps hanging messages from starving.
+//
+// Each class of retries has between an eighth and half of the slots. The minimum is small because a service has fewer
+// database connections than slots, and a retry that waits for a lock holds one.
 func (s *service) mayStart(k class) bool {
-	return len(s.active) < s.maxInFlight && s.inFlight[k] < s.limits[k]
+	work := s.inFlight[beginning] + s.inFlight[beginningAgain]
+	others := work + s.inFlight[finishingAgain]
+	roomForWork := work == 0 || others < s.maxInFlight-s.share(4)
+	roomForRetry := s.inFlight[k] < s.share(8)+s.earned[k]
+	switch {
+	case len(s.active) >= s.maxInFlight:
+		return false
+	case k == beginning:
+		return roomForWork
+	case k == beginningAgain:
+		return roomForWork && roomForRetry
+	case k == finishingAgain:
+		return roomForRetry && (s.inFlight[k] == 0 || others < s.maxInFlight-s.share(8))
+	case k == hanging:
+		return s.inFlight[k] < s.share(2)
+	}
+	return true
 }
 
 func (s *service) start(j *job) {
@@ -108,16 +138,23 @@ func (s *service) start(j *job) {
 	s.inFlight[classOf(j.call)]++
 }
 
-func (s *service) finish(j *job) {
+// finish frees the slot of a call. definite tells whether it got a definite response.
+func (s *service) finish(j *job, definite bool) {
+	k := classOf(j.call)
 	delete(s.active, j)
-	s.inFlight[classOf(j.call)]--
+	s.inFlight[k]--
+	if definite {
+		s.earned[k] = min(s.earned[k]+1, s.share(2)-s.share(8))
+	} else {
+		s.earned[k] = max(s.earned[k]-1, 0)
+	}
 }
 
 // register adopts an endpoint unless a newer one is already known.
 func (s *service) register(e rm.Endpoint) {
 	if e.Version >= s.end.Version {
 		s.end = e
-		s.setLimit(e.MaxInFlight)
+		s.maxInFlight = max(e.MaxInFlight, 1)
 	}
 }
 
@@ -126,13 +163,22 @@ func (s *service) queue(c *rm.Call) *fifo { return &s.queues[classOf(c)] }
 
 // pop returns the waiting call to start next.
 func (s *service) pop() (*job, bool) {
-	for k := range classes {
-		if s.queues[k].len() > 0 && s.mayStart(k) {
-			return s.queues[k].pop(), true
+	if s.ready(finishing) {
+		return s.queues[finishing].pop(), true
+	}
+	for i := range takingTurns {
+		if at := (s.turn + i) % len(takingTurns); s.ready(takingTurns[at]) {
+			s.turn = at + 1
+			return s.queues[takingTurns[at]].pop(), true
 		}
+	}
+	if s.ready(hanging) {
+		return s.queues[hanging].pop(), true
 	}
 	return nil, false
 }
+
+func (s *service) ready(k class) bool { return s.queues[k].len() > 0 && s.mayStart(k) }
 
 func (s *service) waiting() (n int) {
 	for k := range classes {
