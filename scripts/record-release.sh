@@ -4,7 +4,7 @@
 #   scripts/record-release.sh COMMIT
 set -eu
 cd "$(dirname "$0")/.."
-export CGO_ENABLED=0
+export CGO_ENABLED=0 GOFLAGS=-trimpath
 out=$PWD/internal/test/compat/testdata/$(git rev-parse --short=7 "$1^{commit}")
 mkdir -p "$out/go"
 tmp=$(mktemp -d)
@@ -13,8 +13,6 @@ release=$tmp/release
 mkdir "$release"
 git archive "$1" >"$tmp/release.tar"
 tar -xf "$tmp/release.tar" -C "$release"
-
-go tool -modfile=tools.mod buf build "$release" --path "$release/api/assent" --exclude-source-info --exclude-imports -o "$out/api.binpb"
 
 go build -o "$tmp/apidiff" golang.org/x/exp/cmd/apidiff
 rm -f "$out"/go/*
@@ -26,8 +24,12 @@ rm -f "$out"/go/*
 	done
 )
 
-# Run the current test against the release's command-line parser.
+# Run the current recorders against the release's API and command-line parser.
 mkdir -p "$release/internal/test/compat"
-cp internal/test/compat/compat.go internal/test/compat/usage.go "$release/internal/test/compat"
+for file in compat.go usage.go api_test.go; do
+	cp "internal/test/compat/$file" "$release/internal/test/compat"
+done
 cp cmd/assent/usage_test.go "$release/cmd/assent"
-(cd "$release" && env -i PATH="$PATH" HOME="$HOME" CGO_ENABLED=0 go test ./cmd/assent -count=1 -run 'TestReleasedUsage$' -usage.record "$out/usage.jsonl")
+record() { (cd "$release" && env -i PATH="$PATH" HOME="$HOME" CGO_ENABLED=0 go test -trimpath -vet=off -count=1 "$@"); }
+record ./internal/test/compat -run 'TestAPI$' -api.record "$out/api.binpb"
+record ./cmd/assent -run 'TestReleasedUsage$' -usage.record "$out/usage.jsonl"

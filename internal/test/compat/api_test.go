@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,10 +20,22 @@ import (
 // apiDiffers are the deliberate differences from any release, with their reasons.
 var apiDiffers = map[string]string{}
 
+var recordAPI = flag.String("api.record", "", "write the API definition to this file (scripts/record-release.sh)")
+
 // Requests and response readers written for any release work with today's API. internal/server
 // tests that the REST routes and fields are those of the definition.
 func TestAPI(t *testing.T) {
 	today := protodesc.ToFileDescriptorProto(assentv1.File_assent_v1_assent_proto)
+	if *recordAPI != "" {
+		data, err := proto.Marshal(&descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{today}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(*recordAPI, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
 	var broken []string
 	for _, release := range Releases {
 		data, err := os.ReadFile(filepath.Join("testdata", release, "api.binpb"))

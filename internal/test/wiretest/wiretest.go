@@ -2,9 +2,9 @@
 // file with all of its fields set, so adding, renaming, removing or retyping a field fails a test until the
 // file is updated:
 //
-//	testdata/wire/current   as this version encodes it; go test -update rewrites it
 //	testdata/wire/1d35c22   as that released commit encoded it; never rewritten
-//	testdata/wire/COMMIT    likewise, for each later release
+//	testdata/wire/COMMIT    the messages that each later release added or changed
+//	testdata/wire/current   those that have changed since the last release; go test -update rewrites it
 //
 // A cluster is upgraded one node at a time, so compatibility must hold in both directions. This version
 // must decode a released version's messages without loss, and must still encode every field that a
@@ -19,8 +19,11 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/compat"
 )
 
 const (
@@ -63,22 +66,41 @@ func rewrite(t *testing.T, messages map[string]any) {
 	if err := os.RemoveAll(to); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.MkdirAll(to, 0o750); err != nil {
-		t.Fatal(err)
-	}
 	for name, m := range messages {
-		if err := os.WriteFile(filepath.Join(to, name+suffix), encode(t, m), 0o600); err != nil {
+		content := encode(t, m)
+		if bytes.Equal(content, latest(t, name)) {
+			continue
+		}
+		if err := os.MkdirAll(to, 0o750); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(to, name+suffix), content, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// same checks that a message encodes to, and decodes from, this version's golden file.
+// latest returns the newest golden file of a message, or nil if it has none.
+func latest(t *testing.T, name string) []byte {
+	t.Helper()
+	for _, version := range slices.Backward(slices.Concat(compat.Releases, []string{current})) {
+		file := filepath.Join(dir, version, name+suffix)
+		if _, err := os.Stat(file); err == nil {
+			return read(t, file)
+		}
+	}
+	return nil
+}
+
+// same checks that a message encodes to, and decodes from, its newest golden file.
 func same(t *testing.T, name string, m any) {
 	t.Helper()
-	want := read(t, filepath.Join(dir, current, name+suffix))
+	want := latest(t, name)
+	if want == nil {
+		t.Fatal("the message has no golden file; run: go test -update")
+	}
 	if got := encode(t, m); !bytes.Equal(got, want) {
-		t.Errorf("nodes say something else than before. If every released version reads it all the same, run: go test -update\n%s\nwas\n%s", got, want)
+		t.Errorf("the encoding has changed. If every released version can still read it, run: go test -update\n%s\nwas\n%s", got, want)
 	}
 	if got := decode(t, want, m); !reflect.DeepEqual(got, m) {
 		t.Errorf("read again, it is\n%+v\nnot\n%+v", got, m)
