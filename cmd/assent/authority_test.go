@@ -2,24 +2,19 @@ package main
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"io"
 	"log/slog"
-	"math/big"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/test/certtest"
 )
 
 // serving runs a coordinator in this process until the test ends.
@@ -50,21 +45,6 @@ func serving(t *testing.T, flags ...string) (url string, logged *logBuffer) {
 	return url, logged
 }
 
-// anotherAuthority is the certificate of one, in PEM.
-func anotherAuthority(t *testing.T) []byte {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-}
-
 // A service whose certificate is of a private authority is reached once the file of --participant-ca
 // names that authority, without a restart.
 func TestParticipantAuthority(t *testing.T) {
@@ -83,7 +63,7 @@ func TestParticipantAuthority(t *testing.T) {
 	if code, _, errText := assent(t, "", "serve", "--data", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--participant-ca", file); code == 0 || !strings.Contains(errText, "--participant-ca") || !strings.Contains(errText, "no certificate") {
 		t.Errorf("an empty file: %d\n%s", code, errText)
 	}
-	write(anotherAuthority(t))
+	write(certtest.NewAuthority("another").Cert)
 	url, logged := serving(t, "--participant-ca", file)
 	if code, _, errText := assent(t, "", "service", "put", "a", "--base", service.URL, "--url", url); code != 0 {
 		t.Fatal(errText)

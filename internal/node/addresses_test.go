@@ -2,19 +2,14 @@ package node
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
-	"errors"
 	"log/slog"
-	"math/big"
 	"net"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/test/certtest"
 )
 
 // listening is a listener that has an address and nothing else.
@@ -62,10 +57,7 @@ func TestAnnounce(t *testing.T) {
 
 // TestAnnounceByCertificate: a node that joins is told by the name in --peer if its certificate has no address.
 func TestAnnounceByCertificate(t *testing.T) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ca := certtest.NewAuthority("ca")
 	for _, c := range []struct {
 		what, peer, want string
 		cert             x509.Certificate
@@ -75,16 +67,7 @@ func TestAnnounceByCertificate(t *testing.T) {
 		{"another name", "n4.test:7072", "10.0.0.4:7072", x509.Certificate{DNSNames: []string{"n5.test"}}},
 		{"an address", "10.0.0.4:7072", "10.0.0.4:7072", x509.Certificate{DNSNames: []string{"n4.test"}}},
 	} {
-		c.cert.SerialNumber, c.cert.NotAfter = big.NewInt(1), time.Now().Add(time.Hour)
-		der, err1 := x509.CreateCertificate(rand.Reader, &c.cert, &c.cert, &key.PublicKey, key)
-		private, err2 := x509.MarshalPKCS8PrivateKey(key)
-		if err := errors.Join(err1, err2); err != nil {
-			t.Fatal(err)
-		}
-		pair, err := tls.X509KeyPair(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		pair := ca.Sign(c.cert).TLS
 		cfg := &Config{Name: "n4", Data: t.TempDir(), Peer: c.peer, HTTP: "10.0.0.4:7070", Logger: slog.New(slog.DiscardHandler)}
 		cfg.Port.TLS = &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &pair, nil }}
 		self, err := announce(cfg, &listeners{http: listening{at: "10.0.0.4:7070"}, peer: listening{at: "10.0.0.4:7072"}}, "n4@1")

@@ -2,14 +2,9 @@ package typed
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/binary"
 	"encoding/pem"
-	"math/big"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +12,8 @@ import (
 	"testing"
 	"time"
 	"unicode/utf16"
+
+	"github.com/assent-tx/assent/internal/test/certtest"
 )
 
 func utf16Of(text string, order binary.AppendByteOrder) (raw []byte) {
@@ -223,21 +220,8 @@ func TestMasked(t *testing.T) {
 	}
 }
 
-func authority(t *testing.T, name string) string {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotAfter: time.Unix(1<<32, 0)}, &x509.Certificate{}, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-}
-
 func TestAuthorities(t *testing.T) {
-	a, b := authority(t, "a"), authority(t, "b")
+	a, b := string(certtest.NewAuthority("a").Cert), string(certtest.NewAuthority("b").Cert)
 	want := x509.NewCertPool()
 	if err := AddAuthorities(want, []byte(a+b)); err != nil {
 		t.Fatal(err)

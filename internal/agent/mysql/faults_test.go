@@ -2,9 +2,10 @@ package mysql
 
 import (
 	"bytes"
+	"context"
 	"flag"
 	"fmt"
-	"net"
+	"io"
 	"regexp"
 	"strings"
 	"sync"
@@ -12,37 +13,24 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/proxytest"
 	"github.com/assent-tx/assent/participant"
 )
 
 // proxy forwards connections, and breaks the one that carries a chosen request.
 type proxy struct {
-	address    string
-	remaining  atomic.Int64                  // requests until the cut
-	deliver    atomic.Bool                   // the chosen request reaches the server, and only its response is lost
-	only       atomic.Pointer[regexp.Regexp] // if set, other requests are not counted
-	atCut      atomic.Pointer[func()]
-	cuts       atomic.Int64
-	forwarding sync.WaitGroup
+	address   string
+	remaining atomic.Int64                  // requests until the cut
+	deliver   atomic.Bool                   // the chosen request reaches the server, and only its response is lost
+	only      atomic.Pointer[regexp.Regexp] // if set, other requests are not counted
+	atCut     atomic.Pointer[func()]
+	cuts      atomic.Int64
 }
 
 func newProxy(t *testing.T, server string) *proxy {
 	t.Helper()
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	p := &proxy{address: listener.Addr().String()}
-	p.forwarding.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			p.forwarding.Go(func() { p.forward(client, server) })
-		}
-	})
-	t.Cleanup(func() {
-		listener.Close()
-		p.forwarding.Wait()
-	})
+	p := &proxy{}
+	p.address = proxytest.Intercept(t, server, p.newFilter).Address
 	return p
 }
 
@@ -60,51 +48,31 @@ func (p *proxy) cutAt(n int, deliver bool) {
 // closeStatement begins COM_STMT_CLOSE, which has no response. The statement's id follows.
 var closeStatement = []byte{5, 0, 0, 0, 0x19}
 
-func (p *proxy) forward(client net.Conn, address string) {
-	defer client.Close()
-	server, err := net.Dial("tcp", address)
-	if err != nil {
-		return
-	}
-	defer server.Close()
-	var dropResponse atomic.Bool
-	responsesEnded := make(chan struct{})
-	p.forwarding.Go(func() {
-		defer close(responsesEnded)
-		for buf := make([]byte, 1<<16); ; {
-			n, err := server.Read(buf)
-			if dropResponse.Load() {
-				return
-			}
-			if _, _ = client.Write(buf[:n]); err != nil {
-				client.Close()
-				return
-			}
-		}
-	})
-	for buf := make([]byte, 1<<16); ; {
-		n, err := client.Read(buf)
-		if err != nil {
-			return
-		}
-		if only := p.only.Load(); only != nil && !only.Match(buf[:n]) || p.remaining.Add(-1) != 0 {
-			if _, err := server.Write(buf[:n]); err != nil {
-				return
-			}
-			continue
-		}
-		p.cuts.Add(1)
-		if p.deliver.Load() {
-			dropResponse.Store(true)
-			_, _ = server.Write(buf[:n])
-			if n != len(closeStatement)+4 || !bytes.HasPrefix(buf, closeStatement) {
-				<-responsesEnded
-			}
-		}
+func (p *proxy) newFilter(_ context.Context, server io.Writer) proxytest.Filter {
+	cut := func() proxytest.Verdict {
 		if f := p.atCut.Load(); f != nil {
 			(*f)()
 		}
-		return
+		return proxytest.Cut
+	}
+	var dropResponse atomic.Bool
+	return func(toServer bool, chunk []byte) proxytest.Verdict {
+		switch only := p.only.Load(); {
+		case !toServer && dropResponse.Load():
+			return cut()
+		case !toServer, only != nil && !only.Match(chunk), p.remaining.Add(-1) != 0:
+			return proxytest.Forward
+		}
+		p.cuts.Add(1)
+		switch {
+		case !p.deliver.Load():
+			return cut()
+		case len(chunk) == len(closeStatement)+4 && bytes.HasPrefix(chunk, closeStatement):
+			_, _ = server.Write(chunk)
+			return cut()
+		}
+		dropResponse.Store(true)
+		return proxytest.Forward
 	}
 }
 

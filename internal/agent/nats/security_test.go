@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/certtest"
 	"github.com/assent-tx/assent/internal/test/natstest"
 	"github.com/assent-tx/assent/internal/test/publishtest"
 )
@@ -101,14 +101,14 @@ func TestCredentialsFile(t *testing.T) {
 
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	files, err := brokertest.NewCertificates(t.TempDir())
+	files, err := certtest.NewFiles(t.TempDir())
 	must(t, err)
-	other, err := brokertest.NewCertificates(t.TempDir())
+	other, err := certtest.NewFiles(t.TempDir())
 	must(t, err)
 	config := func(more string) string {
 		return fmt.Sprintf(`tls { cert_file: %q, key_file: %q, ca_file: %q, verify: true, timeout: 60, %s }`, files.ServerCert, files.ServerKey, files.CA, more)
 	}
-	settings := func(dsn, ca string, client brokertest.Certificates) *Settings {
+	settings := func(dsn, ca string, client certtest.Files) *Settings {
 		return &Settings{Connection: agent.Connection{DSN: dsn, DSNCA: ca, DSNCert: client.ClientCert, DSNKey: client.ClientKey}}
 	}
 	client := []nats.Option{nats.RootCAs(files.CA), nats.ClientCert(files.ClientCert, files.ClientKey)}

@@ -86,7 +86,7 @@ func TestHostless(t *testing.T) {
 
 func TestTLSFlags(t *testing.T) {
 	ca := newAuthority(t)
-	cert, key := ca.issue(t, "app")
+	cert, key := ca.issue("app")
 	flags := agent.Connection{DSNCA: ca.file, DSNCert: filepath.Join(t.TempDir(), "cert"), DSNKey: filepath.Join(t.TempDir(), "key")}
 	if err := errors.Join(os.WriteFile(flags.DSNCert, cert, 0o600), os.WriteFile(flags.DSNKey, key, 0o600)); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -351,7 +350,7 @@ func executeConnectionsCut(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	proxy := newCutProxy(t, fmt.Sprintf("127.0.0.1:%d", b.Port))
-	through := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", proxy.Addr().(*net.TCPAddr).Port, "/"), 1)
+	through := strings.Replace(dsn, fmt.Sprint("127.0.0.1:", b.Port, "/"), proxy.Address+"/", 1)
 	a := start(t, through, func(s *Settings) { s.MaxConnections = 2 })
 	vote(t, a, prepareCall(newID(), op(read1)), "read_only", "")
 	lost, votes := 0, map[string]int{} // of those whose connection broke

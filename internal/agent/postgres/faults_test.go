@@ -1,87 +1,45 @@
 package postgres
 
 import (
+	"context"
 	"fmt"
-	"net"
+	"io"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/assent-tx/assent/internal/test/proxytest"
 	"github.com/assent-tx/assent/participant"
 )
 
-// cutProxy is a TCP proxy that breaks the connection after a given number of bytes to the
-// server.
+// cutProxy breaks the connection after a given number of bytes to the server, also inside a message.
 type cutProxy struct {
-	net.Listener
-	to    string
+	*proxytest.Proxy
 	after atomic.Int64
-	wg    sync.WaitGroup
 }
 
 func newCutProxy(t *testing.T, to string) *cutProxy {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &cutProxy{Listener: l, to: to}
+	c := &cutProxy{}
 	c.after.Store(1 << 60)
-	c.wg.Go(func() {
-		for {
-			conn, err := l.Accept()
-			if err != nil {
-				return
+	c.Proxy = proxytest.Intercept(t, to, func(_ context.Context, server io.Writer) proxytest.Filter {
+		return func(toServer bool, chunk []byte) proxytest.Verdict {
+			sent := int64(len(chunk))
+			if !toServer {
+				sent = 0
 			}
-			c.wg.Go(func() { c.pass(conn) })
+			left := c.after.Add(-sent)
+			if left > 0 {
+				return proxytest.Forward
+			}
+			_, _ = server.Write(chunk[:max(0, sent+left)])
+			return proxytest.Cut
 		}
 	})
-	t.Cleanup(func() { l.Close(); c.wg.Wait() })
 	return c
-}
-
-func (c *cutProxy) pass(from net.Conn) {
-	defer from.Close()
-	to, err := net.Dial("tcp", c.to)
-	if err != nil {
-		return
-	}
-	defer to.Close()
-	var both sync.WaitGroup
-	both.Go(func() {
-		defer from.Close()
-		buf := make([]byte, 1<<16)
-		for {
-			n, err := to.Read(buf)
-			if n > 0 && c.after.Load() > 0 { // after the cut nothing comes back
-				_, _ = from.Write(buf[:n])
-			}
-			if err != nil || c.after.Load() <= 0 {
-				return
-			}
-		}
-	})
-	buf := make([]byte, 16) // small reads, so that a cut can fall inside a message
-	for {
-		n, err := from.Read(buf)
-		if n > 0 {
-			if c.after.Add(-int64(n)) <= 0 {
-				_, _ = to.Write(buf[:n])
-				break
-			}
-			_, _ = to.Write(buf[:n])
-		}
-		if err != nil {
-			break
-		}
-	}
-	from.Close()
-	to.Close()
-	both.Wait()
 }
 
 // Wherever the connection breaks, a retry determines whether the branch is prepared,
@@ -90,7 +48,7 @@ func lostConnections(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	proxy := newCutProxy(t, fmt.Sprintf("127.0.0.1:%d", b.Port))
-	through := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", proxy.Addr().(*net.TCPAddr).Port, "/"), 1)
+	through := strings.Replace(dsn, fmt.Sprint("127.0.0.1:", b.Port, "/"), proxy.Address+"/", 1)
 	a := start(t, through, func(s *Settings) { s.MaxConnections = 2 })
 	warm := newID()
 	vote(t, a, prepareCall(warm, op(`{"sql":"INSERT INTO effect (marker) VALUES ('warm')"}`)), "yes", "")

@@ -3,16 +3,10 @@ package postgres
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -20,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/certtest"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
@@ -31,7 +26,7 @@ func TestTLS(t *testing.T) {
 	c := pgtest.Start(t)
 	serve := func(names ...string) {
 		t.Helper()
-		cert, key := ours.issue(t, names...)
+		cert, key := ours.issue(names...)
 		if err := errors.Join(c.Provide("server.crt", cert), c.Provide("server.key", key)); err != nil {
 			t.Fatal(err)
 		}
@@ -139,63 +134,23 @@ func presents(ctx context.Context, c *pgtest.Cluster, cert []byte) error {
 	return nil
 }
 
-// authority signs certificates.
+// authority is a CA with its certificate in a file.
 type authority struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	file string // its own certificate
+	*certtest.Authority
+	file string
 }
 
 func newAuthority(t *testing.T) *authority {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "a test's authority"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a := &authority{cert: cert, key: key, file: filepath.Join(t.TempDir(), "ca.pem")}
-	if err := os.WriteFile(a.file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
+	a := &authority{certtest.NewAuthority("ca"), filepath.Join(t.TempDir(), "ca.pem")}
+	if err := os.WriteFile(a.file, a.Cert, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-// issue returns a certificate for a server of these names and its key, in PEM.
-func (a *authority) issue(t *testing.T, names ...string) (certificate, private []byte) {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: names[0]}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-	}
-	for _, name := range names {
-		if ip := net.ParseIP(name); ip != nil {
-			template.IPAddresses = append(template.IPAddresses, ip)
-		} else {
-			template.DNSNames = append(template.DNSNames, name)
-		}
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, &key.PublicKey, a.key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	encoded, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encoded})
+// issue returns a certificate for these names and its key, in PEM.
+func (a *authority) issue(names ...string) (cert, key []byte) {
+	pair := a.Issue(names[0], names...)
+	return pair.Cert, pair.Key
 }

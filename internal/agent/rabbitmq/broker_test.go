@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/proxytest"
 	"github.com/assent-tx/assent/internal/test/publishtest"
 	"github.com/assent-tx/assent/internal/test/rabbittest"
 )
@@ -327,10 +327,10 @@ func TestMoreCallsThanChannels(t *testing.T) {
 func TestFailoverToTheNextHost(t *testing.T) {
 	t.Parallel()
 	v := newVhost(t, nil)
-	down, silent := brokertest.NewProxy(t, v.Address), brokertest.NewProxy(t, v.Address)
+	down, silent := proxytest.New(t, v.Address), proxytest.New(t, v.Address)
 	down.SetDown(true)
 	a, op := publishtest.Start(t, dsn("amqp://"+down.Address+","+silent.Address+","+v.Address+"/"+v.name+"?heartbeat=2")), v.Operation(2)
-	silent.SetFilter(func(bool, []byte) brokertest.Verdict { return brokertest.Discard })
+	silent.SetFilter(func(bool, []byte) proxytest.Verdict { return proxytest.Discard })
 	a.Deliver(t, op)
 	v.holdsOnce(t, op)
 }

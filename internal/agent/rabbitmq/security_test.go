@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/certtest"
 	"github.com/assent-tx/assent/internal/test/publishtest"
 )
 
@@ -47,9 +47,9 @@ func TestMissingVhost(t *testing.T) {
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	v, files := newVhost(t, nil), server.TLS
-	server.AddUser(t, brokertest.ClientName, "unused")
-	server.Permit(t, brokertest.ClientName, v.name, "^$", ".*", "^$")
-	other, err := brokertest.NewCertificates(t.TempDir())
+	server.AddUser(t, certtest.ClientName, "unused")
+	server.Permit(t, certtest.ClientName, v.name, "^$", ".*", "^$")
+	other, err := certtest.NewFiles(t.TempDir())
 	must(t, err)
 	address := server.TLSAddress + "/" + v.name
 	query := url.Values{"auth_mechanism": {"external"}, "cacertfile": {files.CA}, "certfile": {files.ClientCert}, "keyfile": {files.ClientKey}}

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/proxytest"
 	"github.com/assent-tx/assent/internal/test/redistest"
 	"github.com/assent-tx/assent/participant"
 )
@@ -34,7 +34,7 @@ func (f *fixture) deliver(ctx context.Context, c *participant.Call, phase partic
 func TestFaultsAroundEveryStep(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
-	proxy := brokertest.NewProxy(t, server.Address)
+	proxy := proxytest.New(t, server.Address)
 	connect := func() *fixture { return open(t, settingsFor(withDSN("redis://"+proxy.Address)), server.Client(t, 0)) }
 	f := connect()
 	f.do("SET from 0 PXAT " + farFuture + "; SET to 0")
@@ -57,11 +57,11 @@ func TestFaultsAroundEveryStep(t *testing.T) {
 				if c.OnePhase = step.onePhase; step.phase != participant.PhasePrepare {
 					f.vote(c, "yes")
 				}
-				proxy.SetFilter(func(toServer bool, _ []byte) brokertest.Verdict {
+				proxy.SetFilter(func(toServer bool, _ []byte) proxytest.Verdict {
 					if toServer == loseRequest {
-						return brokertest.Cut
+						return proxytest.Cut
 					}
-					return brokertest.Forward
+					return proxytest.Forward
 				})
 				if got, err := f.deliver(t.Context(), c, step.phase); err == nil {
 					t.Fatalf("%s: %s despite the cut", name, got)
@@ -244,7 +244,7 @@ func TestDemotedServerIsNotTrusted(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{})
 	f := openOn(t, server)
 	c := f.prepare(transfer)
-	primary := brokertest.NewProxy(t, server.Address) // down, so that the replica keeps its data
+	primary := proxytest.New(t, server.Address) // down, so that the replica keeps its data
 	primary.SetDown(true)
 	host, port, _ := net.SplitHostPort(primary.Address)
 	f.do("REPLICAOF " + host + " " + port)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/demo/freeport"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/certtest"
 	"github.com/assent-tx/assent/internal/test/redistest"
 )
 
@@ -166,11 +166,11 @@ func TestAuthenticationAndRights(t *testing.T) {
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{TLS: true})
-	other, err := brokertest.NewCertificates(t.TempDir())
+	other, err := certtest.NewFiles(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	with := func(dsn, ca string, client brokertest.Certificates) *Settings {
+	with := func(dsn, ca string, client certtest.Files) *Settings {
 		return &Settings{Connection: agent.Connection{DSN: dsn, DSNCA: ca, DSNCert: client.ClientCert, DSNKey: client.ClientKey}}
 	}
 	own := server.Certificates
@@ -180,7 +180,7 @@ func TestTLS(t *testing.T) {
 	expectRejected(t, with(server.DSN(0), other.CA, own), "--dsn-ca")
 	expectRejected(t, with(strings.Replace(server.DSN(0), "127.0.0.1", "localhost", 1), own.CA, own), "host name")
 	// Whether the server's alert or its reset arrives first varies, so the error may count as temporary.
-	for _, client := range []brokertest.Certificates{{}, other} {
+	for _, client := range []certtest.Files{{}, other} {
 		if _, err := tryOpen(t, settingsFor(with(server.DSN(0), own.CA, client))); err == nil || !strings.Contains(err.Error(), "--dsn-cert") {
 			t.Errorf("without an accepted certificate: %v", err)
 		}

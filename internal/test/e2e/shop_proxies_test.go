@@ -9,13 +9,14 @@ import (
 	"context"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/proxytest"
 )
 
 // trap stops the first request that matches, or the response to it, until the test releases it.
@@ -43,27 +44,28 @@ type wire struct {
 
 func newWire(t *testing.T, server string) *wire {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := &wire{address: listener.Addr().String()}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
+	w := &wire{}
+	w.address = proxytest.Intercept(t, server, func(conn context.Context, _ io.Writer) proxytest.Filter {
+		var awaiting atomic.Pointer[trap] // the response to a request on this connection
+		context.AfterFunc(conn, func() {
+			if unsprung := awaiting.Load(); unsprung != nil {
+				w.armed.Store(unsprung) // no response came: wait for another request
 			}
-			running.Go(func() { w.relay(ctx, client, server) })
+		})
+		return func(toServer bool, chunk []byte) proxytest.Verdict {
+			var caught *trap
+			if !toServer {
+				caught = awaiting.Swap(nil)
+			} else if caught = w.take(chunk); caught != nil && caught.after {
+				awaiting.Store(caught)
+				return proxytest.Forward
+			}
+			if caught == nil || caught.spring(t.Context()) {
+				return proxytest.Forward
+			}
+			return proxytest.Cut
 		}
-	})
-	t.Cleanup(func() {
-		cancel()
-		_ = listener.Close()
-		running.Wait()
-	})
+	}).Address
 	return w
 }
 
@@ -73,48 +75,12 @@ func (w *wire) arm(after bool, match func([]byte) bool) *trap {
 	return t
 }
 
-func (w *wire) relay(ctx context.Context, client net.Conn, address string) {
-	defer client.Close()
-	server, err := net.Dial("tcp", address)
-	if err != nil {
-		return
+// take disarms and returns the trap if it matches the request.
+func (w *wire) take(request []byte) *trap {
+	if t := w.armed.Load(); t != nil && t.match(request) && w.armed.CompareAndSwap(t, nil) {
+		return t
 	}
-	cut := func() { _, _ = client.Close(), server.Close() }
-	defer context.AfterFunc(ctx, cut)()
-	pump := func(to, from net.Conn, pass func([]byte) bool) {
-		buffer := make([]byte, 32<<10)
-		for {
-			n, err := from.Read(buffer)
-			if err != nil || !pass(buffer[:n]) {
-				cut()
-				return
-			}
-			_, _ = to.Write(buffer[:n]) // the other direction notices a closed connection
-		}
-	}
-	var awaiting atomic.Pointer[trap] // the response to a request on this connection
-	var responses sync.WaitGroup
-	responses.Go(func() {
-		pump(client, server, func([]byte) bool {
-			t := awaiting.Swap(nil)
-			return t == nil || t.spring(ctx)
-		})
-	})
-	pump(server, client, func(request []byte) bool {
-		t := w.armed.Load()
-		if t == nil || !t.match(request) || !w.armed.CompareAndSwap(t, nil) {
-			return true
-		}
-		if t.after {
-			awaiting.Store(t)
-			return true
-		}
-		return t.spring(ctx)
-	})
-	responses.Wait()
-	if t := awaiting.Load(); t != nil {
-		w.armed.Store(t) // no response came: wait for another request
-	}
+	return nil
 }
 
 // agentCall is one of the coordinator's calls to an agent.

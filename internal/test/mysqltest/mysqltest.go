@@ -17,6 +17,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/test/certtest"
 )
 
 // InstallationVariable is the environment variable that selects the server to test: the prefix of an
@@ -32,10 +33,10 @@ type Options struct {
 
 // Server is one server and its data. The account root has no password.
 type Server struct {
-	Address string // 127.0.0.1:port
-	Socket  string // the path of the Unix socket
-	MariaDB bool   // false for MySQL
-	TLS     Certificates
+	Address string         // 127.0.0.1:port
+	Socket  string         // the path of the Unix socket
+	MariaDB bool           // false for MySQL
+	TLS     certtest.Files // set with Options.TLS
 
 	server    *localserver.Server
 	command   []string // without the flags of a single run
@@ -76,11 +77,12 @@ func (s *Server) configure(options Options) error {
 		s.command = append(slices.DeleteFunc(s.command, func(flag string) bool { return flag == "--skip-log-bin" }), "--log-bin=binlog", "--sync-binlog=1")
 	}
 	if options.TLS {
-		flags, err := s.enableTLS()
+		files, err := certtest.NewFiles(s.server.Dir)
 		if err != nil {
 			return err
 		}
-		s.command = append(s.command, flags...)
+		s.TLS = files
+		s.command = append(s.command, "--ssl-ca="+files.CA, "--ssl-cert="+files.ServerCert, "--ssl-key="+files.ServerKey)
 	}
 	s.command = append(s.command, options.Flags...)
 	return initialize(s.server)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/proxytest"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -128,14 +128,14 @@ func conformance(t *testing.T, q *Queue) {
 
 // atChunk returns a filter that forwards everything but the chunk with the given number, counted in both
 // directions. It calls fault instead, and then cuts the connection.
-func atChunk(number int64, fault func()) brokertest.Filter {
+func atChunk(number int64, fault func()) proxytest.Filter {
 	var count atomic.Int64
-	return func(bool, []byte) brokertest.Verdict {
+	return func(bool, []byte) proxytest.Verdict {
 		if count.Add(1) != number {
-			return brokertest.Forward
+			return proxytest.Forward
 		}
 		fault()
-		return brokertest.Cut
+		return proxytest.Cut
 	}
 }
 
@@ -150,7 +150,7 @@ func validateAndDeliver(t *testing.T, a *Agent, op *Operation) {
 }
 
 func cutAtEveryStep(t *testing.T, q *Queue) {
-	proxy := brokertest.NewProxy(t, q.Address)
+	proxy := proxytest.New(t, q.Address)
 	var ops []*Operation
 	for more := true; more; {
 		proxy.SetFilter(nil)
@@ -170,17 +170,17 @@ func cutAtEveryStep(t *testing.T, q *Queue) {
 // acknowledgementLost lets a call time out after the broker has stored its first message. Another agent then
 // gets the retry.
 func acknowledgementLost(t *testing.T, q *Queue) {
-	proxy := brokertest.NewProxy(t, q.Address)
+	proxy := proxytest.New(t, q.Address)
 	a, warmUp, op := Start(t, q.Settings(proxy.Address)), q.Operation(1), q.Operation(3)
 	a.Deliver(t, warmUp)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	proxy.SetFilter(func(toServer bool, _ []byte) brokertest.Verdict {
+	proxy.SetFilter(func(toServer bool, _ []byte) proxytest.Verdict {
 		if toServer {
-			return brokertest.Forward
+			return proxytest.Forward
 		}
 		cancel()
-		return brokertest.Discard
+		return proxytest.Discard
 	})
 	Must(t, Unavailable(a.Attempt(ctx, op)))
 	a.Close() // must not wait for the broker
@@ -212,11 +212,11 @@ func twoAgents(t *testing.T, q *Queue) {
 
 func outage(t *testing.T, q *Queue) {
 	const gauge = "assent_agent_broker_connected"
-	proxy := brokertest.NewProxy(t, q.Address)
+	proxy := proxytest.New(t, q.Address)
 	a := Start(t, q.Settings(proxy.Address))
 	op, missing := q.Operation(2), NewOperation(`{`+q.Missing+`,"value":0}`)
 
-	proxy.SetFilter(func(bool, []byte) brokertest.Verdict { return brokertest.Discard })
+	proxy.SetFilter(func(bool, []byte) proxytest.Verdict { return proxytest.Discard })
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	Must(t, Unavailable(a.Check(ctx, missing)))
@@ -274,14 +274,14 @@ func refusalsAmongOtherCalls(t *testing.T, q *Queue) {
 
 func validationIsCached(t *testing.T, q *Queue) {
 	const validations = 200
-	proxy := brokertest.NewProxy(t, q.Address)
+	proxy := proxytest.New(t, q.Address)
 	a := Start(t, q.Settings(proxy.Address))
 	var requests atomic.Int64
-	proxy.SetFilter(func(toServer bool, _ []byte) brokertest.Verdict {
+	proxy.SetFilter(func(toServer bool, _ []byte) proxytest.Verdict {
 		if toServer {
 			requests.Add(1)
 		}
-		return brokertest.Forward
+		return proxytest.Forward
 	})
 	for range validations {
 		Must(t, a.Check(t.Context(), q.Operation(2)))
@@ -309,7 +309,7 @@ func Crash(t *testing.T, kill func(), restart func() error, queues ...*Queue) {
 		}
 		for i, q := range queues {
 			for step := range int64(steps) {
-				proxy := brokertest.NewProxy(t, q.Address)
+				proxy := proxytest.New(t, q.Address)
 				a := Start(t, q.Settings(proxy.Address))
 				agents = append(agents, a)
 				stopped.Add(1)

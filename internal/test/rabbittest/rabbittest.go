@@ -16,7 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/certtest"
 )
 
 // InstallationVariable is the environment variable that selects the server to test: the prefix of an
@@ -30,7 +30,7 @@ const MaxMessageBytes = 200_000
 type Server struct {
 	Address    string // 127.0.0.1:port
 	TLSAddress string // accepts a client certificate, whose common name is the user for EXTERNAL
-	TLS        brokertest.Certificates
+	TLS        certtest.Files
 
 	node *localserver.RabbitMQ
 }
@@ -78,7 +78,7 @@ func (s *Server) configure() (err error) {
 	if s.TLSAddress, err = freeport.Address(); err != nil {
 		return err
 	}
-	if s.TLS, err = brokertest.NewCertificates(s.node.Dir); err != nil {
+	if s.TLS, err = certtest.NewFiles(s.node.Dir); err != nil {
 		return err
 	}
 	tlsPort := strings.TrimPrefix(s.TLSAddress, "127.0.0.1:")

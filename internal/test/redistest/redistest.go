@@ -18,7 +18,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/test/brokertest"
+	"github.com/assent-tx/assent/internal/test/certtest"
 )
 
 // ProgramVariable is the environment variable that names the server program, such as valkey-server. The
@@ -41,9 +41,9 @@ const Password = "test-password"
 
 // Server is one server and its data.
 type Server struct {
-	Address      string                  // 127.0.0.1:port
-	Socket       string                  // path of a Unix socket, which never uses TLS
-	Certificates brokertest.Certificates // set with Options.TLS
+	Address      string         // 127.0.0.1:port
+	Socket       string         // path of a Unix socket, which never uses TLS
+	Certificates certtest.Files // set with Options.TLS
 
 	options       Options
 	adminPassword string
@@ -97,7 +97,7 @@ func Program() (string, error) {
 func (s *Server) arguments() (args []string, err error) {
 	args = []string{"--unixsocket", s.Socket, "--databases", "256"}
 	if s.options.TLS {
-		if s.Certificates, err = brokertest.NewCertificates(s.server.Dir); err != nil {
+		if s.Certificates, err = certtest.NewFiles(s.server.Dir); err != nil {
 			return nil, err
 		}
 		c := s.Certificates

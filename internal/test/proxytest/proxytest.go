@@ -1,6 +1,9 @@
-package brokertest
+// Package proxytest has a TCP proxy with which tests lose data and break connections.
+package proxytest
 
 import (
+	"context"
+	"io"
 	"net"
 	"sync"
 	"testing"
@@ -30,8 +33,15 @@ type Proxy struct {
 	conns   map[net.Conn]struct{}
 }
 
-// NewProxy starts a proxy for the server at address. It is closed when the test ends.
-func NewProxy(t testing.TB, address string) *Proxy {
+// New starts a proxy for the server at address. It is closed when the test ends.
+func New(t testing.TB, address string) *Proxy {
+	t.Helper()
+	return Intercept(t, address, nil)
+}
+
+// Intercept starts a proxy that calls newFilter for each connection, and uses the result instead of the filter
+// of SetFilter. The filter can write a chunk to server itself before it returns Cut. ctx ends with the connection.
+func Intercept(t testing.TB, address string, newFilter func(ctx context.Context, server io.Writer) Filter) *Proxy {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -49,8 +59,18 @@ func NewProxy(t testing.TB, address string) *Proxy {
 				_ = client.Close()
 				continue
 			}
-			p.running.Go(func() { p.copy(server, client, true) })
-			p.running.Go(func() { p.copy(client, server, false) })
+			p.running.Go(func() {
+				ctx, cancel := context.WithCancel(context.Background())
+				defer cancel()
+				filter := p.sharedFilter
+				if newFilter != nil {
+					filter = newFilter(ctx, server)
+				}
+				var responses sync.WaitGroup
+				responses.Go(func() { p.copy(client, server, false, filter) })
+				p.copy(server, client, true, filter)
+				responses.Wait()
+			})
 		}
 	})
 	t.Cleanup(func() {
@@ -79,7 +99,17 @@ func (p *Proxy) SetDown(down bool) {
 	}
 }
 
-func (p *Proxy) copy(to, from net.Conn, toServer bool) {
+func (p *Proxy) sharedFilter(toServer bool, chunk []byte) Verdict {
+	p.mu.Lock()
+	filter := p.filter
+	p.mu.Unlock()
+	if filter == nil {
+		return Forward
+	}
+	return filter(toServer, chunk)
+}
+
+func (p *Proxy) copy(to, from net.Conn, toServer bool, filter Filter) {
 	p.mu.Lock()
 	p.conns[from] = struct{}{}
 	down := p.down
@@ -99,14 +129,7 @@ func (p *Proxy) copy(to, from net.Conn, toServer bool) {
 		if err != nil {
 			return
 		}
-		p.mu.Lock()
-		filter := p.filter
-		p.mu.Unlock()
-		verdict := Forward
-		if filter != nil {
-			verdict = filter(toServer, buffer[:n])
-		}
-		switch verdict {
+		switch filter(toServer, buffer[:n]) {
 		case Forward:
 			if _, err := to.Write(buffer[:n]); err != nil {
 				return
