@@ -174,7 +174,8 @@ func (c *client) call(ctx context.Context, subject string, send func(context.Con
 	switch {
 	case errors.Is(err, nats.ErrReconnectBufExceeded):
 		return notConnected(nats.ErrConnectionReconnecting)
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, context.Canceled), errors.Is(err, nats.ErrConnectionClosed):
+		// A session that ends both cancels its requests and closes the connection. The library reports either.
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return err
