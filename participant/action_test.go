@@ -36,18 +36,6 @@ func TestActions(t *testing.T) {
 	})
 }
 
-func postgresActions(t *testing.T, s *postgres) {
-	eachWay(t, func(t *testing.T, way string) {
-		eachAction(t, func(t *testing.T) *hotel {
-			dsn := s.database(t)
-			return &hotel{
-				open: func(t *testing.T) *sql.DB { return openPostgres(t, dsn) }, config: ways[way],
-				create: `CREATE TABLE booking (room SERIAL PRIMARY KEY, guest TEXT NOT NULL)`, arg: "$1",
-			}
-		})
-	})
-}
-
 func eachAction(t *testing.T, build func(t *testing.T) *hotel) {
 	for _, part := range []struct {
 		name string

@@ -159,21 +159,6 @@ func TestWorkOutlivesItsCall(t *testing.T) {
 	}, true)
 }
 
-// On PostgreSQL by TestPostgreSQL.
-func postgresOutlives(t *testing.T, s *postgres) {
-	eachWay(t, func(t *testing.T, way string) {
-		outlivesItsCall(t, func(t *testing.T, work *slowly) (*participant.Participant, *sql.DB) {
-			db := openPostgres(t, s.database(t))
-			return start(t, db, func(c *participant.Config) {
-				doing(way, work.Prepare)(c)
-				if way == "reserve" {
-					c.Handler = work
-				}
-			}), db
-		}, way == "reserve")
-	})
-}
-
 // A rollback does not wait for a prepare that nobody waits for: it ends it, whatever else asks for
 // the branch meanwhile, and nothing of it comes through. One of a deposed leader ends nothing.
 func TestRollbackEndsAPrepareAtWork(t *testing.T) {

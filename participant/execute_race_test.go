@@ -137,25 +137,3 @@ func TestExecuteRaces(t *testing.T) {
 	p := start(t, db, with(e))
 	race(t, p, db, `SELECT count(*) FROM entry WHERE txn = ?`, 40)
 }
-
-func executeRaces(t *testing.T, s *postgres) {
-	eachWay(t, func(t *testing.T, way string) {
-		dsn := s.database(t)
-		db := openPostgres(t, dsn)
-		db.SetMaxOpenConns(40)
-		e := scripted(func(ctx context.Context, tx *sql.Tx, b participant.Branch, word string) (json.RawMessage, error) {
-			return json.RawMessage(fmt.Sprintf("%q", word)), entry(ctx, tx, b, word)
-		})
-		e.rollback = func(ctx context.Context, tx *sql.Tx, b participant.Branch) error {
-			_, err := tx.ExecContext(ctx, `DELETE FROM entry WHERE txn = $1`, b.Transaction)
-			return err
-		}
-		p := start(t, db, func(c *participant.Config) {
-			if c.Dialect, c.Handler = participant.PostgreSQL(), e; way == "prepare" {
-				c.Dialect, c.Handler, c.Preparer = participant.PostgreSQLPrepared(), nil, e
-			}
-			c.Isolation, c.LockTimeout = sql.LevelReadCommitted, 200*time.Millisecond
-		})
-		race(t, p, openPostgres(t, dsn), `SELECT count(*) FROM entry WHERE txn = $1`, 60)
-	})
-}

@@ -90,40 +90,6 @@ func refusesOtherData(t *testing.T, p *participant.Participant, held string) {
 	}
 }
 
-// Several processes that come to a new database at once agree on its identity, which a copy
-// made by the server has, too. A call for other data does not bind the database.
-func postgresIdentities(t *testing.T, s *postgres) {
-	eachWay(t, func(t *testing.T, way string) {
-		dsn := s.database(t)
-		var wait sync.WaitGroup
-		var all [4]*participant.Participant
-		for i := range all {
-			db := openPostgres(t, dsn)
-			wait.Go(func() { all[i] = start(t, db, ways[way]) })
-		}
-		wait.Wait()
-		for _, p := range all {
-			if len(p.Identity()) != 32 || p.Identity() != all[0].Identity() {
-				t.Errorf("identities %q and %q", p.Identity(), all[0].Identity())
-			}
-		}
-		if other := start(t, openPostgres(t, s.database(t)), ways[way]); other.Identity() == all[0].Identity() {
-			t.Error("another database has the same identity")
-		}
-		c := prepareCall(id(1), debit("a"))
-		c.Identity = "somebody-else"
-		if v, err := all[0].Prepare(t.Context(), of(c)); !errors.Is(err, participant.ErrIdentity) {
-			t.Errorf("prepare: %+v, %v", v, err)
-		}
-		if n := one(t, openPostgres(t, dsn), `SELECT count(*) FROM assent_cluster`); n != 0 {
-			t.Error("a call for other data has bound the database")
-		}
-		held := prepareCall(id(1), debit("a"))
-		vote(t, all[0], held, "yes")
-		refusesOtherData(t, all[0], held.Transaction)
-	})
-}
-
 // A database that belongs to one cluster is not registered at another, and a process that runs
 // follows when it is given to that.
 func boundAnew(t *testing.T, s *postgres) {

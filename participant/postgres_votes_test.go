@@ -1,3 +1,5 @@
+//go:build integration
+
 package participant_test
 
 import (
@@ -139,16 +141,6 @@ func serializationFailures(t *testing.T, s *postgres) {
 		disturbed = 0
 		vote(t, p, call, "yes")
 	})
-}
-
-func must[T any](v T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
 }
 
 func databaseOf(t *testing.T, db *sql.DB) (name string) {

@@ -77,19 +77,6 @@ func TestListingNamesClusterAndAge(t *testing.T) {
 	}
 }
 
-func postgresListing(t *testing.T, s *postgres) {
-	eachWay(t, func(t *testing.T, way string) {
-		listsItsCluster(t, start(t, openPostgres(t, s.database(t)), func(c *participant.Config) {
-			several(way)(c)
-			if c.Handler != nil {
-				c.Handler = withResults
-			} else {
-				c.Preparer = withResults
-			}
-		}))
-	})
-}
-
 // upgrading is a coordinator that rejects the fields of a registration that it is too old for.
 type upgrading struct {
 	mu       sync.Mutex

@@ -2,12 +2,16 @@
 # Installs the jars of Apache Kafka that the tests run, into bin/kafka or into $ASSENT_TEST_KAFKA.
 # Maven fetches them, so its mirror settings apply. Prints nothing if they are already installed.
 # To test another release, pass its version and set $ASSENT_TEST_KAFKA to a directory for it.
+# With --check, it installs nothing and exits with 1 if it would.
 set -euo pipefail
 
+check=
+[ "${1:-}" != --check ] || { check=1 && shift; }
 version=${1:-4.4.0}
 dir=${ASSENT_TEST_KAFKA:-$(cd "$(dirname "$0")/.." && pwd)/bin/kafka}
 
 [ "$(cat "$dir/version" 2>/dev/null)" != "$version" ] || exit 0
+[ -z "$check" ] || exit 1
 
 if ! command -v mvn >/dev/null || ! command -v java >/dev/null; then
 	echo "The tests of the Kafka agent need Maven and Java 17 or later (on Debian: maven and default-jre-headless)." >&2

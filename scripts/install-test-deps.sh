@@ -1,12 +1,32 @@
 #!/usr/bin/env bash
-# Installs what the tests need and this machine lacks. Nothing is installed, and
-# nothing printed, where all is there. Debian and its kin; elsewhere it says what
-# to install. With the argument "deploy" or "servers": for `make test-deploy` or
-# `make test-servers` as well. With "go": only for `make test-go`, so without Node.js,
-# Python and Java. No system service is started or enabled.
+# Installs what `make test-integration` needs and this machine lacks, on Debian and Ubuntu. Elsewhere it lists
+# what to install. It checks versions first, then says what it will change, and prints nothing if all is there.
+#
+#   scripts/install-test-deps.sh [--check] [SCOPE]
+#
+#   --check  only say what would change, and exit with 1 if anything would
+#   go       leave out Node.js, Python and Java, for `make test-go`
+#   deep     add the system tools of the deep tier
+#   deploy   add those, and Kubernetes from conda-forge
+#   servers  add other versions of the servers from conda-forge
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
+PATH=$root/bin/node/bin:$PATH
+
+check=
+if [ "${1:-}" = --check ]; then
+	check=1
+	shift
+fi
+scope=${1:-}
+
+fail() {
+	echo "$*" >&2
+	exit 1
+}
+case $scope in '' | go | deep | deploy | servers) ;; *) fail "unknown scope $scope: use go, deep, deploy or servers" ;; esac
+command -v go >/dev/null || fail "Go is not on the PATH: install the version that go.mod names, or a later one, from https://go.dev/dl/"
 
 missing=()
 command -v make >/dev/null || missing+=(make)
@@ -22,33 +42,33 @@ command -v pgbouncer >/dev/null || [ -x /usr/sbin/pgbouncer ] || missing+=(pgbou
 command -v mariadbd >/dev/null || [ -x /usr/sbin/mariadbd ] || missing+=(mariadb-server)
 command -v redis-server >/dev/null || missing+=(redis-server)
 [ -d "${ASSENT_TEST_RABBITMQ:-/usr}/lib/rabbitmq" ] || missing+=(rabbitmq-server)
-# Networks that a test cuts, in namespaces of its own: ip.
-command -v ip >/dev/null || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || missing+=(iproute2)
+# Releases are built from the history, and the Python SDK is also installed from a git URL.
+command -v git >/dev/null || missing+=(git)
 # The examples of the manual are run as they are written.
 command -v curl >/dev/null || missing+=(curl)
 # The alerts are tested with the programs that run them.
 { command -v prometheus && command -v promtool; } >/dev/null || missing+=(prometheus)
 { command -v prometheus-alertmanager alertmanager && command -v amtool; } >/dev/null || missing+=(prometheus-alertmanager)
-if [ "${1:-}" != go ]; then
+if [ "$scope" != go ]; then
 	# The console is tested in a browser, which needs a font.
 	command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
 	[ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
-	# For the TypeScript SDK, and the console's checkers.
-	command -v node >/dev/null || missing+=(nodejs)
-	command -v npm >/dev/null || missing+=(npm)
 	# For the Python SDK. Debian's Python cannot create a virtual environment without this package.
 	python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-	command -v git >/dev/null || missing+=(git) # the package is also installed from a git URL
 	# For the Java SDK, and for Kafka, which runs from jars that Maven fetches.
 	command -v javac >/dev/null || missing+=(default-jdk-headless)
 	command -v mvn >/dev/null || missing+=(maven)
 fi
-# The package makes a user, and systemd rates its units.
-command -v useradd >/dev/null || [ -x /usr/sbin/useradd ] || missing+=(passwd)
-command -v systemd-analyze >/dev/null || missing+=(systemd)
-# Processes run as the users of their containers.
-[ "$(id -u)" -eq 0 ] || command -v newuidmap >/dev/null || missing+=(uidmap)
-if [ "${1:-}" = deploy ]; then
+if [ "$scope" = deep ] || [ "$scope" = deploy ]; then
+	# Networks that a test cuts, in namespaces of its own.
+	command -v ip >/dev/null || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || missing+=(iproute2)
+	# The package creates a user, and systemd rates its units.
+	command -v useradd >/dev/null || [ -x /usr/sbin/useradd ] || missing+=(passwd)
+	command -v systemd-analyze >/dev/null || missing+=(systemd)
+	# Processes run as the users of their containers.
+	[ "$(id -u)" -eq 0 ] || command -v newuidmap >/dev/null || missing+=(uidmap)
+fi
+if [ "$scope" = deploy ]; then
 	command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
 	command -v pgrep >/dev/null || missing+=(procps)
 	command -v rpm >/dev/null || missing+=(rpm)
@@ -58,90 +78,83 @@ fi
 # Modules are fetched over TLS.
 [ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki ] || [ -n "${SSL_CERT_FILE:-}" ] || missing+=(ca-certificates)
 
-if ! command -v go >/dev/null; then
-	echo "Go is not on the PATH: install the version that go.mod names, or a later one, from https://go.dev/dl/" >&2
-	exit 1
+at_least() { printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
+
+# require NAME MINIMUM FOUND stops the script if a toolchain is too old for the SDKs.
+require() {
+	at_least "$2" "$3" || fail "The SDKs need $1 $2 or later, but this system has $3. Put a newer one first on the PATH," \
+		'or use `make deps-go test-go`. Nothing has been installed.'
+}
+
+# The programs that go into bin/, each with a script install-NAME.sh.
+programs=()
+if [ "$scope" != go ]; then
+	! command -v python3 >/dev/null || require Python 3.11 "$(python3 --version | cut -d' ' -f2)"
+	! command -v javac >/dev/null || require JDK 17 "$(javac -version 2>&1 | sed -n 's/^javac //p')"
+	{ command -v node && command -v npm && at_least v20.19 "$(node --version)"; } >/dev/null || programs+=(node)
+	"$root/scripts/install-kafka.sh" --check || programs+=(kafka)
 fi
+"$root/scripts/install-nats.sh" --check || programs+=(nats)
+
+# The services that the missing packages would start at boot.
+services=()
+for package in ${missing[@]+"${missing[@]}"}; do
+	case $package in
+	postgresql | pgbouncer | redis-server | prometheus | prometheus-alertmanager) services+=("$package") ;;
+	mariadb-server) services+=(mariadb) ;;
+	rabbitmq-server)
+		services+=("$package")
+		command -v epmd >/dev/null || services+=(epmd epmd.socket)
+		;;
+	esac
+done
+
+if [ $((${#missing[@]} + ${#programs[@]})) -gt 0 ]; then
+	echo "For the tests, scripts/install-test-deps.sh will:"
+	[ ${#missing[@]} -eq 0 ] || echo "  * install these system packages as root: ${missing[*]}"
+	[ ${#services[@]} -eq 0 ] || echo "  * leave their services stopped and disabled: ${services[*]}"
+	[ ${#programs[@]} -eq 0 ] || echo "  * put these programs into $root/bin: ${programs[*]}"
+	[ -z "$check" ] || fail "Nothing has been installed. Run \`make deps${scope:+-$scope}\` first."
+fi
+[ -z "$check" ] || exit 0
+
+# require_package PACKAGE NAME MINIMUM checks the version that apt would install, if the package is missing.
+require_package() {
+	[[ " ${missing[*]} " == *" $1 "* ]] || return 0
+	# The JDK's version looks like 2:1.17-74.
+	require "$2" "$3" "$(LC_ALL=C apt-cache policy "$1" | sed -nE 's/^ *Candidate: ([0-9]+:1\.)?([0-9.]+).*/\2/p')"
+}
 
 install_packages() (
-	if ! command -v apt-get >/dev/null; then
-		echo "The tests need: ${missing[*]} (Debian's names). There is no apt-get here; install them as this system does." >&2
-		exit 1
-	fi
-	as_root=()
+	command -v apt-get >/dev/null || fail "There is no apt-get here. Install those packages (the names are Debian's) as this system does."
+	as_root=(env)
 	if [ "$(id -u)" -ne 0 ]; then
-		if ! sudo -n true 2>/dev/null; then
-			echo "The tests need packages that are not installed. As root, run:" >&2
-			echo "  apt-get update && apt-get install -y --no-install-recommends ${missing[*]}" >&2
-			exit 1
-		fi
-		as_root=(sudo -n)
-	fi
-	echo "installing for the tests: ${missing[*]}"
-	case " ${missing[*]} " in *" postgresql "*)
-		# Without the cluster that the package would make and start.
-		if [ ! -e /etc/postgresql-common/createcluster.conf ]; then
-			"${as_root[@]}" mkdir -p /etc/postgresql-common
-			echo "create_main_cluster = false" | "${as_root[@]}" tee /etc/postgresql-common/createcluster.conf >/dev/null
-		fi
-		;;
-	esac
-	case " ${missing[*]} " in *" pgbouncer "*)
-		# Without the service that the package would start, under either kind of init.
-		if [ ! -e /etc/default/pgbouncer ]; then
-			"${as_root[@]}" mkdir -p /etc/systemd/system
-			"${as_root[@]}" ln -sf /dev/null /etc/systemd/system/pgbouncer.service
-			echo "START=0" | "${as_root[@]}" tee /etc/default/pgbouncer >/dev/null
-		fi
-		;;
-	esac
-	for service in prometheus prometheus-alertmanager; do
-		# Likewise. Their init scripts have no such switch, but begin by running this file.
-		if [[ " ${missing[*]} " == *" $service "* && ! -e /etc/default/$service && ! -e /etc/systemd/system/$service.service ]]; then
-			"${as_root[@]}" mkdir -p /etc/systemd/system
-			"${as_root[@]}" ln -s /dev/null "/etc/systemd/system/$service.service"
-			echo "exit 0" | "${as_root[@]}" tee "/etc/default/$service" >/dev/null
-		fi
-	done
-	# These packages' services have no switch. Mask them for systemd; for other inits, forbid starts while the
-	# packages are installed, and disable them afterwards.
-	services=()
-	[[ " ${missing[*]} " != *" mariadb-server "* ]] || services+=(mariadb)
-	[[ " ${missing[*]} " != *" redis-server "* ]] || services+=(redis-server)
-	[[ " ${missing[*]} " != *" rabbitmq-server "* ]] || services+=(rabbitmq-server)
-	units=("${services[@]/%/.service}")
-	[[ " ${missing[*]} " != *" rabbitmq-server "* ]] || command -v epmd >/dev/null || units+=(epmd.service epmd.socket)
-	for unit in "${units[@]}"; do
-		"${as_root[@]}" mkdir -p /etc/systemd/system
-		[ -e "/etc/systemd/system/$unit" ] || "${as_root[@]}" ln -sf /dev/null "/etc/systemd/system/$unit"
-	done
-	if [ ${#services[@]} -gt 0 ] && [ ! -e /usr/sbin/policy-rc.d ]; then
-		trap '"${as_root[@]}" rm -f /usr/sbin/policy-rc.d' EXIT
-		printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin /usr/sbin/policy-rc.d
+		sudo true || fail "That needs root. As root, run: apt-get update && apt-get install --no-install-recommends ${missing[*]}"
+		as_root=(sudo env)
 	fi
 	"${as_root[@]}" apt-get update -qq
-	"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+	require_package python3-venv Python 3.11
+	require_package default-jdk-headless JDK 17
+	# Debian starts a service when its package is installed, unless this file forbids it.
+	if [ ${#services[@]} -gt 0 ] && [ ! -e /usr/sbin/policy-rc.d ]; then
+		trap '"${as_root[@]}" rm -f /usr/sbin/policy-rc.d' EXIT
+		printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" tee /usr/sbin/policy-rc.d >/dev/null
+		"${as_root[@]}" chmod 755 /usr/sbin/policy-rc.d
+	fi
+	"${as_root[@]}" DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
 		-o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null
-	for service in "${services[@]}"; do
-		[ ! -e "/etc/init.d/$service" ] || "${as_root[@]}" /usr/sbin/update-rc.d "$service" disable >/dev/null 2>&1 || true
+	for service in ${services[@]+"${services[@]}"}; do
+		if command -v systemctl >/dev/null; then
+			"${as_root[@]}" systemctl --quiet disable "$service" 2>/dev/null
+		elif [ -e "/etc/init.d/$service" ]; then
+			"${as_root[@]}" /usr/sbin/update-rc.d "$service" disable >/dev/null
+		fi || echo "Could not disable the service $service, so it may start at the next boot." >&2
 	done
 )
 [ ${#missing[@]} -eq 0 ] || install_packages
-
-# too_old reports a toolchain that the SDKs do not support, such as the Node.js of Debian 12.
-too_old() {
-	echo "The SDKs need $1 or later, but found $2. Put a newer one first on the PATH, or run \`make test-go\`." >&2
-	exit 1
-}
-at_least() { printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
-if [ -z "${1:-}" ] || [ "$1" = deploy ]; then
-	found=$(node --version) && at_least v20.19 "$found" || too_old "Node.js 20.19" "$found"
-	found=$(python3 --version) && at_least "Python 3.11" "$found" || too_old "Python 3.11" "$found"
-	found=$(javac -version 2>&1 | grep '^javac') && at_least "javac 17" "$found" || too_old "JDK 17" "$found"
-fi
-
-[ "${1:-}" = go ] || "$root/scripts/install-kafka.sh"
-"$root/scripts/install-nats.sh"
+for program in ${programs[@]+"${programs[@]}"}; do
+	"$root/scripts/install-$program.sh"
+done
 
 # What Debian lacks comes from conda-forge: install_conda DIRECTORY PACKAGE... installs into bin/DIRECTORY.
 install_conda() {
@@ -157,7 +170,7 @@ install_conda() {
 	"$conda" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" >/dev/null
 	touch "$prefix/complete"
 }
-case "${1:-}" in
+case $scope in
 deploy)
 	install_conda kubernetes/1.30.3 kubernetes-server=1.30.3 kubernetes-helm=3.19.0 etcd=3.4.16 # the oldest that the chart supports
 	install_conda kubernetes/1.34.3 kubernetes-server=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Plants each known bug and requires the tests that the table names for it to fail.
 # The test binaries are built once, with the build tag "mutants", and must pass
-# without a bug. Exits 1 if a bug survives, or if the table and the source do not
-# name the same bugs.
+# without a bug: a simulation for the seed that found the bug, any other test as a whole.
+# Exits 1 if a bug survives, or if the table and the source do not name the same bugs.
 #
 #   scripts/mutants.sh [MUTANT...]
 set -euo pipefail
@@ -182,12 +182,12 @@ trap 'rm -rf "$dir"' EXIT
 binary() { echo "$dir/${1//\//-}.test"; }
 
 # Tests of these packages use virtual time. They run in parallel and at low priority,
-# so that `make test` can run them beside tests that depend on the real clock.
+# so that `make test-integration` can run them beside tests that depend on the real clock.
 simulated='^[^|]*\|internal/(lock|txn|shard|test/sim/[a-z]+)\|'
 
 # check_row runs one row and prints its verdict. A row without a bug must pass.
 check_row() {
-	local bug package tests args out verdict found launcher=(env) timeout=280s
+	local bug package tests args out verdict found seed launcher=(env) timeout=280s
 	IFS='|' read -r bug package tests args <<<"$1"
 	if [[ $1 =~ $simulated ]]; then launcher=(nice env) timeout=30m; fi
 	out=$(mktemp "$dir/out.XXXXXX")
@@ -202,6 +202,11 @@ check_row() {
 		return 0
 	elif found=$(grep -m1 -oE 'seed [0-9]+, step [0-9]+' "$out"); then
 		verdict=$found
+		seed=${found#seed }
+		[[ $args != -seeds=* ]] || check_row "|$package|$tests|-seeds=1 -seed=${seed%%,*}"
+	elif [[ $args == -seeds=* ]]; then
+		verdict='SURVIVES (no seed is named)' # so the failure may have another cause
+		tail -n 30 "$out" >&2
 	elif found=$(grep -m1 -oE 'after [0-9]+ choices:' "$out"); then
 		verdict=${found%:}
 	elif found=$(grep -m1 -oE '^ *--- FAIL: [^ ]+' "$out"); then
@@ -236,6 +241,6 @@ in_parallel() {
 for package in $(selected | cut -d'|' -f2 | sort -u); do
 	nice go test -c -vet=off -tags mutants -o "$(binary "$package")" "./$package"
 done
-check_rows "$(selected | sed 's/^[^|]*//' | sort -u)" 'these tests fail without any bug'
+check_rows "$(selected | sed 's/^[^|]*//; /|-seeds=/d' | sort -u)" 'these tests fail without any bug'
 printf '%-34s %-28s %s\n' BUG LAYER 'FOUND BY'
-check_rows "$(selected)" 'not found'
+check_rows "$(selected)" 'not found, or failing without the bug too'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of the agents and the SDK on the servers that `make test` does not use, and their long runs.
+# Runs the tests of the agents and the SDK on the servers that `make test-integration` does not use, and their long runs.
 # `make test-servers` installs those servers into bin/servers, and then calls this script.
 #
 #   scripts/test-servers.sh [PART...]     the parts are listed below; the default is all of them
@@ -15,7 +15,7 @@ all=(mysql-8.4 mysql-9 valkey rabbitmq-4 kafka-3.9 mariadb brokers audits)
 failed=()
 run() {
 	echo "== $part: go test $*"
-	go test -vet=off -count=1 -timeout 90m "$@" || failed+=("$part: go test $*")
+	go test -tags integration -vet=off -count=1 -timeout 90m "$@" || failed+=("$part: go test $*")
 }
 
 run_part() {

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package monitoring tests the files beside it. internal/test/e2e runs them against a real cluster.
 package monitoring
 

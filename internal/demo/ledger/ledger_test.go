@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
 
@@ -32,17 +31,9 @@ func open(t *testing.T, dir, name string) *Ledger {
 // conformsAccounts is one for each marker of the suite.
 const conformsAccounts = 400
 
-func TestConformance(t *testing.T) {
-	t.Run("SQLite", func(t *testing.T) {
-		dir := t.TempDir()
-		conforms(t, true, func() (*Ledger, error) { return Open(dir, "bank", conformsAccounts, 1000, nil) })
-	})
-	t.Run("PostgreSQL", func(t *testing.T) {
-		server := pgtest.Start(t)
-		conforms(t, false, func() (*Ledger, error) {
-			return OpenPostgreSQL(server.DSN("postgres"), "bank", conformsAccounts, 1000, nil)
-		})
-	})
+func TestConformanceOnSQLite(t *testing.T) {
+	dir := t.TempDir()
+	conforms(t, true, func() (*Ledger, error) { return Open(dir, "bank", conformsAccounts, 1000, nil) })
 }
 
 func constantly(payload string) func(string) json.RawMessage {

@@ -6,19 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
 
-func TestOperations(t *testing.T) {
-	t.Run("SQLite", func(t *testing.T) {
-		l, err := Open(t.TempDir(), "bank", 3, 100, nil)
-		operations(t, l, err)
-	})
-	t.Run("PostgreSQL", func(t *testing.T) {
-		l, err := OpenPostgreSQL(pgtest.Start(t).DSN("postgres"), "bank", 3, 100, nil)
-		operations(t, l, err)
-	})
+func TestOperationsOnSQLite(t *testing.T) {
+	l, err := Open(t.TempDir(), "bank", 3, 100, nil)
+	operations(t, l, err)
 }
 
 // call is a call of a transaction that executes its first operations and carries the

@@ -154,4 +154,5 @@ var RawInputs = map[string]string{
 	"internal/test/rabbittest":  "test bed",
 	"internal/test/redistest":   "test bed",
 	"scripts/openapi":           "build tool",
+	"scripts/tiers":             "build tool",
 }

@@ -160,6 +160,7 @@ var Table = map[string]Package{
 
 	"cmd/assent":      {Ring: Edge, Imports: []string{"..."}},
 	"scripts/openapi": {Ring: Quiet},
+	"scripts/tiers":   {Ring: Quiet},
 }
 
 // Libraries maps an import path prefix to the packages whose non-test files may import it. Libraries

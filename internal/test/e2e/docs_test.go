@@ -54,36 +54,34 @@ func abridges(short, full any) bool {
 	}
 }
 
-// TestManual runs the quickstart and the examples of the API reference and of the guides to the Go client
-// and the history in one shell, changing only the ports.
-func TestManual(t *testing.T) {
+// quickstart returns the commands of the quickstart between its build and its cleanup, and the cleanup.
+func quickstart(t *testing.T) (steps, cleanup string) {
+	t.Helper()
+	all := blocks(t, "docs/start/quickstart.md", "", "")
+	if all[0] != "go build -o bin/assent ./cmd/assent\n" { // runExamples replaces this step
+		t.Fatalf("the quickstart begins with %q instead of the build", all[0])
+	}
+	return strings.Join(all[1:len(all)-1], "\n"), all[len(all)-1]
+}
+
+// TestQuickstart runs the quickstart in a POSIX shell, changing only the ports. This binary takes the place
+// of curl, which TestManual uses.
+func TestQuickstart(t *testing.T) {
 	t.Parallel()
+	steps, cleanup := quickstart(t)
+	curl := fmt.Sprintf(`curl() { '%s' %s "$@"; }`, must(t, os.Executable), curlArg)
+	runExamples(t, "sh", []string{"set -eu", curl, steps, cleanup},
+		`{"ledger":"bank-a","account":1,"balance":70}`, `{"ledger":"bank-b","account":2,"balance":130}`, `"reason":"VOTED_NO"`)
+}
+
+// runExamples runs commands that use the quickstart's ports in a directory with bin/assent. Their output
+// must contain each of the wanted texts.
+func runExamples(t *testing.T, interpreter string, commands []string, wanted ...string) {
+	t.Helper()
+	binary, dir := must(t, released), t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	repo, err := filepath.Abs(filepath.Join("..", "..", ".."))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	program := filepath.Join(dir, "main.go")
-	if err := os.WriteFile(program, []byte(blocks(t, "docs/guides/go-client.md", "go", "package main")[0]), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	quickstart := blocks(t, "docs/start/quickstart.md", "", "")
-	build, steps, cleanup := quickstart[0], quickstart[1:len(quickstart)-1], quickstart[len(quickstart)-1]
-	if build != "go build -o bin/assent ./cmd/assent\n" { // the symbolic link below replaces this step
-		t.Fatalf("the quickstart begins with %q instead of the build", build)
-	}
-	script := strings.Join([]string{
-		"set -euo pipefail",
-		strings.Join(steps, "\n"),
-		strings.Join(blocks(t, "docs/reference/api.md", "", "curl "), "\n"),
-		`assent() { bin/assent "$@"; }`,
-		strings.Join(blocks(t, "docs/guides/history.md", "sh", "assent "), "\n"),
-		fmt.Sprintf("(cd '%s' && go run '%s')", repo, program),
-		cleanup,
-		"echo; echo all ended",
-	}, "\n")
+	script := strings.Join(append(commands, "echo; echo all ended"), "\n")
 	if id := regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-7`).FindString(script); id != "" {
 		t.Errorf("an example names an id, %s…, which is too old once the coordinator has forgotten its first transaction", id)
 	}
@@ -98,10 +96,10 @@ func TestManual(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(must(t, released), filepath.Join(dir, "bin", "assent")); err != nil {
+	if err := os.Symlink(binary, filepath.Join(dir, "bin", "assent")); err != nil {
 		t.Fatal(err)
 	}
-	shell := exec.CommandContext(ctx, "bash", "-c", strings.NewReplacer(ports...).Replace(script))
+	shell := exec.CommandContext(ctx, interpreter, "-c", strings.NewReplacer(ports...).Replace(script))
 	shell.Dir, shell.Env = dir, append(os.Environ(), "ASSENT_URL=http://"+ports[1])
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that what it has started ends with it
 	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
@@ -111,7 +109,7 @@ func TestManual(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, want := range []string{`{"ledger":"bank-a","account":1,"balance":70}`, `"reason":"VOTED_NO"`, "error: <nil>", `{"line":2,"status":200,`, "order=4711", "history is complete", "all ended"} {
+	for _, want := range append(wanted, "all ended") {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("%s is missing", want)
 		}

@@ -26,10 +26,13 @@ func TestMain(m *testing.M) {
 	if len(os.Args) == 5 && os.Args[1] == dyingClientArg {
 		panic(dyingClient(os.Args[2], os.Args[3], os.Args[4]))
 	}
-	err := os.Setenv("CGO_ENABLED", "0") // what the tests build is static, as a release is
-	if err != nil {
-		panic(err)
+	if len(os.Args) > 1 && os.Args[1] == curlArg {
+		if err := curl(os.Args[2:]); err != nil {
+			panic(err)
+		}
+		return
 	}
+	var err error
 	if buildDir, err = os.MkdirTemp("", "assent-e2e-"); err != nil {
 		panic(err)
 	}

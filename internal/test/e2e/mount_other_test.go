@@ -1,4 +1,4 @@
-//go:build !linux
+//go:build deep && !linux
 
 package e2e
 

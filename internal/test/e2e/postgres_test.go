@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -13,7 +15,6 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
 )
@@ -153,23 +154,6 @@ func pgTransfer(id string) []any {
 		})
 	}
 	return ops
-}
-
-func registered(ctx context.Context, t *testing.T, proc *serveproc.Process, names []string) {
-	t.Helper()
-	for _, name := range names {
-		for {
-			_, err := proc.Get(ctx, "/v1/services/"+name)
-			if err == nil {
-				break
-			}
-			select {
-			case <-ctx.Done():
-				t.Fatalf("%s does not register: %v", name, err)
-			case <-time.After(20 * time.Millisecond):
-			}
-		}
-	}
 }
 
 // auditPostgres compares what the three participants hold with each other and with

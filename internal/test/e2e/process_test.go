@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
@@ -125,5 +126,22 @@ func (c *child) kill() {
 func (c *child) signal(s os.Signal) {
 	if c.cmd != nil {
 		_ = c.cmd.Process.Signal(s) // fails only if it is gone already
+	}
+}
+
+func registered(ctx context.Context, t *testing.T, proc *serveproc.Process, names []string) {
+	t.Helper()
+	for _, name := range names {
+		for {
+			_, err := proc.Get(ctx, "/v1/services/"+name)
+			if err == nil {
+				break
+			}
+			select {
+			case <-ctx.Done():
+				t.Fatalf("%s does not register: %v", name, err)
+			case <-time.After(20 * time.Millisecond):
+			}
+		}
 	}
 }

@@ -35,6 +35,10 @@ var releases = []*release{newRelease("1d35c22", 2), newRelease("7057185", 7), ne
 
 func (r *release) hasActions() bool { return r.level >= txn.LevelActions }
 
+// isLatest selects the release that the integration tier runs; isOlder those of the deep tier.
+func (r *release) isLatest() bool { return r == releases[len(releases)-1] }
+func (r *release) isOlder() bool  { return !r.isLatest() }
+
 func newRelease(commit string, level uint64) *release {
 	overlay := sync.OnceValues(func() (string, error) { return releaseSource(commit, filepath.Join(buildDir, commit)) })
 	program := func(pkg string) func() (string, error) {

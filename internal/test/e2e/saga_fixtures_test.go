@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 // Sagas and outbox messages that are stopped in every state, so that another version of the

@@ -1,8 +1,9 @@
+//go:build integration
+
 package e2e
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -12,8 +13,6 @@ import (
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
-var allVersions = flag.Bool("versions.all", false, "run TestVersionsWithSagas with every release that has actions, not only the latest")
-
 // TestStoredSagas: this source finishes the sagas and outboxes that a release left open in a data
 // directory or a backup, and the current SDK continues from the release's action table.
 //
@@ -21,14 +20,16 @@ var allVersions = flag.Bool("versions.all", false, "run TestVersionsWithSagas wi
 // absolute, so files in testdata would expire.
 func TestStoredSagas(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, (*release).hasActions, func(t *testing.T, r *release) {
-		for _, from := range []string{"directory", "backup"} {
-			t.Run(from, func(t *testing.T) {
-				t.Parallel()
-				storedSagas(t, r, from == "backup")
-			})
-		}
-	})
+	eachRelease(t, (*release).isLatest, storedAndRestoredSagas)
+}
+
+func storedAndRestoredSagas(t *testing.T, r *release) {
+	for _, from := range []string{"directory", "backup"} {
+		t.Run(from, func(t *testing.T) {
+			t.Parallel()
+			storedSagas(t, r, from == "backup")
+		})
+	}
 }
 
 func storedSagas(t *testing.T, r *release, restore bool) {
@@ -60,8 +61,7 @@ func storedSagas(t *testing.T, r *release, restore bool) {
 // and outbox messages open in every state on every shard. The last change upgrades the last
 // node, so the log level rises while they are open.
 func TestVersionsWithSagas(t *testing.T) {
-	latest := releases[len(releases)-1]
-	eachRelease(t, func(r *release) bool { return r == latest || *allVersions && r.hasActions() }, mixVersionsWithSagas)
+	eachRelease(t, (*release).isLatest, mixVersionsWithSagas)
 }
 
 func mixVersionsWithSagas(t *testing.T, r *release) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 // The two proxies around an agent of the shop:

@@ -1,12 +1,13 @@
 package e2e
 
 import (
+	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -16,18 +17,16 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/assent-tx/assent/internal/backup"
 	"github.com/assent-tx/assent/internal/demo/serveproc"
-	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 )
-
-var makeStored = flag.String("stored.make", "", "a release that is to write testdata/stored-COMMIT.tar.gz again, before TestStored reads it")
 
 // stored is what a release left on its disks: a coordinator's directory and a backup
 // of the same moment, a SQLite book and the database of a PostgreSQL agent.
@@ -79,26 +78,77 @@ const interactive = 5 // of storedTxns
 // hasEnded reports whether it is forgotten one day.
 func (s *storedTxn) hasEnded() bool { return s.state == "committed" || s.state == "aborted" }
 
-// TestStored: what a release stored is whole for this source. What had ended is
-// known, what was open goes on with the branches that services and databases have
-// prepared, and nothing is executed twice.
+// TestStored opens what each release stored. Ended transactions are known, open ones continue with the branches
+// that their services have prepared, and nothing is executed twice. A plain HTTP service takes the place of
+// the PostgreSQL agent, which TestStoredWithDatabase covers.
 func TestStored(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, nil, openStored)
+	eachRelease(t, nil, func(t *testing.T, r *release) { openStored(t, r, plainService) })
 }
 
-func openStored(t *testing.T, r *release) {
-	if *makeStored == r.commit {
-		makeStore(t, r)
+// storedPG starts the service "pg" of a stored directory. audit checks that it has committed these transactions.
+type storedPG func(ctx context.Context, t *testing.T, dir string, proc *serveproc.Process) (audit func([]*storedTxn))
+
+func plainService(ctx context.Context, t *testing.T, _ string, proc *serveproc.Process) func([]*storedTxn) {
+	var commits sync.Map
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var call struct{ Transaction string }
+		if err := json.NewDecoder(r.Body).Decode(&call); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+		} else if r.URL.Path == "/prepare" {
+			_, _ = io.WriteString(w, `{"vote":"yes"}`)
+		} else if r.URL.Path == "/commit" {
+			commits.Store(call.Transaction, true)
+		}
+	}))
+	t.Cleanup(service.Close)
+	putService(ctx, t, proc, "pg", service.URL)
+	return func(committed []*storedTxn) {
+		for _, s := range committed {
+			if _, ok := commits.Load(s.id); !ok && (s.state == "preparing" || s.state == "active") {
+				t.Errorf("transaction %s was stored as %s, and pg has not received its commit", s.id, s.state)
+			}
+		}
 	}
+}
+
+// unpack extracts a .tar.gz file into dir.
+func unpack(t *testing.T, file, dir string) {
+	t.Helper()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("%s: %v", file, err)
+		}
+	}
+	packed, err := os.ReadFile(file)
+	ok(err)
+	unzipped, err := gzip.NewReader(bytes.NewReader(packed))
+	ok(err)
+	for archive := tar.NewReader(unzipped); ; {
+		h, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		ok(err)
+		path := filepath.Join(dir, h.Name)
+		if h.Typeflag == tar.TypeDir {
+			ok(os.MkdirAll(path, 0o700))
+			continue
+		}
+		content, err := io.ReadAll(archive)
+		ok(err)
+		ok(os.WriteFile(path, content, 0o600))
+	}
+}
+
+func openStored(t *testing.T, r *release, pg storedPG) {
 	for _, from := range []string{"directory", "backup"} {
 		t.Run(from, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 			defer cancel()
 			dir := t.TempDir()
-			if out, err := exec.CommandContext(ctx, "tar", "-xzf", r.stored(), "-C", dir).CombinedOutput(); err != nil {
-				t.Fatalf("%v\n%s", err, out)
-			}
+			unpack(t, r.stored(), dir)
 			data := filepath.Join(dir, "coordinator")
 			if from == "backup" {
 				data = filepath.Join(dir, "restored")
@@ -108,7 +158,7 @@ func openStored(t *testing.T, r *release) {
 					t.Fatalf("%v\n%s", err, out)
 				}
 			}
-			openStore(ctx, t, dir, data)
+			openStore(ctx, t, dir, data, pg)
 		})
 	}
 }
@@ -153,7 +203,7 @@ func readBackup(t *testing.T, file string) {
 	}
 }
 
-func openStore(ctx context.Context, t *testing.T, dir, data string) {
+func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG) {
 	t.Helper()
 	member := storedMember(t, data)
 	proc := serve(ctx, t, build(t), data, "--peer", porttest.Address(t))
@@ -174,22 +224,9 @@ func openStore(ctx context.Context, t *testing.T, dir, data string) {
 	}
 
 	// The participants come back at other addresses, with what they had stored.
-	script, err := os.ReadFile(filepath.Join(dir, "agent.sql"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := pgtest.Start(t)
-	if err := server.SQL(ctx, "postgres", "CREATE DATABASE bank"); err != nil {
-		t.Fatal(err)
-	}
-	if err := server.SQL(ctx, "bank", strings.Split(string(script), prepares)...); err != nil {
-		t.Fatal(err)
-	}
-	services := storedServices(t, dir, server, proc)
-	for _, s := range services {
-		s.start(t, build(t))
-		t.Cleanup(s.kill)
-	}
+	auditPG, book := pg(ctx, t, dir, proc), storedBook(t, dir, proc)
+	book.start(t, build(t))
+	t.Cleanup(book.kill)
 	gate := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/prepare") {
 			_, _ = io.WriteString(w, `{"vote":"yes"}`) // who called may be gone
@@ -199,7 +236,7 @@ func openStore(ctx context.Context, t *testing.T, dir, data string) {
 	putService(ctx, t, proc, "gate", gate.URL)
 
 	post(ctx, t, proc, "/v1/transactions/"+storedTxns[interactive].id+"/commit", `{}`)
-	var want []string
+	var committed []*storedTxn
 	for i := range storedTxns {
 		s := &storedTxns[i]
 		switch s.state {
@@ -212,17 +249,14 @@ func openStore(ctx context.Context, t *testing.T, dir, data string) {
 		default:
 			awaitState(ctx, t, proc, s, "committed")
 		}
-		want = append(want, fmt.Sprintf("%s|%d", s.id, s.amount))
+		committed = append(committed, s)
 	}
 	if err := proc.Settled(ctx); err != nil {
 		t.Error(err)
 	}
-	slices.Sort(want)
-	rows, err := server.Query(ctx, "bank", "SELECT id, amount FROM transfer ORDER BY id")
-	if err != nil || !slices.Equal(strings.Fields(rows), want) {
-		t.Errorf("the database has\n%s, %v, want\n%s", rows, err, strings.Join(want, "\n"))
-	}
-	services["book"].kill() // its file is read below
+	auditPG(committed)
+	book.kill() // its file is read below
+	want := storedRows(committed)
 	if rows := bookRows(ctx, t, filepath.Join(dir, "book.db"), "SELECT transfer || '|' || amount FROM entry ORDER BY transfer"); !slices.Equal(rows, want) {
 		t.Errorf("the book has\n%s, want\n%s", strings.Join(rows, "\n"), strings.Join(want, "\n"))
 	}
@@ -248,153 +282,22 @@ func storedMember(t *testing.T, data string) string {
 	return list[0].ID
 }
 
-// prepares divides the script of the database: what was committed, and a branch that is
-// prepared.
-const prepares = "-- a prepared branch\n"
-
-func makeStore(t *testing.T, r *release) {
+// storedBook is the ledger on the stored SQLite file.
+func storedBook(t *testing.T, dir string, proc *serveproc.Process) *child {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	dir := t.TempDir()
-	old, peer := must(t, r.assent), porttest.Address(t)
-	proc := serve(ctx, t, old, filepath.Join(dir, "coordinator"), "--shards", "2", "--snapshot-bytes", "1MiB", "--peer", peer, "--cluster", "node-1="+peer)
-	server := pgtest.Start(t)
-	if err := server.SQL(ctx, "postgres", "CREATE DATABASE bank"); err != nil {
-		t.Fatal(err)
-	}
-	if err := server.SQL(ctx, "bank", "CREATE TABLE transfer (id text PRIMARY KEY, amount bigint NOT NULL)"); err != nil {
-		t.Fatal(err)
-	}
-	services := storedServices(t, dir, server, proc)
-	for _, s := range services {
-		s.start(t, old)
-		t.Cleanup(s.kill)
-	}
-	gate := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var call struct{ Transaction string }
-		_ = json.NewDecoder(r.Body).Decode(&call) // the release writes it well
-		does := ""
-		for i := range storedTxns {
-			if storedTxns[i].id == call.Transaction {
-				does = storedTxns[i].gate
-			}
-		}
-		switch prepare := strings.HasSuffix(r.URL.Path, "/prepare"); {
-		case prepare && does == "silent", !prepare && does == "doubt":
-			w.WriteHeader(http.StatusServiceUnavailable)
-		case prepare:
-			_, _ = io.WriteString(w, `{"vote":"yes"}`) // who called may be gone
-		case does == "lost":
-			w.WriteHeader(http.StatusNotFound)
-			_, _ = io.WriteString(w, `{"outcome":"unknown"}`)
-		}
-	}))
-	t.Cleanup(gate.Close)
-	putService(ctx, t, proc, "gate", gate.URL)
-	registered(ctx, t, proc, []string{"book", "pg"})
-
-	// Enough for a snapshot in each shard; what matters is in the log behind it.
-	for i := range 4 {
-		id := fmt.Sprintf("019b0000-0000-7%03d-8000-%012d", i%2, 100+i)
-		post(ctx, t, proc, "/v1/transactions", fmt.Sprintf(`{"id":%q,"wait":"completed","operations":[{"service":"gate","payload":%q}]}`, id, strings.Repeat("x", 900<<10)))
-	}
-	for i := range storedTxns {
-		s := &storedTxns[i]
-		if i == interactive {
-			post(ctx, t, proc, "/v1/transactions:begin", fmt.Sprintf(`{"id":%q,"timeout":"1h","idle_timeout":"10m"}`, s.id))
-			post(ctx, t, proc, "/v1/transactions/"+s.id+"/operations", s.body)
-		} else {
-			post(ctx, t, proc, "/v1/transactions", s.body)
-		}
-		awaitState(ctx, t, proc, s, s.state)
-		for s.gate != "" { // the other two have done what they can
-			body, err := proc.Get(ctx, "/v1/transactions/"+s.id)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if bytes.Count(body, []byte(`"state":"prepared"`))+bytes.Count(body, []byte(`"state":"committed"`)) >= 2 {
-				break
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
-	}
-	for name, s := range services {
-		s.kill()
-		putService(ctx, t, proc, name, "http://127.0.0.1:1") // nobody is to be called by who opens the store
-	}
-	putService(ctx, t, proc, "gate", "http://127.0.0.1:1")
-	for storedMember(t, proc.Data) == "" { // it writes down its members after a while
-		time.Sleep(10 * time.Millisecond)
-	}
-	if out, err := exec.CommandContext(ctx, old, "backup", "--url", proc.URL, "--out", filepath.Join(dir, "cluster.backup")).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	proc.Kill()
-
-	if rows := bookRows(ctx, t, filepath.Join(dir, "book.db"), "PRAGMA wal_checkpoint(TRUNCATE)"); len(rows) != 1 || rows[0] != "0" {
-		t.Fatal("the book's log was not written back: ", rows)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "agent.sql"), []byte(dumpPrepared(ctx, t, server)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(filepath.Dir(r.stored()), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.CommandContext(ctx, "tar", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=2026-01-01", "-C", dir, "-czf", r.stored(),
-		"agent.sql", "book.db", "cluster.backup", "coordinator").CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	return &child{
+		log:  filepath.Join(dir, "book.log"),
+		args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", porttest.Address(t), "--coordinator", proc.URL},
 	}
 }
 
-// dumpPrepared is a script that makes the tables and the prepared branches of a database
-// again. A dump does not have those: so each is committed, and what the next dump has more
-// was in it.
-func dumpPrepared(ctx context.Context, t *testing.T, server *pgtest.Cluster) string {
-	t.Helper()
-	dump := func() []string {
-		out, err := exec.CommandContext(ctx, "pg_dump", "--inserts", "--no-owner", "--dbname", server.DSN("bank")).Output()
-		if err != nil {
-			t.Fatal("pg_dump: ", err)
-		}
-		return slices.DeleteFunc(strings.SplitAfter(string(out), "\n"), func(line string) bool {
-			return line == "\n" || strings.HasPrefix(line, "--") || strings.HasPrefix(line, `\`) // comments, and commands to psql alone
-		})
+// storedRows returns the rows that these transactions write, as "id|amount" in the order of their ids.
+func storedRows(list []*storedTxn) (rows []string) {
+	for _, s := range list {
+		rows = append(rows, fmt.Sprintf("%s|%d", s.id, s.amount))
 	}
-	before := dump()
-	script := strings.Join(before, "")
-	gids, err := server.Query(ctx, "bank", "SELECT gid FROM pg_prepared_xacts ORDER BY gid")
-	if err != nil || gids == "" {
-		t.Fatalf("prepared branches: %q, %v", gids, err)
-	}
-	for gid := range strings.FieldsSeq(gids) {
-		if err := server.SQL(ctx, "bank", "COMMIT PREPARED '"+gid+"'"); err != nil {
-			t.Fatal(err)
-		}
-		after := dump()
-		script += prepares + "BEGIN;\n"
-		for _, line := range after {
-			if !slices.Contains(before, line) {
-				script += line
-			}
-		}
-		script += "PREPARE TRANSACTION '" + gid + "';\n"
-		before = after
-	}
-	return script
-}
-
-// storedServices are the two that keep something.
-func storedServices(t *testing.T, dir string, server *pgtest.Cluster, proc *serveproc.Process) map[string]*child {
-	t.Helper()
-	return map[string]*child{
-		"pg": pgAgent(t, "pg", filepath.Join(dir, "pg.log"), server, proc.URL),
-		"book": {
-			log:  filepath.Join(dir, "book.log"),
-			args: []string{"ledger", "--name", "book", "--dir", dir, "--listen", porttest.Address(t), "--coordinator", proc.URL},
-		},
-	}
+	slices.Sort(rows)
+	return rows
 }
 
 // awaitState waits until a transaction is in a state; "hazard" is one that committed.
@@ -431,45 +334,6 @@ func putService(ctx context.Context, t *testing.T, proc *serveproc.Process, name
 	}
 	must200(ctx, t, http.MethodPut, proc.URL+"/v1/services/"+name,
 		fmt.Sprintf(`{"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"},"capabilities":[%[2]s]}`, url, capabilities))
-}
-
-func post(ctx context.Context, t *testing.T, proc *serveproc.Process, path, body string) string {
-	t.Helper()
-	return must200(ctx, t, http.MethodPost, proc.URL+path, body)
-}
-
-func must200(ctx context.Context, t *testing.T, method, url, body string) string {
-	t.Helper()
-	status, answer := request(ctx, t, method, url, body)
-	if status != http.StatusOK {
-		t.Fatalf("%s %s: status %d, %s", method, url, status, answer)
-	}
-	return answer
-}
-
-func request(ctx context.Context, t *testing.T, method, url, body string) (status int, answer string) {
-	t.Helper()
-	return requestBy(ctx, t, &http.Transport{}, method, url, body)
-}
-
-func requestBy(ctx context.Context, t *testing.T, transport http.RoundTripper, method, url, body string) (status int, answer string) {
-	t.Helper()
-	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Close = true
-	resp, err := (&http.Client{Transport: transport}).Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	raw, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp.StatusCode, string(raw)
 }
 
 // bookRows are the first column of what a query finds in a SQLite file.

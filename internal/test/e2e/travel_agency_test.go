@@ -193,26 +193,6 @@ func (a *agency) register(ctx context.Context, coordinator string) {
 	}}))
 }
 
-// openDatabases has trips prepared in a ledger on SQLite, and in PostgreSQL behind an agent.
-func (a *agency) openDatabases(ctx context.Context, proc *serveproc.Process, agentBinary string) {
-	a.t.Helper()
-	a.postgres = pgBank(ctx, a.t)
-	agent := pgAgent(a.t, "pg", filepath.Join(a.dir, "pg.log"), a.postgres, proc.URL)
-	agent.start(a.t, agentBinary)
-	a.t.Cleanup(agent.kill)
-	a.ok(openBooks(a.t, a.dir)[0].Register(ctx, proc.URL))
-	registered(ctx, a.t, proc, []string{"pg"})
-	book, err := openSQLite(filepath.Join(a.dir, "bank-a.db"))
-	a.ok(err)
-	pg, err := sql.Open("pgx", a.postgres.DSN("bank"))
-	a.ok(err)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.tables = append(a.tables,
-		table{"SQLite", book, "SELECT COUNT(*) FROM entry WHERE transfer = ?"},
-		table{"PostgreSQL", pg, "SELECT count(*) FROM transfer WHERE id = $1"})
-}
-
 // provide is the provider. It looks into the databases at the moment of a call, and is
 // careless enough to repeat the secret in its answers.
 func (a *agency) provide(w http.ResponseWriter, r *http.Request) {
@@ -327,12 +307,45 @@ func (a *agency) audit(ctx context.Context, id string, committed bool) {
 	}
 }
 
-// nothingInDoubt checks that the databases hold nothing prepared.
-func (a *agency) nothingInDoubt(ctx context.Context) {
-	a.t.Helper()
-	nothingPrepared(a.t, []*pgtest.Cluster{a.postgres})
-	book := &sqlitePlace{file: filepath.Join(a.dir, "bank-a.db")}
-	if _, _, _, doubt, err := book.books(ctx); err != nil || doubt != 0 {
-		a.t.Errorf("%d branches are in doubt in SQLite: %v", doubt, err)
+// story is one course of a transaction with actions.
+type story struct {
+	name    string
+	checked bool // an outbox whose client falls silent; otherwise a trip over all services
+	commits bool
+	steps   string // its records, in capitals, and its calls
+}
+
+// played is what the client of a story knows in the end.
+type played struct {
+	id   string
+	slow bool // aborted by a limit of time, as may be on a busy machine
+	err  error
+}
+
+func (s story) play(ctx context.Context, a *agency) played {
+	if s.checked {
+		silence := errors.New("the client says no more")
+		id, err := a.hotel.bookLocally(ctx, a.client, 200*time.Millisecond, func(_ string, local *sql.Tx) error {
+			if s.commits {
+				if err := local.Commit(); err != nil {
+					return err
+				}
+			}
+			return silence
+		})
+		if errors.Is(err, silence) || givenUp(err) {
+			return played{id: id, slow: givenUp(err)}
+		}
+		return played{err: fmt.Errorf("the client did not come to its local commit: %w", err)}
 	}
+	told, err := a.submit(ctx, !s.commits)
+	switch {
+	case told == nil:
+		return played{err: err}
+	case told.Committed() && s.commits, told.Aborted() && !s.commits && told.Abort.Reason == "ACTION_REFUSED":
+		return played{id: told.ID}
+	case told.Aborted() && told.Abort.Reason == "PREPARED_TOO_LONG":
+		return played{id: told.ID, slow: true}
+	}
+	return played{err: fmt.Errorf("the client was told %+v, %+v", *told, told.Abort)}
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -28,7 +30,7 @@ var versionRounds = flag.Int("versions.rounds", 1, "how often TestVersions resta
 // version and back, one at a time, and one is old until the end: so the log may not reach
 // a level that only the new version knows. Every transfer is in all places or in none, and
 // only a lack of money aborts one.
-func TestVersions(t *testing.T) { eachRelease(t, nil, mixVersions) }
+func TestVersions(t *testing.T) { eachRelease(t, (*release).isLatest, mixVersions) }
 
 func mixVersions(t *testing.T, r *release) {
 	versions := [2]string{must(t, r.assent), build(t)}

@@ -1,7 +1,7 @@
 // Package sdks tests the SDKs in sdk/ against a real coordinator and PostgreSQL. It runs the scripts of each
 // SDK, and audits transfers that cross all languages while processes are killed.
 //
-// These tests need Node.js, Python, a JDK and Maven, so they have the build tag "sdks". Run them with
+// These tests need Node.js, Python, a JDK and Maven, so they have the build tag "integration". Run them with
 // `make test-sdks`, which bypasses Go's test cache: the cache does not know which files the scripts read.
 // If ASSENT_BIN is set, they use that binary instead of building one.
 //

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	seedsFlag = flag.Int("seeds", 0, "how many seeds a test runs; 0: its usual number")
+	seedsFlag = flag.Int("seeds", 0, "how many seeds a test runs; 0: the number for this tier")
 	seedFlag  = flag.Uint64("seed", 0, "the first of them")
 	linesFlag = flag.Bool("lines", false, "print every line of the first seed's run")
 )
@@ -33,16 +33,16 @@ type Batch struct {
 	failed *Result // result of the lowest failing seed; nil if all passed
 }
 
-// Seeds runs a batch of seeds in parallel on all CPUs, each seed on one goroutine. It runs usual seeds
-// unless the -seeds flag overrides that. If a seed fails, the test stops and prints the last lines of
-// that run and the command that reproduces it.
+// Seeds runs a batch of seeds in parallel on all CPUs, each seed on one goroutine. With the build tag
+// "integration" it runs usual seeds, and otherwise a share of them; the -seeds flag overrides both. If a seed
+// fails, the test stops and prints the last lines of that run and the command that reproduces it.
 func Seeds(t *testing.T, usual int, run Run) *Batch {
 	t.Helper()
 	if *linesFlag {
 		run(*seedFlag, &Lines{all: func(s string) { fmt.Fprintln(os.Stdout, s) }})
 	}
 	b := &Batch{Met: Counters{}, t: t, usual: usual}
-	n := usual
+	n := max(1, usual/seedDivisor)
 	if *seedsFlag > 0 {
 		n = *seedsFlag
 	}

@@ -1,0 +1,35 @@
+//go:build integration
+
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestManual runs the quickstart and the examples of the API reference and of the guides to the Go client
+// and the history in one shell, changing only the ports.
+func TestManual(t *testing.T) {
+	t.Parallel()
+	repo, err := filepath.Abs(filepath.Join("..", "..", ".."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(program, []byte(blocks(t, "docs/guides/go-client.md", "go", "package main")[0]), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	steps, cleanup := quickstart(t)
+	runExamples(t, "bash", []string{
+		"set -euo pipefail",
+		steps,
+		strings.Join(blocks(t, "docs/reference/api.md", "", "curl "), "\n"),
+		`assent() { bin/assent "$@"; }`,
+		strings.Join(blocks(t, "docs/guides/history.md", "sh", "assent "), "\n"),
+		fmt.Sprintf("(cd '%s' && go run '%s')", repo, program),
+		cleanup,
+	}, `{"ledger":"bank-a","account":1,"balance":70}`, `"reason":"VOTED_NO"`, "error: <nil>", `{"line":2,"status":200,`, "order=4711", "history is complete")
+}

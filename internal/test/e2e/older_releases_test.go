@@ -1,0 +1,20 @@
+//go:build deep
+
+package e2e
+
+import "testing"
+
+// These tests repeat those of the latest release with each older one.
+
+func TestOlderVersions(t *testing.T) { eachRelease(t, (*release).isOlder, mixVersions) }
+
+func TestOlderVersionsWithSagas(t *testing.T) {
+	eachRelease(t, olderWithActions, mixVersionsWithSagas)
+}
+
+func TestOlderStoredSagas(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, olderWithActions, storedAndRestoredSagas)
+}
+
+func olderWithActions(r *release) bool { return r.isOlder() && r.hasActions() }

@@ -1,0 +1,6 @@
+//go:build !integration
+
+package sim
+
+// seedDivisor keeps the default tier quick.
+const seedDivisor = 4

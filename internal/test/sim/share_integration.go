@@ -1,0 +1,5 @@
+//go:build integration
+
+package sim
+
+const seedDivisor = 1

@@ -1,0 +1,111 @@
+// Command tiers runs and audits the tiers of tests for the Makefile (docs/internals/testing.md). Run it in the
+// repository's root.
+//
+//	tiers run FILE COMMAND...  runs a `go test -json` command, prints a summary, and adds the timings to FILE
+//	tiers check TIER FILE...   fails unless the timings show that every test of the tier has passed
+//	tiers pattern TIER         prints a pattern for -run that selects the tests of the tier
+//	tiers packages TIER        prints the packages of the main module that have such tests
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+func main() {
+	if err := dispatch(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "tiers:", err)
+		os.Exit(1)
+	}
+}
+
+var errUsage = errors.New("usage: tiers run FILE COMMAND... | check TIER FILE... | pattern TIER | packages TIER")
+
+func dispatch(args []string) error {
+	if len(args) < 2 {
+		return errUsage
+	}
+	if args[0] == "run" && len(args) > 2 {
+		return run(args[1], args[2:])
+	}
+	tier := args[1]
+	tests, err := inventory(".", runtime.GOOS)
+	if err != nil {
+		return err
+	}
+	if tests = slices.DeleteFunc(tests, func(t test) bool { return t.tier != tier }); len(tests) == 0 {
+		return fmt.Errorf("no test is in the tier %q", tier)
+	}
+	var names, packages []string
+	for _, t := range tests {
+		if !strings.HasPrefix(t.pkg, module+"/deploy/") {
+			names, packages = append(names, t.name), append(packages, t.pkg)
+		}
+	}
+	switch args[0] {
+	case "check":
+		return check(tests, tier, args[2:])
+	case "pattern":
+		_, err = fmt.Fprintf(os.Stdout, "^(%s)$\n", strings.Join(names, "|"))
+	case "packages":
+		slices.Sort(packages)
+		_, err = fmt.Fprintln(os.Stdout, strings.Join(slices.Compact(packages), "\n"))
+	default:
+		err = errUsage
+	}
+	return err
+}
+
+func run(file string, command []string) error {
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
+	timings, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	defer timings.Close()
+	ctx, kill := context.WithCancel(context.Background())
+	defer kill()
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Stderr = os.Stderr
+	events, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if err = report(events, os.Stdout, timings); err != nil {
+		kill()
+	}
+	return errors.Join(err, cmd.Wait())
+}
+
+func check(tests []test, tier string, files []string) error {
+	var timings bytes.Buffer
+	for _, file := range files {
+		content, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		timings.Write(content)
+	}
+	list, err := unproven(tests, tier, &timings)
+	if err != nil {
+		return err
+	}
+	if len(list) > 0 {
+		return fmt.Errorf("the %s tier is incomplete:\n%s", tier, strings.Join(list, "\n"))
+	}
+	_, err = fmt.Fprintf(os.Stdout, "All %d tests of the %s tier have passed. Timings: %s\n", len(tests), tier, strings.Join(files, " "))
+	return err
+}

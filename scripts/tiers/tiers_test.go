@@ -1,0 +1,84 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestEveryTestIsInOneTier(t *testing.T) {
+	for _, goos := range []string{"linux", "darwin"} {
+		tests, err := inventory("../..", goos)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if self := (test{module + "/scripts/tiers", t.Name(), "default"}); !slices.Contains(tests, self) {
+			t.Errorf("%s: the inventory lacks %v", goos, self)
+		}
+		seen := map[[2]string]string{}
+		for _, test := range tests {
+			key := [2]string{test.pkg, test.name}
+			if other, ok := seen[key]; ok && other != test.tier {
+				t.Errorf("%s: %s is in the tiers %s and %s", test.pkg, test.name, other, test.tier)
+			}
+			seen[key] = test.tier
+		}
+	}
+}
+
+func TestInventory(t *testing.T) {
+	root := t.TempDir()
+	write := func(name, constraint, code string) {
+		t.Helper()
+		if err := os.WriteFile(filepath.Join(root, name), []byte(constraint+"\n\npackage p\n\n"+code), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("a_test.go", "", "func TestMain() {}\nfunc Testify() {}\nfunc FuzzA() {}\nfunc ExampleA() {\n// Output: a\n}\nfunc ExampleB() {}")
+	write("b_test.go", "//go:build integration", "func TestB() {}")
+	write("c_test.go", "//go:build deep && linux", "func TestC() {}")
+	write("d_darwin_test.go", "", "func TestD() {}")
+	want := []test{{module, "FuzzA", "default"}, {module, "ExampleA", "default"}, {module, "TestB", "integration"}, {module, "TestC", "deep"}}
+	if got, err := inventory(root, "linux"); err != nil || !slices.Equal(got, want) {
+		t.Errorf("inventory = %v, %v, want %v", got, err, want)
+	}
+
+	write("e_test.go", "//go:build nightly", "func TestE() {}")
+	if _, err := inventory(root, "linux"); err == nil || !strings.Contains(err.Error(), "e_test.go is in no tier") {
+		t.Errorf("with an unknown tag: error = %v", err)
+	}
+}
+
+func TestReportAndCheck(t *testing.T) {
+	const events = `{"Action":"build-output","Output":"syntax error\n"}
+{"Action":"output","Package":"p","Test":"TestPasses","Output":"noise\n"}
+{"Action":"pass","Package":"p","Test":"TestPasses","Elapsed":1.5}
+{"Action":"output","Package":"p","Test":"TestFails/case","Output":"wrong result\n"}
+{"Action":"fail","Package":"p","Test":"TestFails/case"}
+{"Action":"fail","Package":"p","Test":"TestFails"}
+{"Action":"skip","Package":"p","Test":"TestPasses/skipped"}
+{"Action":"output","Package":"p","Test":"TestHangs","Output":"panic: test timed out\n"}
+{"Action":"output","Package":"p","Output":"FAIL p\n"}
+{"Action":"fail","Package":"p"}
+{"Action":"pass","Package":"q","Elapsed":2}
+`
+	var out, timings bytes.Buffer
+	if err := report(strings.NewReader(events), &out, &timings); err != nil {
+		t.Fatal(err)
+	}
+	if want := "syntax error\nwrong result\npanic: test timed out\nFAIL p\nok       2.0s  q\n"; out.String() != want {
+		t.Errorf("output = %q, want %q", out.String(), want)
+	}
+	if want := `"Test":"TestPasses","Elapsed":1.5`; !strings.Contains(timings.String(), want) {
+		t.Errorf("the timings lack %s:\n%s", want, timings.String())
+	}
+
+	tests := []test{{"p", "TestPasses", "default"}, {"p", "TestFails", "default"}, {"q", "TestPasses", "default"}, {"q", "TestLater", "deep"}}
+	want := []string{"p: TestPasses/skipped was skipped", "p: TestFails has not passed", "q: TestPasses has not passed"}
+	if got, err := unproven(tests, "default", &timings); err != nil || !slices.Equal(got, want) {
+		t.Errorf("unproven = %q, %v, want %q", got, err, want)
+	}
+}
