@@ -1,0 +1,25 @@
+package history
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// Commit d9ccf9b wrote the samples 1 to 130 of shard 0: a sealed segment with its index, and an open one.
+func TestReleasedArchiveIsReadAndContinued(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/d9ccf9b")))
+	})
+	f.lacks(130)
+	f.add(0, 131, 210)
+	f.lacks(210)
+	ids, _ := f.searchAll(wire.SearchQuery{Labels: wire.Labels{"order": "42"}}, 10)
+	if want := []string{sample(0, 42).ID.String()}; !slices.Equal(ids, want) {
+		t.Errorf("search by label = %q, want %q", ids, want)
+	}
+}
