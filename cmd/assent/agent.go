@@ -9,8 +9,6 @@ import (
 	"os/signal"
 	"reflect"
 	"strconv"
-	"strings"
-	"sync"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -25,7 +23,6 @@ import (
 	"github.com/assent-tx/assent/internal/agent/rabbitmq"
 	"github.com/assent-tx/assent/internal/agent/redis"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/rm/local"
 )
 
 // databases lists the kinds of database and queue that have an agent. Each gets a subcommand of `assent agent`,
@@ -112,42 +109,4 @@ func (c *serveCmd) agentGuards(log *slog.Logger) ([]guard, error) {
 		}
 	}
 	return guards, nil
-}
-
-// startAgents runs the configured agents in this process until ctx is done or stop is called. stop waits
-// for them to exit.
-//
-// This node calls the agents directly, without a connection; other nodes use the agents' listeners. If an
-// agent fails to start or exits early, the error is logged and the coordinator keeps running.
-func (c *serveCmd) startAgents(ctx context.Context, self string, guards []guard, here *local.Transport, registry *prometheus.Registry, log *slog.Logger) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	for i, s := range c.Agents {
-		switch {
-		case s.OwnNode != nil && s.OwnNode.TLS != nil: // use TLS even while the node also accepts plaintext
-			s.OwnNode.Endpoints = []string{strings.Replace(self, "http:", "https:", 1)}
-		case s.OwnNode != nil:
-			s.OwnNode.Endpoints = []string{self}
-		case s.Coordinator == "":
-			s.Coordinator = self
-		}
-		running.Go(func() {
-			a, err := agent.Start(ctx, s, &agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: traced(guards[i], s.Service, here.Tracer)})
-			switch {
-			case errors.Is(err, context.Canceled):
-				return // interrupted during startup
-			case err == nil:
-				here.Serve(a.Host, local.New(s.Service, a.Resource(), log))
-				err = a.Run(ctx)
-				here.Serve(a.Host, nil)
-			}
-			if err != nil {
-				log.Error("agent stopped", "service", s.Service, "error", err)
-			}
-		})
-	}
-	return func() {
-		cancel()
-		running.Wait()
-	}
 }

@@ -65,6 +65,8 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err := c.protectAgents(&cfg); err != nil {
 		return err
 	}
+	agents := c.nodeAgents()
+	cfg.Cluster.AgentsDown = agents.down
 	cfg.Node.Tracer = newTracer(ctx, "assent", c.Node, log)
 	defer cfg.Node.Tracer.Close()
 	logFailed := make(chan error, 1)
@@ -85,7 +87,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if !c.NoConsole {
 		log.Info("console", "url", strings.TrimSuffix(cmp.Or(c.AdvertiseHTTP, node.URL()), "/")+console.Path)
 	}
-	stopAgents := c.startAgents(ctx, node.URL(), guards, node.Agents, registry, log)
+	stopAgents := c.startAgents(ctx, agents, node.URL(), guards, node.Agents, registry, log)
 	defer stopAgents()
 
 	select {

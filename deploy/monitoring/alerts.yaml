@@ -76,6 +76,22 @@ groups:
           summary: "A message to {{ $labels.service }} has been failing for {{ $value | humanizeDuration }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
 
+      - alert: AssentCheckFailing
+        expr: max by (job, cluster, service) (assent_service_failing_check_seconds) >= 15
+        for: 5m
+        labels: {severity: warning, finding: check_failing}
+        annotations:
+          summary: "A check at {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
+
+      - alert: AssentAgentDown
+        expr: max by (job, cluster, service) (assent_node_agent_down_seconds) >= 15
+        for: 1m
+        labels: {severity: warning, finding: agent_down}
+        annotations:
+          summary: "An agent of {{ $labels.service }} inside a node cannot start"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentagentdown
+
       - alert: AssentOrphanedBranch
         expr: max by (job, cluster, service) (assent_service_orphans) > 0
         for: 1m

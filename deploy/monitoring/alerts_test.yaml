@@ -546,6 +546,38 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
       - {alertname: AssentInstanceFailing, eval_time: 6m, exp_alerts: []}
 
+  - name: a check keeps failing
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_failing_check_seconds{cluster="a", instance="a1", service="bank"}', values: 20+60x5 0}
+      - {series: 'assent_service_failing_check_seconds{cluster="b", instance="b1", service="bank"}', values: 5x6}
+    alert_rule_test:
+      - {alertname: AssentCheckFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: AssentCheckFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: check_failing, severity: warning, service: bank}
+            exp_annotations:
+              summary: "A check at bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
+      - {alertname: AssentCheckFailing, eval_time: 6m, exp_alerts: []}
+
+  - name: an agent cannot start
+    interval: 1m
+    input_series:
+      - {series: 'assent_node_agent_down_seconds{cluster="a", instance="a1", service="bank"}', values: 20+60x1 0}
+      - {series: 'assent_node_agent_down_seconds{cluster="b", instance="b1", service="bank"}', values: 5x2}
+    alert_rule_test:
+      - {alertname: AssentAgentDown, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentAgentDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: agent_down, severity: warning, service: bank}
+            exp_annotations:
+              summary: "An agent of bank inside a node cannot start"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentagentdown
+      - {alertname: AssentAgentDown, eval_time: 2m, exp_alerts: []}
+
   - name: operations stay pending
     interval: 1m
     input_series:

@@ -27,6 +27,10 @@ type Process struct {
 	// Guard wraps h so that it receives only requests for one of the agent's host names: the registered one,
 	// or another that this process allows.
 	Guard func(h http.Handler, registered string) http.Handler
+
+	// A Supervisor sets these.
+	registerer    prometheus.Registerer // adds the agent's metrics to Registry
+	onUnreachable func(error)           // called before each retry to open the database
 }
 
 // Server is an agent with its listener.
@@ -106,8 +110,12 @@ const path = "/assent"
 
 // openWithRetry calls Open, and retries while the database is unreachable.
 func openWithRetry(ctx context.Context, s *Settings, baseURL string, p *Process) (*Agent, error) {
+	registerer := p.registerer
+	if registerer == nil {
+		registerer = p.Registry
+	}
 	for {
-		a, err := Open(ctx, s, baseURL, p.Registry, p.Logger)
+		a, err := Open(ctx, s, baseURL, registerer, p.Logger)
 		var unreachable *UnreachableError
 		switch {
 		case ctx.Err() != nil: // stopped during startup
@@ -119,6 +127,9 @@ func openWithRetry(ctx context.Context, s *Settings, baseURL string, p *Process)
 			return a, err
 		}
 		p.Logger.Warn("the database is not responding; retrying", "service", s.Service, "error", err)
+		if p.onUnreachable != nil {
+			p.onUnreachable(err)
+		}
 		select {
 		case <-time.After(openRetryDelay):
 		case <-ctx.Done():

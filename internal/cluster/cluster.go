@@ -82,6 +82,8 @@ type Config struct {
 	Files map[string]func() error
 	// Exposed reports, by flag, a file with a secret that every user of the machine can read.
 	Exposed map[string]func() error
+	// AgentsDown, if not nil, returns the agents inside this node that are not serving.
+	AgentsDown func() []wire.AgentDown
 
 	Logger *slog.Logger
 }

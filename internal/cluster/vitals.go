@@ -61,6 +61,9 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})
 	}
 	v.Unusable, v.Exposed = failingFiles(c.cfg.Files), failingFiles(c.cfg.Exposed)
+	if c.cfg.AgentsDown != nil {
+		v.AgentsDown = c.cfg.AgentsDown()
+	}
 	return v, nil
 }
 

@@ -24,7 +24,9 @@ func passingChecks(s *findings.Snapshot) (checks []check) {
 		add(n > 0 && !butSome, name, number(n)+" of "+number(n), unless)
 	}
 	c := &s.Cluster
-	all(len(s.Services), slices.ContainsFunc(s.Services, func(v wire.Service) bool { return failing(&v.Health) || v.Health.FailingMessages > 0 }), "Services without failures", findings.ServiceSilent)
+	all(len(s.Services), slices.ContainsFunc(s.Services, func(v wire.Service) bool {
+		return failing(&v.Health) || v.Health.FailingMessages+v.Health.FailingChecks > 0
+	}), "Services without failures", findings.ServiceSilent)
 	all(len(c.Members), slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == "down" }), "Nodes up", findings.NodeDown)
 	all(len(c.Shards), slices.ContainsFunc(c.Shards, func(r wire.ShardReplicas) bool { return r.Leader == "" }), "Shards with a leader", findings.NoLeader)
 

@@ -31,6 +31,8 @@ var serviceKinds = map[findings.Kind]string{
 	findings.UndoStuck:         "Undo stuck",
 	findings.NotDelivered:      "Lagging",
 	findings.MessageFailing:    "Messages failing",
+	findings.CheckFailing:      "Checks failing",
+	findings.AgentDown:         "Agent down",
 	findings.Orphan:            "Has orphans",
 	findings.SweepFailing:      "Sweep failing",
 	findings.InstanceFailing:   "Instance failing",

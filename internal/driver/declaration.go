@@ -105,6 +105,14 @@ func (e *registered) firstKey(op *wire.Operation) string {
 	return locks[0].Key
 }
 
+// unchangedOperations returns the operations that a pending change of the declarations does not affect.
+func (e *registered) unchangedOperations() []string {
+	if e.service.Settled() || e.level < txn.LevelUndeclared || e.declarations().unreadable {
+		return nil
+	}
+	return e.declarations().rules.Unchanged()
+}
+
 // eligible returns the names of the instances that should get a call, or nil if all may.
 func (e *registered) eligible(c *shard.Call) (names []string) {
 	all := e.service.Instances

@@ -93,6 +93,9 @@ func (n *Node) addInstanceHealth(ctx context.Context, services []wire.Service) e
 				instance := &batch[i].Instances[j]
 				instance.Renewed = unixMs(renewed[wire.InstanceRef{Service: batch[i].Name, Instance: instance.Name}])
 				instance.Health = wire.InstanceHealth{FailingSince: failures[instance.Name].Since, LastError: failures[instance.Name].Error}
+				if e := n.registry.Load().byName[batch[i].Name]; e != nil && !instance.Health.FailingSince.IsZero() {
+					instance.Irreplaceable = e.service.Irreplaceable(storedInstanceName(instance.Name))
+				}
 			}
 		}
 	}

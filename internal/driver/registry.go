@@ -31,6 +31,7 @@ type registered struct {
 	endpoint rm.Endpoint
 	// declarations compiles them on first use, outside the shard's loop unless a call needs them first.
 	declarations func() *declarations
+	level        uint32 // of the log when the service last changed
 }
 
 // publish copies the registry for readers outside the loop, if it has changed.
@@ -48,7 +49,7 @@ func (r *runner) publish() {
 		e := old.byName[v.Name]
 		if e == nil || e.service != v {
 			offered := v.Offered()
-			e = &registered{service: v, offered: offered, endpoint: r.n.endpoint(offered), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
+			e = &registered{service: v, offered: offered, level: st.Level(), endpoint: r.n.endpoint(offered), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
 			r.endpoints++
 			e.endpoint.Version = r.endpoints
 			changed = append(changed, e)

@@ -30,6 +30,7 @@ var (
 	descOutbox       = serviceDesc("outbox_actions", "Pending after-commit actions.")
 	descMessages     = serviceDesc("failing_messages", "After-commit actions whose latest attempt failed.")
 	descMessagesAge  = serviceDesc("failing_message_seconds", "How long the longest-failing after-commit action has been failing; 0 if there is none.")
+	descChecksAge    = serviceDesc("failing_check_seconds", "How long the longest-failing check has been failing; 0 if there is none.")
 	descInstanceAge  = serviceDesc("failing_instance_seconds", "How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
 
 	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
@@ -39,7 +40,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descInstanceAge, descPending, descOrphans, descSweep} {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descOrphans, descSweep} {
 		ch <- d
 	}
 }
@@ -62,7 +63,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		unlisted[e.Service] = e.Since
 	}
 	healthy := func(s wire.Service) bool {
-		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+swept.Counts[s.Name] == 0 && unlisted[s.Name].IsZero() &&
+		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name] == 0 && unlisted[s.Name].IsZero() &&
 			!s.OperationsPending && n.instanceFailingSince(s.Name).IsZero()
 	}
 	for _, s := range shownServices(services, healthy) {
@@ -88,6 +89,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descOutbox, float64(h.Outbox))
 		gauge(descMessages, float64(h.FailingMessages))
 		gauge(descMessagesAge, secondsSince(h.MessagesFailingSince))
+		gauge(descChecksAge, secondsSince(h.ChecksFailingSince))
 		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
 		pending := 0.0
 		if s.OperationsPending {

@@ -32,7 +32,7 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 		}
 		switch {
 		case s.vitalsOf(m.ID).Diverged:
-			all = append(all, diverged(m.Name))
+			all = append(all, diverged(s.nodeArgument(m.ID, m.Name)))
 		case m.State == "down" && !needed:
 			all = append(all, s.nodeDown(&m))
 		}
@@ -75,10 +75,7 @@ func (s *Snapshot) noLeader(down []string) Finding {
 }
 
 func (s *Snapshot) nodeDown(m *wire.Member) Finding {
-	target := m.Name
-	if slices.ContainsFunc(s.Cluster.Members, func(o wire.Member) bool { return o.Name == m.Name && o.ID != m.ID }) {
-		target = m.ID // the name is ambiguous: a replacement node has it too
-	}
+	target := s.nodeArgument(m.ID, m.Name)
 	f := Finding{
 		Kind: NodeDown, Severity: Warning, Subject: target, Cause: "Node " + target + " is down", Since: s.vitalsOf(m.ID).Heard,
 		NotAffected: "No decision is lost.", Outlook: "It catches up automatically when it returns.",
@@ -117,7 +114,7 @@ func diverged(node string) Finding {
 		Kind: NodeDiverged, Severity: Critical, Subject: node, Cause: "The state of node " + node + " diverged from the leader's", Outlook: needsOperator,
 		Affected: []Affected{{Text: "It halted, and its replicas cannot be trusted."}},
 		Ways: []Way{
-			{Case: "Only this node diverged", Advice: "Keep its data directory and log for a bug report. Remove the node, and add one with an empty directory.", Command: "assent cluster remove " + node, Action: RemoveNode, Target: node},
+			{Case: "Only this node diverged", Advice: "Keep its data directory and log for a bug report. Add a node with an empty directory, then remove this one.", Command: "assent cluster remove " + node, Action: RemoveNode, Target: node},
 			showClusterRemedy("Several nodes diverged", "The leader may be the one that is wrong. Copy all data directories before you change anything."),
 		},
 	}

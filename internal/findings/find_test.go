@@ -185,6 +185,22 @@ var cases = []struct {
 	{"messages fail, others succeed", "warning message_failing a", "3 messages to a keep failing", func(w *world) { w.failingMessages(messageFailureAge, "status 422") }},
 	{"messages of a silent service", "critical service_silent a", "3 messages have not been delivered", func(w *world) { w.silent(time.Hour); w.failingMessages(time.Hour, "EOF") }},
 	{"messages beside a stuck undo", "critical undo_stuck a, warning message_failing a", "", func(w *world) { w.a.Health.Stuck = 1; w.failingMessages(time.Hour, "status 422") }},
+	{"a check failed just now", "", "", func(w *world) { w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(checkFailureAge-1) }},
+	{"checks fail, other calls succeed", "warning check_failing a", "status 500", func(w *world) {
+		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 2, ago(checkFailureAge)
+		w.has("active", "c", wire.Branch{When: "check", State: "acting", LastError: "status 500"})
+	}},
+	{"checks of a silent service", "critical service_silent a", "", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(time.Hour)
+	}},
+	{"an agent is starting", "", "", func(w *world) {
+		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(agentStartAge - 1)}}
+	}},
+	{"agents cannot start", "warning agent_down c", "in nodes n1 and n2 has been unable to start for 1 h", func(w *world) {
+		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Minute)}}
+		w.vitals[1].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Hour), Error: "no such table"}}
+	}},
 	{"orphans", "critical orphan a", "Branch t/2 belongs to a committed transaction. The service's in-doubt listing has 6 more.", func(w *world) {
 		for i := range 2 { // the lead has just moved
 			w.vitals[i].OrphanCounts, w.vitals[i].Orphans = map[string]int{"a": 7}, []wire.Orphan{{Service: "a", Transaction: "t", Branch: 2, Cause: wire.OrphanCommitted}}

@@ -5,8 +5,9 @@
 //   - finding.go: the types that make up a finding
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
-//   - services.go, instances.go, messages.go, sweep.go, hazards.go, restore.go, waits.go, cluster.go,
-//     nodes.go, history.go: the rules for each subject
+//   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
+//     cluster.go, nodes.go, history.go: the rules for each subject
+//   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
 
@@ -26,6 +27,8 @@ const (
 	UndoStuck          Kind = "undo_stuck"
 	NotDelivered       Kind = "not_delivered"
 	MessageFailing     Kind = "message_failing"
+	CheckFailing       Kind = "check_failing"
+	AgentDown          Kind = "agent_down"
 	Orphan             Kind = "orphan"
 	SweepFailing       Kind = "sweep_failing"
 	InstanceFailing    Kind = "instance_failing"
@@ -62,6 +65,8 @@ var Alerts = map[Kind]string{
 	UndoStuck:          "AssentUndoStuck",
 	NotDelivered:       "AssentOutcomeNotDelivered",
 	MessageFailing:     "AssentMessageFailing",
+	CheckFailing:       "AssentCheckFailing",
+	AgentDown:          "AssentAgentDown",
 	Orphan:             "AssentOrphanedBranch",
 	SweepFailing:       "AssentSweepFailing",
 	InstanceFailing:    "AssentInstanceFailing",

@@ -34,7 +34,7 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	first, differ, held := list[0], 0, false
 	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known
 	for _, t := range list {
-		held = held || slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == "held" })
+		held = held || holdsMessages(t)
 		at := slices.IndexFunc(t.Branches, func(b wire.Branch) bool { return b.Service == service && b.Hazard != "" })
 		if at < 0 {
 			continue
@@ -75,8 +75,19 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	}
 	f.NotAffected = "These branches no longer hold locks."
 	remedy.Target, remedy.Command = first.ID, "assent txn resolve "+first.ID+" --note TEXT"
+	switch {
+	case first.State == "committing" || first.State == "aborting":
+		remedy.Advice += " A transaction can be resolved only after its other branches have ended."
+		remedy.Command, remedy.Action = "assent txn get "+first.ID, ShowTransaction
+	case holdsMessages(first):
+		remedy.Command += " --after-commit RUN_OR_DROP"
+	}
 	f.Since, f.Ways = first.Decided, append(lookUp, remedy)
 	return f
+}
+
+func holdsMessages(t *wire.Transaction) bool {
+	return slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == "held" })
 }
 
 // queuedBehindHeld returns the queued messages of each service at which one of the transactions holds back a

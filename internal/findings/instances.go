@@ -49,16 +49,31 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 		Kind: InstanceFailing, Severity: Warning, Subject: v.Name, Since: first.Health.FailingSince, Said: first.Health.LastError,
 		Cause:    fmt.Sprintf("%d of %s of %s %s been failing for %s", n, count(len(v.Instances), "instance"), v.Name, plural(n, "has", "have"), s.age(first.Health.FailingSince)),
 		Affected: []Affected{{Text: "Calls to " + plural(n, "instance ", "instances ") + joinNames(names) + " fail."}},
-		Outlook:  "An instance stays registered while it renews, or if it is the nameless one.",
+		Outlook:  "An instance stays registered while it renews, or if it is the nameless one or the last.",
 		Ways: []Way{
 			{Case: "It is running", Advice: "Check its log, and that the nodes can reach the address that it registers.", Command: "assent service get " + v.Name},
-			{Case: "It is permanently gone", Advice: "Remove it.", Command: "assent service remove-instance " + v.Name + " " + first.Name, Action: ShowService, Target: v.Name},
+			goneInstanceRemedy(v, first),
 		},
 	}
 	if n < len(v.Instances) {
 		f.NotAffected = "Calls go to the other instances."
 	}
 	return []Finding{f}
+}
+
+// goneInstanceRemedy advises removing an instance only if the coordinator would accept that.
+func goneInstanceRemedy(v *wire.Service, instance *wire.Instance) Way {
+	w := Way{Case: "It is permanently gone", Action: ShowService, Target: v.Name}
+	switch {
+	case len(v.Instances) == 1:
+		w.Advice, w.Command = "Start another instance. If the service is no longer needed, delete it.", "assent service delete "+v.Name
+	case instance.Irreplaceable && v.OpenTransactions+v.Health.Outbox > 0:
+		w.Advice = "Open transactions may need a URL that no other instance has. Start an instance with the same URLs and actions, or end those transactions. Then remove it."
+		w.Command = "assent txn list --service " + v.Name + " --oldest-first"
+	default:
+		w.Advice, w.Command = "Remove it.", "assent service remove-instance "+v.Name+" "+instance.Name
+	}
+	return w
 }
 
 func (s *Snapshot) operationsPending(v *wire.Service) []Finding {

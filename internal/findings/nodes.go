@@ -39,7 +39,8 @@ func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
 		Ways:    []Way{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
 	}
 	if len(s.Cluster.Members) > 1 {
-		f.Ways = append(f.Ways, Way{Case: "Other nodes are faster", Advice: "Move leadership to them.", Command: "assent cluster drain " + v.Name, Action: Drain, Target: v.Name})
+		node := s.nodeArgument(v.Member, v.Name)
+		f.Ways = append(f.Ways, Way{Case: "Other nodes are faster", Advice: "Move leadership to them.", Command: "assent cluster drain " + node, Action: Drain, Target: node})
 	}
 	return []Finding{f}
 }

@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -86,6 +87,18 @@ func settleRemedy(service, when, advice string) Way {
 	return Way{Case: when, Advice: advice, Command: "assent txn settle ID BRANCH OUTCOME --reason TEXT", Action: Settle, Target: service}
 }
 
+// forceSettleRemedy is for a service that may be responding to other calls. Settling is then rejected unless it is forced.
+func forceSettleRemedy(service, when, advice string) Way {
+	w := settleRemedy(service, when, advice)
+	w.Command += " --force"
+	return w
+}
+
+// awaitsOnePhase reports whether an undecided transaction waits only for the outcome of its one-phase commit.
+func awaitsOnePhase(t wire.Transaction) bool {
+	return slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == "rolling_back" })
+}
+
 // failing returns the finding for a service to which all calls fail.
 func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	h, name := &v.Health, v.Name
@@ -158,13 +171,14 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages." + freesQueue(v), Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
 	}
 	if len(checks.Transactions) > 0 {
-		id := checks.Transactions[0].ID
-		f.Ways = append(f.Ways, Way{
-			Case: "A check cannot wait", Advice: "Find out whether the client's local transaction committed, then commit or roll back to match. An incorrect rollback loses its messages.",
-			Command: "assent txn get " + id, Action: ShowTransaction, Target: id,
-		})
+		f.Ways = append(f.Ways, decideCheckRemedy(checks.Transactions[0].ID))
 	}
-	f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks."))
+	if len(ids) > 0 { // a branch can be settled only after the decision
+		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
+	}
+	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {
+		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks."))
+	}
 	return f
 }
 
@@ -180,11 +194,11 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 	if kind == UndoStuck {
 		f.Cause = fmt.Sprintf("%s keeps failing to undo %s", name, count(h.Stuck, "action"))
 		f.Affected = []Affected{{What: count(h.Stuck, "action"), Text: plural(h.Stuck, "remains", "remain") + " in effect despite an abort.", Filter: Filter{List: Transactions, Service: name, State: "stuck"}}}
-		f.Ways = append(f.Ways, settleRemedy(name, "It will never succeed", "Undo the action manually, then settle it."))
+		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", "Undo the action manually, then settle it."))
 	} else {
 		f.Cause = name + " has not acknowledged a decision for " + s.age(f.Since)
 		f.Affected = []Affected{transactions(h.InDoubt, "is", "are", "decided, but not finished at "+name+".", Filter{List: Transactions, Service: name, State: "in_doubt"})}
-		f.Ways = append(f.Ways, settleRemedy(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks."))
+		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks."))
 	}
 	var ids []string
 	for _, t := range s.samples[name].Transactions {

@@ -110,6 +110,9 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 	for i := range s.Services {
 		v := &s.Services[i]
 		kind := s.serviceProblem(&v.Health, time.Now())
+		if v.Health.FailingChecks > 0 && len(s.checks) < maxSampled {
+			s.checks[v.Name] = awaitingCheck(ctx, from, v.Name)
+		}
 		if kind == "" || v.OpenTransactions == 0 || len(s.samples) == maxSampled {
 			continue
 		}
@@ -121,7 +124,7 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 			q.State, q.OlderThan = "in_doubt", overdueAfter
 		default:
 			q.State = "preparing"
-			if len(v.Actions) > 0 {
+			if _, sampled := s.checks[v.Name]; !sampled && len(v.Actions) > 0 {
 				s.checks[v.Name] = awaitingCheck(ctx, from, v.Name)
 			}
 		}
@@ -163,7 +166,7 @@ func (s *Snapshot) Redacted(redact func(service, message string) string) *Snapsh
 	}
 	c.Vitals = slices.Clone(s.Vitals)
 	for i := range c.Vitals { // these quote services, and the findings already contain what readers need
-		c.Vitals[i].Orphans, c.Vitals[i].SweepErrors = nil, nil
+		c.Vitals[i].Orphans, c.Vitals[i].SweepErrors, c.Vitals[i].AgentsDown = nil, nil, nil
 	}
 	for i := range c.Findings {
 		f := &c.Findings[i]

@@ -68,3 +68,43 @@ func TestServiceHasTheFeaturesOfAnyInstance(t *testing.T) {
 		}
 	}
 }
+
+func TestPendingChangeListsUnchangedOperations(t *testing.T) {
+	a := newAgency(t)
+	const put = "PUT /v1/services/shop"
+	with := func(credit string) string {
+		return strings.Replace(shop("one", "account/{account}"), `"operations":{`, `"operations":{"credit":{"locks":[{"key":"`+credit+`"}]},`, 1)
+	}
+	unchanged := func() any { return ask[rest.Service](a, "GET /v1/services/shop", "").UnchangedOperations }
+	ask[rest.Service](a, put, with("old"))
+	open, _ := a.lockedKeys(debit)
+	ask[rest.Service](a, put, with("new"))
+	a.await("[debit]", unchanged)
+	a.post("/"+open+"/rollback", "")
+	a.await("[]", unchanged)
+}
+
+func TestFailingChecksAreCounted(t *testing.T) {
+	a := newAgency(t)
+	failing := func() any {
+		v, err := a.m.Service(t.Context(), "hotel")
+		if err != nil || v.Health.ChecksFailingSince.IsZero() != (v.Health.FailingChecks == 0) {
+			t.Fatalf("health = %+v, %v", v.Health, err)
+		}
+		return v.Health.FailingChecks
+	}
+	a.fail("/car", 500)
+	const begin = `{"idle_timeout":"100ms","check":{` + car + `}}`
+	first := a.post(":begin", begin).ID
+	a.post(":begin", begin)
+	a.await("2", failing)
+	if tx := ask[rest.Transaction](a, "GET /v1/transactions/"+first, ""); tx.Branches[0].LastError == "" {
+		t.Errorf("the check has no last error: %+v", tx.Branches[0])
+	}
+	a.post("", `{`+operations(book)+`}`) // a response to another call
+	a.await("2", failing)
+	a.post("/"+first+"/rollback", "")
+	a.await("1", failing)
+	a.fail("/car", 0)
+	a.await("0", failing)
+}

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
@@ -19,6 +21,7 @@ var (
 	descDiskSize    = prometheus.NewDesc("assent_disk_size_bytes", "Size of the data directory's disk.", nil, nil)
 	descDiskFree    = prometheus.NewDesc("assent_disk_free_bytes", "Free space on the data directory's disk.", nil, nil)
 	descDiskMinFree = prometheus.NewDesc("assent_disk_min_free_bytes", "Free space below which new transactions are rejected (--min-free-space).", nil, nil)
+	descAgentDown   = prometheus.NewDesc("assent_node_agent_down_seconds", "How long an agent inside this node has been unable to start. Absent while it runs.", []string{"service"}, nil)
 	descQueueLimit  = prometheus.NewDesc("assent_lock_queue_limit", "Maximum number of transactions that may wait for one key (--max-key-waiters).", nil, nil)
 )
 
@@ -37,7 +40,7 @@ func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descQueueLimit} {
+	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit} {
 		ch <- d
 	}
 	for _, d := range historyDescs {
@@ -70,6 +73,13 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descQueueLimit, float64(v.MaxKeyWaiters))
 	for _, name := range c.m.DivergedNodes() {
 		gauge(descDiverged, 1, name)
+	}
+	down := map[string]time.Duration{} // a service may have several agents here, but only one series
+	for _, a := range v.AgentsDown {
+		down[a.Service] = max(down[a.Service], time.Since(a.Since))
+	}
+	for service, d := range down { // order does not matter: the registry sorts the series
+		gauge(descAgentDown, d.Seconds(), service)
 	}
 	if c.m.history != nil {
 		collectHistory(ch, v.History, c.m.history.Counts())

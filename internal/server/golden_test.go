@@ -319,7 +319,7 @@ func (r *recorder) RenewInstance(_ context.Context, at wire.InstanceRef) (time.D
 
 func (r *recorder) RemoveInstance(_ context.Context, at wire.InstanceRef) (wire.Service, error) {
 	s := fullService()
-	s.OperationsVersion, s.OperationsPending = 3, true
+	s.OperationsVersion, s.OperationsPending, s.UnchangedOperations = 3, true, []string{"debit"}
 	s.Instances = []wire.Instance{
 		{Name: wire.Nameless, Address: "http://h/c", Updated: someTime},
 		{Name: "b:80", Address: "http://b/c", Updated: someTime, Renewed: someTime, Operations: []string{"debit"}, Outdated: true, Health: wire.InstanceHealth{FailingSince: someTime, LastError: "refused"}},

@@ -255,6 +255,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity,
 		Actions: actionsJSON(s.Actions), Instances: instancesJSON(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsJSON(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
+		UnchangedOperations: s.UnchangedOperations,
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
@@ -276,6 +277,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity,
 		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsProto(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
+		UnchangedOperations: s.UnchangedOperations,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),

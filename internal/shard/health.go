@@ -20,6 +20,9 @@ type Health struct {
 	MessagesFailingMs uint64 // when the earliest of them first failed
 	MessageError      string // the latest error of that action
 	QueuedMessages    int    // entries of this shard's order queues that are behind another
+
+	FailingChecks   int    // checks whose latest call failed
+	ChecksFailingMs uint64 // when the earliest of them first failed
 }
 
 // maxRetriesExamined limits how many branches in backoff Health examines to find the next retry. It starts with those that
@@ -32,7 +35,7 @@ func (s *Shard) Health(service string) Health {
 	h := Health{
 		AnsweredMs: s.wallMs(p.respondedUs), Failures: p.failures, FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
 		Asked: p.awaited - p.paused, Paused: p.paused, InDoubt: p.inDoubt.count, InDoubtMs: p.inDoubt.oldestMs(), Stuck: p.stuck,
-		QueuedMessages: s.st.QueuedAt(service),
+		QueuedMessages: s.st.QueuedAt(service), FailingChecks: p.checks.byTime.count, ChecksFailingMs: p.checks.byTime.oldestMs(),
 	}
 	s.addFailingMessages(&h, service)
 	next := int64(0)

@@ -54,6 +54,7 @@ type participant struct {
 	// inDoubt counts those of the branches whose transaction is decided, and stuck those that are stuck.
 	inDoubt inDoubt
 	stuck   int
+	checks  failingChecks
 	// retries is the number of retries in flight, excluding those for which beforeDeadline holds. It equals the
 	// number of branches whose repeats is set.
 	retries int
@@ -138,6 +139,9 @@ func (s *Shard) stopAwaiting(r *run, i int) {
 	}
 	if b.stuck {
 		b.awaiting.stuck--
+	}
+	if r.isCheck(i) {
+		b.awaiting.checks.remove(r.t.ID)
 	}
 	b.awaiting.awaited--
 	b.awaiting = nil

@@ -53,6 +53,9 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 		return
 	}
 	p := s.awaitResponse(r, i)
+	if r.isCheck(i) && !r.t.Status.Decided() {
+		p.checks.add(r.t.ID, s.now.WallMs)
+	}
 	if !s.clientMayBlock(r, i) {
 		p.failed(s.now.MonoUs, why)
 	}

@@ -19,6 +19,12 @@ import (
 //     than the highest it has seen, because the node's copy of the registry was stale.
 //  3. The registry's leader has every shard record the new version (FENCE), and waits until none has a branch
 //     under a lower one. SETTLE_VERSION then drops the retired declarations.
+//
+// From LevelUndeclared, Retired also has an empty declaration if an open transaction may have locks that were derived
+// from none of the others. It adds no locks, but shows that the change may affect every operation.
+
+// LevelUndeclared retires the empty declaration too.
+const LevelUndeclared = LevelRestored
 
 // MaxDeclarations limits the distinct declarations that apply to a service at once, retired ones included.
 const MaxDeclarations = 8
@@ -78,6 +84,33 @@ func (v *Service) advanceVersion(old, added *Service) reason.Code {
 		return reason.OperationsPending
 	}
 	return ""
+}
+
+// retireUndeclared records in v that transactions may be open from when the service had an instance without
+// declarations. It follows advanceVersion, which retires only the other declarations. old may be nil.
+func (s *State) retireUndeclared(v, old *Service) {
+	if old != nil && (hasDeclaration(old.Retired, nil) || hasDeclaration(old.Declarations(), nil)) {
+		s.retireUnknown(v)
+	}
+}
+
+// retireUnknown adds the empty declaration to the retired ones of v, unless v is settled.
+func (s *State) retireUnknown(v *Service) {
+	if s.level >= LevelUndeclared && !v.Settled() && !hasDeclaration(v.Retired, nil) {
+		v.Retired = append(slices.Clip(v.Retired), nil)
+	}
+}
+
+// startRetiringUndeclared runs when the log reaches LevelUndeclared. A change that is pending by then may have
+// dropped an empty declaration without a trace.
+func (s *State) startRetiringUndeclared() {
+	for _, old := range s.Services() {
+		if !old.Settled() {
+			v := *old
+			s.retireUnknown(&v)
+			s.storeService(&v)
+		}
+	}
 }
 
 // admitsVersion is like Admits, for a branch whose locks were derived from that version of the declarations.
@@ -152,6 +185,7 @@ func (s *State) restartVersions() {
 		if old.Version > 0 {
 			v := *old
 			v.Version += lostGenerations
+			s.retireUnknown(&v)
 			s.storeService(&v)
 		}
 	}

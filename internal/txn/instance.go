@@ -148,6 +148,7 @@ func (s *State) applyRemoveInstance(name, instance string) {
 		v := *old
 		v.setInstances(old.instancesWithout(instance))
 		v.advanceVersion(old, nil) // it can only fail for new declarations
+		s.retireUndeclared(&v, old)
 		s.storeService(&v)
 		s.emit(Effect{Kind: EffectInstanceRemoved, Name: name, Service: &v})
 	}

@@ -43,6 +43,23 @@ func (v *Service) OfferedWithout(instance string) *Service {
 	return v.offeredBy(v.instancesWithout(instance))
 }
 
+// Irreplaceable reports whether only this instance can prepare, run some action or undo one.
+func (v *Service) Irreplaceable(instance string) bool {
+	own, others := v.FindInstance(instance), v.instancesWithout(instance)
+	if own == nil {
+		return false
+	}
+	if own.PrepareURL != "" && !slices.ContainsFunc(others, func(o *Service) bool { return o.PrepareURL != "" }) {
+		return true
+	}
+	return slices.ContainsFunc(own.Actions, func(a ServiceAction) bool {
+		return !slices.ContainsFunc(others, func(o *Service) bool {
+			same := o.Action(a.Name)
+			return same != nil && (a.UndoURL == "" || same.UndoURL != "")
+		})
+	})
+}
+
 func (v *Service) offeredBy(instances []*Service) *Service {
 	next := *v
 	next.setInstances(instances)

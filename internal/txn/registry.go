@@ -45,6 +45,7 @@ func (s *State) applyPutService(v *Service) {
 		reject(why)
 		return
 	}
+	s.retireUndeclared(v, old)
 	if old == nil {
 		if len(s.services) >= MaxServices {
 			reject(reason.TooManyServices)

@@ -25,6 +25,8 @@ type Instance struct {
 	Outdated   bool     `json:"Outdated"`
 
 	Health InstanceHealth `json:"Health"`
+	// Irreplaceable is set for a failing instance if no other has one of the URLs that open transactions may need.
+	Irreplaceable bool `json:"Irreplaceable,omitzero"`
 }
 
 // InstanceHealth describes how an instance has been responding to calls.

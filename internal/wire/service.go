@@ -53,6 +53,9 @@ type Service struct {
 	// shard has it, and no open transaction has derived its locks from an earlier one.
 	OperationsVersion uint64 `json:"OperationsVersion,omitzero"`
 	OperationsPending bool   `json:"OperationsPending,omitzero"`
+	// UnchangedOperations are the sorted names of the operations that a pending change does not affect. Only a
+	// lookup of this one service sets it.
+	UnchangedOperations []string `json:"UnchangedOperations,omitempty"`
 }
 
 // ServiceHealth describes how a service has been responding to calls from the shard leaders.
@@ -73,6 +76,10 @@ type ServiceHealth struct {
 	FailingMessages      int       `json:"FailingMessages,omitzero"`
 	MessagesFailingSince time.Time `json:"MessagesFailingSince,omitzero"`
 	MessageError         string    `json:"MessageError,omitzero"`
+
+	// FailingChecks counts the checks whose latest call failed. ChecksFailingSince is the earliest of their first failures.
+	FailingChecks      int       `json:"FailingChecks,omitzero"`
+	ChecksFailingSince time.Time `json:"ChecksFailingSince,omitzero"`
 
 	// QueuedMessages counts the places in order queues that are behind another transaction's.
 	QueuedMessages int `json:"QueuedMessages,omitzero"`
@@ -138,6 +145,10 @@ func (s *Service) Add(parts []Use) {
 		h.FailingMessages += p.Health.FailingMessages
 		if since := p.Health.MessagesFailingSince; !since.IsZero() && (h.MessagesFailingSince.IsZero() || since.Before(h.MessagesFailingSince)) {
 			h.MessagesFailingSince, h.MessageError = since, p.Health.MessageError
+		}
+		h.FailingChecks += p.Health.FailingChecks
+		if since := p.Health.ChecksFailingSince; !since.IsZero() && (h.ChecksFailingSince.IsZero() || since.Before(h.ChecksFailingSince)) {
+			h.ChecksFailingSince = since
 		}
 		if since := p.Health.InDoubtSince; !since.IsZero() && (h.InDoubtSince.IsZero() || since.Before(h.InDoubtSince)) {
 			h.InDoubtSince = since

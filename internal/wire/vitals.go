@@ -37,6 +37,8 @@ type Vitals struct {
 	OrphanCounts map[string]int `json:"OrphanCounts,omitzero"` // total number of orphans, by service
 	SweepErrors  []SweepError   `json:"SweepErrors,omitzero"`
 
+	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
+
 	History *Archive `json:"History,omitzero"` // nil if the member runs a version without history
 
 	MaxKeyWaiters    int `json:"MaxKeyWaiters"`
@@ -63,6 +65,13 @@ type Disk struct {
 type Certificate struct {
 	Use     string    `json:"Use"` // api, peer, participant, client-ca, peer-ca or participant-ca
 	Expires time.Time `json:"Expires"`
+}
+
+// AgentDown is an agent inside a node that has not started and registered.
+type AgentDown struct {
+	Service string    `json:"Service"`
+	Since   time.Time `json:"Since"`
+	Error   string    `json:"Error"` // of its latest failed attempt, if any; contains no password
 }
 
 // UnusableFile is a configured file that is now unusable, although it was valid when the node started.

@@ -4818,8 +4818,11 @@ type Service struct {
 	OperationsVersion uint64 `protobuf:"varint,20,opt,name=operations_version,proto3" json:"operations_version,omitempty"`
 	// Not every shard knows this version yet, or a transaction under an older one is still open.
 	OperationsPending bool `protobuf:"varint,21,opt,name=operations_pending,proto3" json:"operations_pending,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// While a change is pending, the operations that it does not affect: every open transaction that
+	// uses one holds the locks of its current declaration. Only GetService sets it.
+	UnchangedOperations []string `protobuf:"bytes,22,rep,name=unchanged_operations,proto3" json:"unchanged_operations,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -4997,6 +5000,13 @@ func (x *Service) GetOperationsPending() bool {
 		return x.OperationsPending
 	}
 	return false
+}
+
+func (x *Service) GetUnchangedOperations() []string {
+	if x != nil {
+		return x.UnchangedOperations
+	}
+	return nil
 }
 
 // One of the processes that serve a service.
@@ -7386,7 +7396,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
-	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xf7\b\n" +
+	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xab\t\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -7415,7 +7425,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x18\x13 \x03(\v2\".assent.v1.Service.OperationsEntryR\n" +
 	"operations\x12.\n" +
 	"\x12operations_version\x18\x14 \x01(\x04R\x12operations_version\x12.\n" +
-	"\x12operations_pending\x18\x15 \x01(\bR\x12operations_pending\x1aM\n" +
+	"\x12operations_pending\x18\x15 \x01(\bR\x12operations_pending\x122\n" +
+	"\x14unchanged_operations\x18\x16 \x03(\tR\x14unchanged_operations\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +

@@ -81,6 +81,8 @@ type Service struct {
 	Operations        map[string]Declaration `json:"operations,omitempty"`
 	OperationsVersion uint64                 `json:"operations_version,string,omitzero"`
 	OperationsPending bool                   `json:"operations_pending,omitzero"`
+
+	UnchangedOperations []string `json:"unchanged_operations,omitempty"`
 }
 
 // ServiceHealth describes how a service has been responding.

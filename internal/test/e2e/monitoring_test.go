@@ -221,7 +221,9 @@ func shippedSelectors(t *testing.T) []string {
 	text := shipped(t, "alerts.yaml") + strings.Join(dashboardExpressions(t), "\n")
 	all := regexp.MustCompile(`\b(assent|process)_\w+(\{[^}]*\})?`).FindAllString(text, -1)
 	slices.Sort(all)
-	// This cluster has no series of these: no replica has diverged, and no node has a credential
-	// file. internal/cluster and cmd/assent test them.
-	return slices.DeleteFunc(slices.Compact(all), func(s string) bool { return s == "assent_member_diverged" || s == "assent_file_exposed" })
+	// This cluster has no series of these: no replica has diverged, no node has a credential file, and
+	// no agent is down. internal/cluster and cmd/assent test them.
+	return slices.DeleteFunc(slices.Compact(all), func(s string) bool {
+		return s == "assent_member_diverged" || s == "assent_file_exposed" || s == "assent_node_agent_down_seconds"
+	})
 }

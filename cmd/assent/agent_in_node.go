@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/rm/local"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// nodeAgents are the agents that run inside a node, in the order of its configuration.
+type nodeAgents []*agent.Supervisor
+
+func (c *serveCmd) nodeAgents() (agents nodeAgents) {
+	for _, s := range c.Agents {
+		agents = append(agents, agent.NewSupervisor(s))
+	}
+	return agents
+}
+
+// down returns the agents that are not serving.
+func (agents nodeAgents) down() (list []wire.AgentDown) {
+	for _, a := range agents {
+		if outage, down := a.Outage(); down {
+			list = append(list, wire.AgentDown(outage))
+		}
+	}
+	return list
+}
+
+// startAgents runs the configured agents in this process until ctx is done or stop is called. stop waits
+// for them to exit.
+//
+// This node calls the agents directly, without a connection; other nodes use the agents' listeners. An agent
+// that fails to start or exits early is restarted, and the coordinator keeps running.
+func (c *serveCmd) startAgents(ctx context.Context, agents nodeAgents, self string, guards []guard, here *local.Transport, registry *prometheus.Registry, log *slog.Logger) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	for i, s := range c.Agents {
+		switch {
+		case s.OwnNode != nil && s.OwnNode.TLS != nil: // use TLS even while the node also accepts plaintext
+			s.OwnNode.Endpoints = []string{strings.Replace(self, "http:", "https:", 1)}
+		case s.OwnNode != nil:
+			s.OwnNode.Endpoints = []string{self}
+		case s.Coordinator == "":
+			s.Coordinator = self
+		}
+		process := agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: traced(guards[i], s.Service, here.Tracer)}
+		running.Go(func() {
+			agents[i].Run(ctx, process, func(a *agent.Server) (detach func()) {
+				here.Serve(a.Host, local.New(s.Service, a.Resource(), log))
+				return func() { here.Serve(a.Host, nil) }
+			})
+		})
+	}
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}

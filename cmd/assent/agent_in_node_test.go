@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/participant"
+)
+
+// faultySettings open a tally whose fault the test controls.
+type faultySettings struct {
+	DSN string `name:"dsn" group:"database" help:"Unused."`
+
+	tally *tally
+	fault *atomic.Value // "open", "registration" or ""
+}
+
+func (*faultySettings) Validate() error { return nil }
+
+func (s *faultySettings) Open(context.Context, *agent.Environment) (agent.Backend, error) {
+	switch backend := (&openTally{s.tally, 10}); s.fault.Load() {
+	case "open":
+		return nil, errors.New("table account does not exist")
+	case "registration":
+		return misregistered{backend}, nil
+	default:
+		return backend, nil
+	}
+}
+
+// misregistered has a registration that the coordinator rejects permanently.
+type misregistered struct{ *openTally }
+
+func (m misregistered) Registration(base string) participant.Registration {
+	r := m.openTally.Registration(base)
+	r.HTTP.Prepare = "ftp://invalid"
+	return r
+}
+
+func TestAgentInNodeIsRetried(t *testing.T) {
+	_, tallies := tallyKind("fruit")
+	var fault atomic.Value
+	fault.Store("open")
+	kind := agent.Kind{Name: "faulty", Help: "Fails on demand.", Settings: func() agent.Opener { return &faultySettings{tally: tallies["fruit"], fault: &fault} }}
+	address, err := freeport.Address()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("ASSENT_URL", "http://"+address)
+	file := filepath.Join(t.TempDir(), "assent.yaml")
+	if err := os.WriteFile(file, []byte("agents:\n- faulty: {service: fruit, dsn: fruit}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	done, logged := make(chan int, 1), &logBuffer{}
+	go func() {
+		args := []string{"serve", "--config", file, "--data", t.TempDir(), "--http", address, "--grpc", ""}
+		done <- runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, logged}, append(slices.Clone(databases), kind))
+	}()
+	defer func() { cancel(); <-done }()
+	defer http.DefaultClient.CloseIdleConnections()
+	awaitLog := func(text string, n int) {
+		t.Helper()
+		for end := time.Now().Add(time.Minute); strings.Count(logged.String(), text) < n; time.Sleep(5 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("the log does not have %q %d times:\n%s", text, n, logged)
+			}
+		}
+	}
+	reportedDown := func() bool {
+		t.Helper()
+		response, err := http.Get("http://" + address + "/metrics")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Contains(string(text), `assent_node_agent_down_seconds{service="fruit"}`)
+	}
+
+	awaitLog("does not exist", 1)
+	if !reportedDown() {
+		t.Error("an agent that cannot open its database is not reported")
+	}
+	fault.Store("registration") // this attempt registers its metrics before it fails
+	awaitLog("agent failed", 2)
+	if !reportedDown() {
+		t.Error("an agent that cannot register is not reported")
+	}
+	fault.Store("")
+	awaitLog("msg=registered", 1)
+	if reportedDown() {
+		t.Error("a running agent is reported as down")
+	}
+	if code, out, errText := assent(t, "", "txn", "submit", "--op", `fruit={"count":"all","by":1}`); code != exitOK {
+		t.Errorf("exit code %d\n%s%s", code, out, errText)
+	}
+}

@@ -1,0 +1,152 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+const (
+	maxRestartBackoff = 15 * time.Second
+	// stableAfter is how long an agent must run for its next failure to count as a new outage.
+	stableAfter   = time.Minute
+	maxErrorBytes = 1024
+)
+
+// Supervisor runs an agent inside a node, where no service manager would restart it or notice that it has stopped.
+type Supervisor struct {
+	settings *Settings
+
+	mu        sync.Mutex
+	server    *Server   // nil between attempts
+	since     time.Time // when the current or latest outage began; zero before Run
+	lastError string    // of that outage
+}
+
+// NewSupervisor returns a Supervisor, which does nothing until Run is called.
+func NewSupervisor(s *Settings) *Supervisor { return &Supervisor{settings: s} }
+
+// Outage describes an agent that is not serving.
+type Outage struct {
+	Service string
+	Since   time.Time
+	Error   string // of the latest failed attempt; empty if none has failed
+}
+
+// Outage returns the current outage. down is false if the agent is running and has registered.
+func (v *Supervisor) Outage() (outage Outage, down bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	down = !v.since.IsZero() && (v.server == nil || !v.server.registered.Load())
+	return Outage{Service: v.settings.Service, Since: v.since, Error: v.lastError}, down
+}
+
+// Run runs the agent until ctx is done, and restarts it whenever it fails. attach is called after each start, and
+// its result after the agent has stopped.
+func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (detach func())) {
+	p.onUnreachable = func(err error) { v.recordError(err) }
+	v.beginOutage()
+	for backoff := time.Duration(0); ; {
+		served, err := v.runOnce(ctx, p, attach)
+		if ctx.Err() != nil {
+			if err != nil && !errors.Is(err, context.Canceled) {
+				p.Logger.Error("agent stopped", "service", v.settings.Service, "error", err)
+			}
+			return
+		}
+		if served >= stableAfter {
+			v.beginOutage()
+			backoff = 0
+		}
+		if err != nil && v.recordError(err) {
+			p.Logger.Error("agent failed; retrying", "service", v.settings.Service, "error", err)
+		}
+		backoff = min(max(2*backoff, openRetryDelay), maxRestartBackoff)
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// runOnce starts the agent and runs it until it stops. served is how long it ran, or 0 if it never registered.
+func (v *Supervisor) runOnce(ctx context.Context, p Process, attach func(*Server) (detach func())) (served time.Duration, err error) {
+	metrics := &undoableRegisterer{Registerer: p.Registry}
+	defer metrics.unregisterAll() // the next attempt registers the same names
+	p.registerer = metrics
+	a, err := Start(ctx, v.settings, &p)
+	if err != nil {
+		return 0, err
+	}
+	defer attach(a)()
+	v.setServer(a)
+	defer v.setServer(nil)
+	began := time.Now()
+	if err = a.Run(ctx); !a.registered.Load() {
+		return 0, err
+	}
+	return time.Since(began), err
+}
+
+func (v *Supervisor) setServer(a *Server) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.server = a
+}
+
+func (v *Supervisor) beginOutage() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.since, v.lastError = time.Now(), ""
+}
+
+// recordError reports whether the error differs from the previous one.
+func (v *Supervisor) recordError(err error) (changed bool) {
+	text := err.Error()
+	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	changed, v.lastError = text != v.lastError, text
+	return changed
+}
+
+// undoableRegisterer remembers the collectors that were registered through it.
+type undoableRegisterer struct {
+	prometheus.Registerer
+
+	mu         sync.Mutex
+	collectors []prometheus.Collector
+}
+
+// Register implements prometheus.Registerer.
+func (r *undoableRegisterer) Register(c prometheus.Collector) error {
+	if err := r.Registerer.Register(c); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.collectors = append(r.collectors, c)
+	return nil
+}
+
+// MustRegister implements prometheus.Registerer.
+func (r *undoableRegisterer) MustRegister(collectors ...prometheus.Collector) {
+	for _, c := range collectors {
+		if err := r.Register(c); err != nil {
+			panic(err)
+		}
+	}
+}
+
+func (r *undoableRegisterer) unregisterAll() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.collectors {
+		r.Unregister(c)
+	}
+}

@@ -1,0 +1,59 @@
+package findings
+
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// checkFailureAge is long enough for a check to have been retried several times.
+const checkFailureAge = 15 * time.Second
+
+// checksFailing reports checks that keep failing while other calls to their service succeed.
+func (s *Snapshot) checksFailing() (all []Finding) {
+	for i := range s.Services {
+		v := &s.Services[i]
+		h, name := &v.Health, v.Name
+		if h.FailingChecks == 0 || s.At.Sub(h.ChecksFailingSince) < checkFailureAge || s.Cluster.Held {
+			continue
+		}
+		if kind := s.serviceProblem(h, s.At); kind == ServiceSilent || kind == ServiceRefusing { // that finding covers them
+			continue
+		}
+		f := Finding{
+			Kind: CheckFailing, Severity: Warning, Subject: name, Since: h.ChecksFailingSince,
+			Cause: count(h.FailingChecks, "check") + " at " + name + plural(h.FailingChecks, " keeps", " keep") + " failing",
+			Affected: []Affected{
+				transactions(h.FailingChecks, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: "active"}),
+				{Text: "Their messages are not sent, although their local transactions may have committed."},
+			},
+			NotAffected: "Transactions whose clients commit or roll back by themselves.", Outlook: keepsRetrying,
+			Ways: []Way{wakeRemedy(name, "It can be fixed", "Check its log and fix the error.")},
+		}
+		if id, lastError := firstFailingCheck(s.checks[name]); id != "" {
+			f.Said, f.Ways = lastError, append(append(configRemedies(rm.Cause(lastError)), f.Ways...), decideCheckRemedy(id))
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func firstFailingCheck(sample wire.TransactionPage) (id, lastError string) {
+	for i := range sample.Transactions {
+		for _, b := range sample.Transactions[i].Branches {
+			if b.When == "check" && b.LastError != "" {
+				return sample.Transactions[i].ID, b.LastError
+			}
+		}
+	}
+	return "", ""
+}
+
+func decideCheckRemedy(id string) Way {
+	return Way{
+		Case:    "A check cannot wait",
+		Advice:  "Find out whether the client's local transaction committed, then commit or roll back to match. Only the transaction's owner may commit. An incorrect rollback loses its messages.",
+		Command: "assent txn get " + id, Action: ShowTransaction, Target: id,
+	}
+}
