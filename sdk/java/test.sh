@@ -54,7 +54,7 @@ check maven package -Plint -Dtested-boot.version=$boot
 [ ! -e "$tmp/failed" ]
 
 { check conform participant SpringProgram; check conform client SpringProgram; } &
-{ check example; check conform participant JdbcProgram; } &
+{ check example; check ../check-api.sh java ./api.sh; check conform participant JdbcProgram; } &
 check conform client JdbcProgram
 wait
 [ ! -e "$tmp/failed" ]

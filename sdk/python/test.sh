@@ -24,6 +24,7 @@ trap 'rm -f "$log"' EXIT
 suites=$!
 status=0
 mypy || status=1
+../check-api.sh python python tests/api.py || status=1
 pytest -q || status=1
 if wait $suites; then
 	grep -E '^conformance: |passed' "$log"

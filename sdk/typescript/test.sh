@@ -8,6 +8,7 @@ scripts/prepare.sh
 node_modules/.bin/oxlint --deny-warnings src test scripts
 node_modules/.bin/prettier --check src test scripts
 node_modules/.bin/publint --strict --pack false
+../check-api.sh typescript scripts/api.sh
 node --test --test-reporter=spec test/*.test.js
 for adapter in pg drizzle; do
 	for suite in participant client; do

@@ -63,6 +63,12 @@
       <artifactId>junit-platform-launcher</artifactId>
       <scope>test</scope>
     </dependency>
+    <dependency>
+      <groupId>com.github.siom79.japicmp</groupId>
+      <artifactId>japicmp</artifactId>
+      <version>0.27.0</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>
@@ -79,6 +85,18 @@
             <configuration>
               <includeScope>runtime</includeScope>
               <outputFile>target/classpath</outputFile>
+            </configuration>
+          </execution>
+          <execution>
+            <!-- For api.sh, which loads two versions of the SDK itself. -->
+            <id>api-classpath</id>
+            <phase>test-compile</phase>
+            <goals>
+              <goal>build-classpath</goal>
+            </goals>
+            <configuration>
+              <excludeGroupIds>${project.groupId}</excludeGroupIds>
+              <outputFile>target/api-classpath</outputFile>
             </configuration>
           </execution>
         </executions>
