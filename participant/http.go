@@ -381,7 +381,12 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Identity string    `json:"identity,omitempty"`
 		Branches []InDoubt `json:"branches"`
 		Next     string    `json:"next,omitempty"`
+
+		Disabled map[string]string `json:"disabled_operations,omitempty"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
+	if r, has := h.resource.(interface{ DisabledOperations() map[string]string }); has {
+		page.Disabled = r.DisabledOperations()
+	}
 	for i := range page.Branches {
 		if b := &page.Branches[i]; b.AgeMs == 0 && b.SinceMs > 0 {
 			b.AgeMs = ageMs(b.SinceMs)

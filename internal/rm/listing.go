@@ -14,6 +14,9 @@ const MaxListed = 1000
 type Listing struct {
 	Branches []Prepared
 	Next     string // Call.After for the next page; empty on the last page
+
+	// Disabled has the cause for each operation that the service cannot run. Its text is not sanitized.
+	Disabled map[string]string
 }
 
 // Prepared is a listed branch.

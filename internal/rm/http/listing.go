@@ -40,6 +40,8 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Identity string          `json:"identity"`
 		Branches json.RawMessage `json:"branches"`
 		Next     string          `json:"next"`
+
+		Disabled map[string]string `json:"disabled_operations"`
 	}
 	var branches []struct {
 		Transaction string `json:"transaction"`
@@ -56,7 +58,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 	case page.Identity != "" && c.Identity != "" && page.Identity != c.Identity:
 		return indefinite("http.in_doubt lists the branches of a database other than the registered one", nil)
 	}
-	l := &rm.Listing{Next: page.Next}
+	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled}
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)
