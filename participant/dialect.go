@@ -27,6 +27,7 @@ type Dialect struct {
 	retryable     func(err error) bool                         // the transaction had no effect and may succeed if retried
 	lockTimeout   func(err error) bool                         // a lock wait timed out
 	refusalReason func(err error) (reason string)              // why a prepare's error is a no vote; empty if it is not
+	limitIdle     func(limit time.Duration) string             // has the server end the transaction once it is idle for that long; optional
 	probe         string                                       // run last before a commit; fails if that would roll back; optional
 	standby       string                                       // queries whether the server is a standby; optional
 	replicated    string                                       // waits until committed work is durable on the standbys; optional

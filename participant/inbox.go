@@ -63,7 +63,7 @@ func NewInbox(ctx context.Context, cfg InboxConfig) (*Inbox, error) {
 	}
 	local := &Participant{
 		cfg: Config{Service: cfg.Consumer, DB: cfg.DB, Dialect: cfg.Dialect, Logger: cfg.Logger, Limits: Limits{}.withDefaults()},
-		log: cfg.Logger, waiting: new(atomic.Int64),
+		log: cfg.Logger, waiting: new(atomic.Int64), servesInbox: true,
 		working:     txPolicy{options: cfg.Dialect.options(cfg.Isolation), maxAttempts: maxAttempts},
 		bookkeeping: txPolicy{options: cfg.Dialect.options(sql.LevelReadCommitted), maxAttempts: maxAttempts},
 	}

@@ -169,15 +169,22 @@ func createMySQLTables(ctx context.Context, db *sql.DB, schema []string) error {
 	return nil
 }
 
-// adviseOnEngines warns about tables that cannot take part in a transaction.
+// adviseOnEngines warns about tables that cannot take part in a transaction. MariaDB opens each table for this, and
+// must not wait for one: an ALTER TABLE that holds it may be waiting for a branch that this process has to end. The
+// engine of such a table is NULL.
 func adviseOnEngines(ctx context.Context, db *sql.DB) string {
-	var tables sql.NullString
-	err := db.QueryRowContext(ctx, `SELECT GROUP_CONCAT(table_name, ' (', engine, ')' ORDER BY table_name SEPARATOR ', ') FROM information_schema.tables
-		WHERE table_schema = DATABASE() AND engine <> 'InnoDB'`).Scan(&tables)
-	if err != nil || !tables.Valid {
-		return ""
+	var other, locked sql.NullString
+	err := db.QueryRowContext(ctx, `/*M! SET STATEMENT lock_wait_timeout = 0 FOR */ SELECT
+		GROUP_CONCAT(CONCAT(table_name, ' (', engine, ')') ORDER BY table_name SEPARATOR ', '),
+		GROUP_CONCAT(IF(engine IS NULL, table_name, NULL) ORDER BY table_name SEPARATOR ', ')
+		FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type <> 'VIEW' AND NOT engine <=> 'InnoDB'`).Scan(&other, &locked)
+	switch {
+	case err == nil && other.Valid:
+		return "these tables do not use InnoDB, so a rollback may not undo writes to them: " + other.String
+	case err == nil && locked.Valid:
+		return "these tables are locked, so it is not known whether a rollback undoes writes to them: " + locked.String
 	}
-	return "these tables do not use InnoDB, so a rollback may not undo writes to them: " + tables.String
+	return ""
 }
 
 // checkUndoable refuses work that has written to a table that is not transactional. The server reveals

@@ -19,6 +19,7 @@ type attachedBranches struct {
 
 type attachedBranch struct {
 	*mysqlTx
+	since     time.Time     // when it was attached
 	free      func()        // called once the connection is released
 	taken     chan struct{} // closed to stop the watcher
 	unwatched chan struct{} // closed when the watcher no longer uses the connection
@@ -31,7 +32,7 @@ const pingInterval = 500 * time.Millisecond
 // add takes over the connection of a prepared transaction.
 func (a *attachedBranches) add(key branchKey, t *mysqlTx, free func()) {
 	a.drop(key) // the server has accepted the XID again, so an earlier connection no longer has it
-	b := &attachedBranch{mysqlTx: t, free: free, taken: make(chan struct{}), unwatched: make(chan struct{})}
+	b := &attachedBranch{mysqlTx: t, since: time.Now(), free: free, taken: make(chan struct{}), unwatched: make(chan struct{})}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.branches == nil {
@@ -116,6 +117,18 @@ func (a *attachedBranches) count() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.branches)
+}
+
+// newest returns the number of branches, the highest of their transaction ids, and when the last one was attached.
+func (a *attachedBranches) newest() (count int, transaction string, attached time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for key, b := range a.branches { // in any order: the results are maximums
+		if transaction = max(transaction, key.transaction); b.since.After(attached) {
+			attached = b.since
+		}
+	}
+	return len(a.branches), transaction, attached
 }
 
 // close drops all branches. No call may be in progress.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // MySQLPrepared returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
@@ -25,6 +26,7 @@ import (
 //
 // On MariaDB a prepared branch keeps its connection until it ends. At most MaxOpenConns-2 branches, or
 // half of the server's max_connections, are in progress or prepared at once; further calls get a 503.
+// If all of those are prepared and waiting might deadlock with another database, the vote is a retryable no.
 // Another process can end the branch only by killing that connection, which takes a moment and requires
 // the same account. Prefer one process per service there.
 //
@@ -135,16 +137,12 @@ func (x *xaBranches) parseXID(format int64, gtridLength int, data string) (b InD
 }
 
 // begin begins the branch's XA transaction.
-func (x *xaBranches) begin(ctx context.Context, level sql.IsolationLevel, c *Call) (*mysqlTx, error) {
-	wait, cancel := context.WithTimeout(ctx, x.p.cfg.LockTimeout)
-	defer cancel()
-	select {
-	case x.slots <- struct{}{}:
-	case <-wait.Done():
-		return nil, fmt.Errorf("%w: %d branches hold a connection each, which is the limit", ErrOverloaded, cap(x.slots))
+func (x *xaBranches) begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, c *Call) (*mysqlTx, error) {
+	if err := x.takeSlot(ctx, c); err != nil {
+		return nil, err
 	}
 	free := func() { <-x.slots }
-	t, err := x.p.mysql.begin(ctx, level, x.xid(c))
+	t, err := x.p.mysql.begin(ctx, level, idle, x.xid(c))
 	if err != nil {
 		free()
 		return nil, err

@@ -154,7 +154,7 @@ func testXAConnectionLimit(t *testing.T, s *mysqltest.Server) {
 	db := s.Open(t, mysqlLedgerDatabase(t, s))
 	db.SetMaxOpenConns(4)
 	p := start(t, db, withMySQL(true, func(c *participant.Config) { c.Isolation = sql.LevelSerializable }))
-	a, b, c := newID(), newID(), newID()
+	a, b, c := newID(), newID(), id(time.Now().UnixMilli()+1) // the youngest may wait
 	vote(t, p, prepareCall(a, debit("a")), "yes")
 	vote(t, p, prepareCall(b, debit("b")), "yes")
 	if _, err := p.Prepare(t.Context(), of(prepareCall(c, debit("c")))); errors.Is(err, participant.ErrOverloaded) != s.MariaDB {

@@ -157,7 +157,7 @@ func (m *mysqlServer) recheck(ctx context.Context, conn *sql.Conn) error {
 // that undoes it. The first also takes the user-level lock with the given name. It fails with
 // mysqlSubqueryRows on a read-only server, and for an XA transaction also if the server does not sync its
 // logs or log_bin differs from binlog.
-func (m *mysqlServer) sessionSettings(lock string, level sql.IsolationLevel, xa, binlog bool) (set, restore string) {
+func (m *mysqlServer) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa, binlog bool) (set, restore string) {
 	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
 	unfit := mysqlReadOnly // read_only does not stop a privileged account from writing to a replica
 	if xa {
@@ -180,6 +180,9 @@ func (m *mysqlServer) sessionSettings(lock string, level sql.IsolationLevel, xa,
 		seconds := strconv.Itoa(int(math.Ceil(m.timeouts.lock.Seconds())))
 		add("innodb_lock_wait_timeout", seconds)
 		add("lock_wait_timeout", seconds) // metadata locks; the default is a day or a year
+	}
+	if idle > 0 { // see idle.go
+		add("wait_timeout", fmt.Sprintf("CAST(LEAST(@@session.wait_timeout, %.0f) AS UNSIGNED)", math.Ceil(idle.Seconds())))
 	}
 	switch ms := max(m.timeouts.statement.Milliseconds(), 1); {
 	case m.timeouts.statement <= 0:

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 )
 
 // mysqlTx is a local transaction on MySQL or MariaDB, together with its connection.
@@ -49,14 +50,14 @@ type bareBeginner interface {
 
 // begin begins a local transaction, which is an XA transaction if xid is not empty. The transaction
 // outlives ctx. Unless begin fails, the caller must call end.
-func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, xid string) (*mysqlTx, error) {
+func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string) (*mysqlTx, error) {
 	conn, err := m.db.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	t := &mysqlTx{conn: conn, server: m, lock: "assent:" + rand.Text(), binlog: m.binlog.Load()}
 	var set string
-	set, t.restore = m.sessionSettings(t.lock, level, xid != "", t.binlog)
+	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.binlog)
 	if _, err = conn.ExecContext(ctx, set); err == nil {
 		_ = conn.Raw(func(driverConn any) error { // if the connection is closed, BeginTx fails too
 			if c, ok := driverConn.(bareBeginner); ok && xid != "" {
@@ -215,16 +216,16 @@ func (t *mysqlTx) killAbandoned(ctx context.Context) {
 }
 
 // beginMySQL begins a local transaction. branch is the branch whose work it will run, or nil.
-func (p *Participant) beginMySQL(ctx context.Context, options *sql.TxOptions, branch *Call) (*mysqlTx, error) {
+func (p *Participant) beginMySQL(ctx context.Context, options *sql.TxOptions, idle time.Duration, branch *Call) (*mysqlTx, error) {
 	if p.xa != nil && branch != nil {
-		return p.xa.begin(ctx, options.Isolation, branch)
+		return p.xa.begin(ctx, options.Isolation, idle, branch)
 	}
-	return p.mysql.begin(ctx, options.Isolation, "")
+	return p.mysql.begin(ctx, options.Isolation, idle, "")
 }
 
 // transactMySQL is transactOnce for MySQL and MariaDB.
 func (p *Participant) transactMySQL(ctx context.Context, policy txPolicy, f func(tx *sql.Tx) (bool, error)) (err error) {
-	t, err := p.beginMySQL(ctx, policy.options, policy.branch)
+	t, err := p.beginMySQL(ctx, policy.options, p.idleLimit(ctx), policy.branch)
 	if err != nil {
 		return err
 	}

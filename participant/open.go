@@ -201,7 +201,7 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *C
 		return err
 	}
 	if o.p.mysql != nil {
-		if b.mysql, err = o.p.beginMySQL(ctx, o.p.opened, c); err == nil {
+		if b.mysql, err = o.p.beginMySQL(ctx, o.p.opened, o.p.openIdleLimit(ctx), c); err == nil {
 			b.transaction = b.mysql.tx
 		}
 		return err
@@ -224,7 +224,10 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *C
 	if !inTime() && err == nil {
 		err = ctx.Err()
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return o.p.limitIdleTime(ctx, b.transaction, o.p.openIdleLimit(ctx))
 }
 
 // commit commits the local transaction. It may have committed even if an error is returned.

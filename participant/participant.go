@@ -63,6 +63,10 @@ type Config struct {
 	MaxOpenBranches int
 	// OpenIdle is how long an open branch waits for its next call. After that it is rolled back and
 	// votes no. The default is 30s.
+	//
+	// If the process freezes, PostgreSQL and MySQL roll its local transactions back, so that another instance can
+	// end their branches: after about twice Limits.CallTimeout, or OpenIdle plus four times that timeout for an
+	// open branch.
 	OpenIdle time.Duration
 
 	Limits         Limits        // limits of the HTTP binding
@@ -95,6 +99,7 @@ type Participant struct {
 
 	actions     *Participant                       // runs the service's actions; nil if it has none
 	runsActions bool                               // this is another Participant's actions
+	servesInbox bool                               // this only runs the local transactions of an Inbox
 	table       string                             // the table of outcome rows
 	bind        func(context.Context, *Call) error // rejects other clusters' calls; nil if the database is not bound to one
 
@@ -425,7 +430,10 @@ func (p *Participant) transactOnce(ctx context.Context, options *sql.TxOptions, 
 			return err
 		}
 		defer func() { _ = tx.Rollback() }() // also if f panics; a no-op after a commit
-		commit, err := f(tx)
+		commit := false
+		if err = p.limitIdleTime(ctx, tx, p.idleLimit(ctx)); err == nil {
+			commit, err = f(tx)
+		}
 		err = guard.explain(ctx, err)
 		if err == nil && commit {
 			guard.disarm()

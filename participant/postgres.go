@@ -46,6 +46,7 @@ func PostgreSQL() Dialect {
 		refusalReason: postgresRefusalReason,
 		commitGuard:   true,
 		txOpen:        postgresTxOpen,
+		limitIdle:     postgresLimitIdle,
 		probe:         `SELECT ` + keepDurable,
 		standby:       `SELECT pg_is_in_recovery()`,
 		replicated:    postgresReplicated,
@@ -266,13 +267,18 @@ func adviseOnEncoding(ctx context.Context, db *sql.DB) string {
 // checkNothingPrepared rejects the PostgreSQL dialect while the database still has branches prepared by
 // PostgreSQLPrepared, which would be reported as unknown.
 func checkNothingPrepared(ctx context.Context, db *sql.DB) error {
-	var n int
-	if err := db.QueryRowContext(ctx, `SELECT count(*) FROM pg_prepared_xacts, assent_cluster
-		WHERE database = current_database() AND starts_with(gid, 'assent:' || cluster || ':')`).Scan(&n); err != nil {
-		return fmt.Errorf("look for prepared transactions: %w", err)
-	}
+	n, err := countPrepared(ctx, db)
 	if n > 0 {
 		return fmt.Errorf("%d branches are prepared in this database by PostgreSQLPrepared: run the service with it until they have ended", n)
 	}
-	return nil
+	return err
+}
+
+// countPrepared counts the branches that PostgreSQLPrepared has prepared in the database.
+func countPrepared(ctx context.Context, db *sql.DB) (n int, err error) {
+	if err := db.QueryRowContext(ctx, `SELECT count(*) FROM pg_prepared_xacts, assent_cluster
+		WHERE database = current_database() AND starts_with(gid, 'assent:' || cluster || ':')`).Scan(&n); err != nil {
+		return 0, fmt.Errorf("look for prepared transactions: %w", err)
+	}
+	return n, nil
 }

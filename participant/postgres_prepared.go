@@ -54,7 +54,7 @@ func PostgreSQLPrepared() Dialect {
 	d.queries = func(b timeouts) queries { return postgresQueries(min(b.lock, duplicateWait), b, rememberRole) }
 	d.refusalReason = preparedRefusalReason
 	d.check = checkPrepared
-	d.checkTables = checkNothingReserved("PostgreSQL")
+	d.checkTables = checkNothingReservedAtFirst
 	return d
 }
 
@@ -306,6 +306,15 @@ func preparedRefusalReason(err error) string {
 // connectionClasses are the SQLSTATE classes after which a transaction may be prepared despite the error:
 // lost connections, server shutdown and internal failures.
 var connectionClasses = []string{"08", "57", "58", "F0", "XX"}
+
+// checkNothingReservedAtFirst runs checkNothingReserved unless branches are prepared, which proves that it has passed
+// before. A VACUUM FULL of the outcome table waits for those branches, and would block the check until they end.
+func checkNothingReservedAtFirst(ctx context.Context, db *sql.DB) error {
+	if n, err := countPrepared(ctx, db); err != nil || n > 0 {
+		return err
+	}
+	return checkNothingReserved("PostgreSQL")(ctx, db)
+}
 
 func checkPrepared(ctx context.Context, db *sql.DB) error {
 	if err := checkPostgres(ctx, db); err != nil {
