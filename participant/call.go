@@ -135,8 +135,8 @@ type InDoubt struct {
 // Resource stores branches and their outcomes. Participant implements it for databases that have a
 // Dialect, and other implementations can use the same HTTP binding. Methods are called concurrently.
 //
-// The binding responds with 412 to an error that wraps ErrStale, 503 to ErrOverloaded or a context
-// error, 421 to ErrCluster and ErrIdentity, and 500 to any other. None of these is a definite
+// The binding responds with 412 to an error that wraps ErrStale, 503 to ErrOverloaded, a context error or
+// one that Diagnose recognizes, 421 to ErrCluster and ErrIdentity, and 500 to any other. None of these is a definite
 // response: the coordinator cannot conclude from it whether anything changed.
 //
 // A Resource that also has the method Execute(ctx, *Call) (Execution, error) receives calls of

@@ -122,6 +122,7 @@ type binding struct {
 	executes, prepares, others chan struct{}
 	batches                    chan struct{} // held while a batch is read; its calls take their own slots
 	stalled                    atomic.Bool   // see stallWatch
+	outageLogged               atomic.Int64  // Unix time
 }
 
 // executing is a Resource that executes before prepare.
@@ -404,7 +405,16 @@ func (h *binding) writeError(w http.ResponseWriter, route string, c *Call, err e
 	if c != nil {
 		id = fmt.Sprintf("%s/%d", c.Transaction, c.Branch)
 	}
-	switch {
+	switch cause := Diagnose(err); {
+	case cause != nil:
+		unavailable := errors.Is(cause, ErrUnavailable)
+		if !unavailable || h.mayLogOutage() {
+			h.log.Error("participant call failed", "service", h.service, "call", route, "branch", id, "error", c.Redact(err))
+		}
+		reply(w, http.StatusServiceUnavailable, struct {
+			Error       string `json:"error"`
+			Unavailable bool   `json:"unavailable,omitempty"`
+		}{c.Redact(cause), unavailable})
 	case errors.Is(err, ErrStale):
 		fail(w, http.StatusPreconditionFailed, err.Error())
 	case errors.Is(err, ErrOverloaded):
@@ -424,6 +434,12 @@ func (h *binding) writeError(w http.ResponseWriter, route string, c *Call, err e
 		h.log.Error("participant call failed", "service", h.service, "call", route, "branch", id, "error", c.Redact(err))
 		fail(w, http.StatusInternalServerError, "internal error, see the participant's log")
 	}
+}
+
+// mayLogOutage limits the log to one line a second while every call fails for the same cause.
+func (h *binding) mayLogOutage() bool {
+	now := time.Now().Unix()
+	return h.outageLogged.Swap(now) != now
 }
 
 func fail(w http.ResponseWriter, status int, message string) {

@@ -242,7 +242,7 @@ func (x *xaBranches) list(ctx context.Context) (list []InDoubt, err error) {
 	})
 	switch {
 	case isMySQLError(err, mysqlXAFatal):
-		return nil, fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err)
+		return nil, known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err))
 	case err != nil:
 		return nil, fmt.Errorf("look for prepared transactions: %w", err)
 	}

@@ -148,7 +148,7 @@ func (m *mysqlServer) recheck(ctx context.Context, conn *sql.Conn) error {
 	}
 	m.binlog.Store(binlog)
 	if err := checkSyncing(flushLog, binlog, syncBinlog); err != nil {
-		return fmt.Errorf("%w: %w", ErrOverloaded, err)
+		return Unavailable(err)
 	}
 	return fmt.Errorf("%w: the server's settings have just changed", ErrOverloaded)
 }

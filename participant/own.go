@@ -82,7 +82,7 @@ func (n *native) voteIfPrepared(ctx context.Context, c Call) (v Vote, found bool
 	case !canEnd.Valid:
 		return Vote{}, false, nil
 	case !canEnd.Bool: // after a yes, the other branches would commit without this one
-		return Vote{}, true, fmt.Errorf("%s was prepared by a role whose transactions this one cannot end", gidOf(&c))
+		return Vote{}, true, known(fmt.Errorf("%s was prepared by a role whose transactions this one cannot end", gidOf(&c)))
 	case !noStandby: // a branch is listed before its PREPARE has reached the standbys
 		if err := n.p.awaitReplication(ctx); err != nil {
 			return Vote{}, true, err

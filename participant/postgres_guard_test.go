@@ -121,7 +121,7 @@ func checkWorkCannotCommit(t *testing.T, db *sql.DB, way string) {
 			vote(t, p, prepareCall(prepared, `1`), "yes")
 			work = ends
 			votesNo(prepareRest(open, 1, `1`))
-			act(t, p.Handler(), done, "book/undo", `{"payload":1}`, http.StatusInternalServerError)
+			act(t, p.Handler(), done, "book/undo", `{"payload":1}`, http.StatusServiceUnavailable)
 			if o, err := p.Finish(t.Context(), of(finishCall(prepared, participant.PhaseCommit))); way == "reserve" && err == nil {
 				t.Errorf("the Handler's Commit succeeded: %s", o)
 			}

@@ -249,7 +249,10 @@ func serviceText(out io.Writer, s *rest.Service) {
 }
 
 // failureLabels name the causes of failed calls at a service that is reachable.
-var failureLabels = map[string]string{rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors", rm.WrongResponder: "wrong responder"}
+var failureLabels = map[string]string{
+	rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors", rm.WrongResponder: "wrong responder",
+	rm.Unavailable: "unavailable",
+}
 
 func healthText(s *rest.Service) string {
 	h := &s.Health
@@ -261,6 +264,8 @@ func healthText(s *rest.Service) string {
 		return fmt.Sprintf("responds with 202 (in progress) since %s; if that means success: assent service put with --done ACTION=200,202", since)
 	case h.Failures > 0 && h.Cause == rm.ErrorInBody:
 		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; if they mean success: assent service put with --any-body ACTION", since, quoteIfNeeded(h.LastError))
+	case h.Failures > 0 && h.Cause == rm.Unavailable:
+		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s", since, quoteIfNeeded(h.LastError), s.Name)
 	case h.Failures > 0:
 		return fmt.Sprintf("not responding since %s, %d calls failed, last error: %s; once it is fixed: assent service wake %s",
 			since, h.Failures, quoteIfNeeded(h.LastError), s.Name)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -26,6 +27,15 @@ func (s *Snapshot) instanceFindings() (all []Finding) {
 	return all
 }
 
+// reportedAfter returns how long an instance must have been failing. One that reports the cause itself is alive, and
+// will not expire.
+func reportedAfter(h *wire.InstanceHealth) time.Duration {
+	if rm.Cause(h.LastError) == rm.Unavailable {
+		return restartGrace
+	}
+	return instanceFailureAge
+}
+
 func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	if failingCalls(&v.Health) { // the whole service has its own finding
 		return nil
@@ -34,7 +44,7 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	var first *wire.Instance // the one that has failed for longest
 	for i := range v.Instances {
 		instance := &v.Instances[i]
-		if since := instance.Health.FailingSince; !since.IsZero() && s.At.Sub(since) >= instanceFailureAge {
+		if since := instance.Health.FailingSince; !since.IsZero() && s.At.Sub(since) >= reportedAfter(&instance.Health) {
 			names = append(names, instance.Name)
 			if first == nil || since.Before(first.Health.FailingSince) {
 				first = instance
@@ -54,6 +64,10 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 			{Case: "It is running", Advice: "Check its log, and that the nodes can reach the address that it registers.", Command: "assent service get " + v.Name},
 			goneInstanceRemedy(v, first),
 		},
+	}
+	if rm.Cause(f.Said) == rm.Unavailable {
+		f.Outlook = "This clears when a call to the instance succeeds."
+		f.Ways[0] = Way{Case: "It cannot use its server", Advice: "Fix the cause that the last error names.", Command: "assent service get " + v.Name}
 	}
 	if n < len(v.Instances) {
 		f.NotAffected = "Calls go to the other instances."

@@ -142,6 +142,9 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 			{Case: "It has the wrong signing key", Advice: "Configure it with the key that the nodes sign with.", Command: "assent service key " + name + " --signing-keys FILE"},
 			wakeRemedy(name, "Its signing key is correct", "Check its clock, and the credential or certificate that it expects."+then),
 		}
+	case h.Cause == rm.Unavailable:
+		f.Cause = name + " has been unable to use its server for " + s.age(f.Since)
+		f.Ways = []Way{wakeRemedy(name, "Its server is down or misconfigured", "Fix the cause that the last error names."+then)}
 	case h.Cause == rm.Slow:
 		f.Cause = name + " is slow: calls to it have been timing out for " + s.age(f.Since)
 		f.Ways = []Way{wakeRemedy(name, "It hangs or is overloaded", "Check its log and its load."+then)}

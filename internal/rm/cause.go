@@ -16,6 +16,8 @@ const (
 	InProgress  = "IN_PROGRESS"   // an action responded with 202
 	ErrorInBody = "ERROR_IN_BODY" // an action responded with a successful status and an HTML page or a JSON error
 
+	// Unavailable means that the service reported that it cannot serve any call, and why.
+	Unavailable = "UNAVAILABLE"
 	// WrongResponder means that the response did not echo the service's identity.
 	WrongResponder = "WRONG_RESPONDER"
 )
@@ -34,6 +36,7 @@ const (
 	inProgress  = "status 202: accepted"
 	errorInBody = "error in the body of a response with "
 
+	unavailable    = "status 503, the service is unavailable: "
 	wrongResponder = "the response may be from another program: "
 )
 
@@ -60,6 +63,11 @@ func FailedInBody(status int, what, excerpt string) Result {
 	return Result{Reason: Printable(fmt.Sprintf("%sstatus %d: %s (if this is a success, set the action's any_body)%s", errorInBody, status, what, excerpt), MaxReasonBytes)}
 }
 
+// Outage returns the result of a call whose receiver reported that it cannot serve any call.
+func Outage(why string) Result {
+	return Result{Reason: Printable(unavailable+why, MaxReasonBytes), Unavailable: true}
+}
+
 // Misdirected returns the result of a call whose response, r, may not be the participant's. An error response
 // keeps its reason, which says more.
 func Misdirected(r *Result, why string) Result {
@@ -82,6 +90,8 @@ func Cause(reason string) string {
 		return InProgress
 	case strings.HasPrefix(reason, errorInBody):
 		return ErrorInBody
+	case strings.HasPrefix(reason, unavailable):
+		return Unavailable
 	case strings.HasPrefix(reason, wrongResponder):
 		return WrongResponder
 	}

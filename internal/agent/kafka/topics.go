@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/participant"
 )
 
 const (
@@ -227,8 +228,11 @@ func (ts *topics) metadata(ctx context.Context, name string) (*kmsg.MetadataResp
 		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
 	resp, err := req.RequestWith(ctx, ts.client)
-	if err != nil {
+	switch {
+	case errors.Is(err, context.Canceled):
 		return nil, err
+	case err != nil: // any broker can serve this request, and every failed attempt to publish leads to it
+		return nil, participant.Unavailable(fmt.Errorf("cannot reach Kafka: %w", err))
 	}
 	find := func(name string) (*kmsg.MetadataResponseTopic, error) {
 		i := slices.IndexFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool { return t.Topic != nil && *t.Topic == name })

@@ -16,6 +16,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 const (
@@ -181,7 +183,9 @@ func (c *client) call(ctx context.Context, subject string, send func(context.Con
 	return err
 }
 
-func notConnected(cause error) error { return fmt.Errorf("not connected to NATS: %w", cause) }
+func notConnected(cause error) error {
+	return participant.Unavailable(fmt.Errorf("not connected to NATS: %w", cause))
+}
 
 // setDown records why the connection is down and fails the pending requests. nil means that it is up.
 func (s *session) setDown(cause error) {

@@ -44,7 +44,7 @@ func configureSessions(c *pgx.ConnConfig) {
 const throughPooler = "assent pooler"
 
 // errStandby makes pgx try the next host of the DSN.
-var errStandby = errors.New("the server is a standby: the agent needs the primary")
+var errStandby = participant.Unavailable(errors.New("the server is a standby: the agent needs the primary"))
 
 // checkServer rejects a standby, and records whether the connection goes through a pooler.
 func checkServer(ctx context.Context, pg *pgconn.PgConn) error {

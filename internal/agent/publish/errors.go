@@ -31,8 +31,8 @@ func Refuse(cause Cause, format string, args ...any) error {
 	return &RefusalError{cause, fmt.Sprintf(format, args...)}
 }
 
-// unavailableError gets the status 503, with the broker's error as its text.
-type unavailableError struct{ err error }
+// brokerError gets the status 503, with the broker's error as its text. It may concern only one message.
+type brokerError struct{ err error }
 
-func (e *unavailableError) Error() string   { return e.err.Error() }
-func (e *unavailableError) Unwrap() []error { return []error{e.err, participant.ErrOverloaded} }
+func (e *brokerError) Error() string   { return e.err.Error() }
+func (e *brokerError) Unwrap() []error { return []error{e.err, participant.ErrOverloaded} }

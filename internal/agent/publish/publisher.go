@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,8 +23,9 @@ const Action = "publish"
 // Broker sends messages to one kind of message broker. Its methods are called concurrently.
 //
 // An error from Refuse gets the status 422. participant.ErrStale, ErrIdentity and ErrCluster keep their
-// meaning. Any other error means that the broker is unavailable, and gets 503. The text of every error
-// reaches the coordinator, so it must not contain a password.
+// meaning. Any other error gets 503. One that means that the agent cannot reach the broker must be marked with
+// participant.Unavailable, so that calls move to another agent. The text of every error reaches the coordinator, so
+// it must not contain a password.
 //
 // A Broker that keeps records of what it has published also has the method Identity() string, which
 // identifies those records.
@@ -143,5 +145,8 @@ func (p *Publisher[D]) classify(phase participant.Phase, err error) error {
 	if err == nil || errors.Is(err, participant.ErrStale) || errors.Is(err, participant.ErrIdentity) || errors.Is(err, participant.ErrCluster) {
 		return err
 	}
-	return &unavailableError{err}
+	if _, disconnected := errors.AsType[*net.OpError](err); disconnected || errors.Is(err, participant.ErrUnavailable) {
+		return participant.Unavailable(err) // once more, so that the response has the whole text
+	}
+	return &brokerError{err}
 }

@@ -9,6 +9,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 // The backoff between rounds of connection attempts.
@@ -160,4 +162,6 @@ func (c *client) connection(ctx context.Context) (*connection, error) {
 	}
 }
 
-func notConnected(cause error) error { return fmt.Errorf("not connected to RabbitMQ: %w", cause) }
+func notConnected(cause error) error {
+	return participant.Unavailable(fmt.Errorf("not connected to RabbitMQ: %w", cause))
+}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 // minVersion is the first major version with script flags, PEXPIRETIME and redis.acl_check_cmd.
@@ -18,17 +20,25 @@ const minVersion = 7
 func checkServer(ctx context.Context, conn *goredis.Conn, trustSettings bool) error {
 	text, err := conn.Info(ctx).Result()
 	if code, _ := serverError(err); code == "NOPERM" {
-		return errors.New("the agent's user may not run INFO, which is needed to check the server: grant +info")
+		return participant.Unavailable(errors.New("the agent's user may not run INFO, which is needed to check the server: grant +info"))
 	} else if err != nil {
 		return err
 	}
 	if err := checkInfo(parseInfo(text)); err != nil {
-		return err
+		return participant.Unavailable(err)
 	}
 	config, err := conn.ConfigGet(ctx, "*appendfsync*").Result()
-	switch code, _ := serverError(err); {
-	case err != nil && code != "NOPERM" && code != "ERR": // ERR: the command is renamed or disabled
+	if code, _ := serverError(err); err != nil && code != "NOPERM" && code != "ERR" { // ERR: the command is renamed or disabled
 		return err
+	}
+	if err := checkSyncing(config, trustSettings); err != nil {
+		return participant.Unavailable(err)
+	}
+	return nil
+}
+
+func checkSyncing(config map[string]string, trustSettings bool) error {
+	switch {
 	case config["appendfsync"] == "" && trustSettings:
 		return nil
 	case config["appendfsync"] == "":
@@ -68,7 +78,7 @@ func checkInfo(info map[string]string) error {
 	case info["cluster_enabled"] == "1":
 		return errClusterMode
 	case info["role"] != "master":
-		return errors.New("the server is a replica: specify the address of the primary in the DSN")
+		return errReplica
 	case info["aof_enabled"] != "1":
 		return unsafeSetting("appendonly", "no", "yes")
 	case strings.HasPrefix(policy, "allkeys-"):
@@ -76,6 +86,8 @@ func checkInfo(info map[string]string) error {
 	}
 	return nil
 }
+
+var errReplica = errors.New("the server is a replica: specify the address of the primary in the DSN")
 
 var errClusterMode = errors.New("the server is in cluster mode, which the agent does not support: a branch and its record must be on one server")
 

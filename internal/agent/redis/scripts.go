@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
+	"syscall"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -143,8 +145,18 @@ func (d *database) explain(err error) error {
 			participant.ErrIdentity, d.metaKey())
 	case code == "OOM":
 		return fmt.Errorf("%w: the server has reached its maxmemory, and prepares no branches until memory is freed", participant.ErrOverloaded)
-	case isTemporary(code):
+	case code == "BUSY":
 		return fmt.Errorf("%w: the server responded with %s %s", participant.ErrOverloaded, code, detail)
+	case code == "NOAUTH", code == "WRONGPASS":
+		return participant.Unavailable(errors.New("the server rejected the user name or password in the DSN"))
+	case code == "READONLY", code == "MASTERDOWN":
+		return participant.Unavailable(errReplica)
+	case code == "NOPERM":
+		return participant.Unavailable(errors.New("the agent's user has lost the right to run scripts on its keys: restart the agent to see which"))
+	case isTemporary(code), strings.HasPrefix(detail, "max number of clients"):
+		return participant.Unavailable(fmt.Errorf("the server responded with %s %s", code, detail))
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+		return participant.Unavailable(fmt.Errorf("the server closed the connection: %w", err))
 	case errors.Is(err, goredis.ErrPoolTimeout):
 		return fmt.Errorf("%w: all connections to the server are in use", participant.ErrOverloaded)
 	}

@@ -2,6 +2,7 @@ package rmhttp
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -131,7 +132,26 @@ func parseOutcome(body []byte) (rm.Outcome, error) {
 }
 
 func unexpectedStatus(status int, body []byte) rm.Result {
+	if status == http.StatusServiceUnavailable {
+		if why, ok := parseOutage(body); ok {
+			return rm.Outage(why)
+		}
+	}
 	return indefinite(fmt.Sprintf("status %d", status), body)
+}
+
+// parseOutage reports whether the body of a 503 has "unavailable":true, and returns its "error".
+func parseOutage(body []byte) (why string, ok bool) {
+	members(body, func(name, value []byte) error {
+		switch {
+		case string(name) == "unavailable":
+			ok = string(value) == "true"
+		case string(name) == "error" && value[0] == '"':
+			why = unquote(value)
+		}
+		return nil
+	})
+	return cmp.Or(why, "it gave no reason"), ok
 }
 
 func indefinite(what string, body []byte) rm.Result {

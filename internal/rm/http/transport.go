@@ -195,7 +195,9 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 			r.Unmasked = withReferences(r.Unmasked, credential)
 		}
 		// A service with an identity fails this way only with a page, which is most likely another program's.
-		r.Unavailable = c.Identity != "" && resp.identity == "" && rm.Cause(r.Reason) == rm.ErrorInBody
+		if c.Identity != "" && resp.identity == "" && rm.Cause(r.Reason) == rm.ErrorInBody {
+			r.Unavailable = true
+		}
 	case len(body) > rm.MaxAnswerBytes:
 		r.Reason = fmt.Sprintf("status %d, response over the limit of %d bytes", resp.status, rm.MaxAnswerBytes)
 	case c.Phase == rm.List:

@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/participant"
@@ -20,6 +22,8 @@ type Participant struct {
 	resource participant.Resource
 	actions  participant.ActionResource // nil if the resource has none
 	log      *slog.Logger
+
+	outageLogged atomic.Int64 // Unix time
 }
 
 // New returns the Participant for a service's resource. Concurrent calls are bounded by the
@@ -185,7 +189,10 @@ func values(results []json.RawMessage) [][]byte {
 // an unexpected error stay in the log, because results are shown to clients.
 func (p *Participant) failed(c *participant.Call, err error) rm.Result {
 	level, message := slog.LevelError, "internal error, see the log of the service's agent"
+	cause := participant.Diagnose(err)
 	switch {
+	case cause != nil:
+		message = c.Redact(cause)
 	case errors.Is(err, participant.ErrStale), errors.Is(err, participant.ErrOverloaded):
 		level, message = slog.LevelDebug, c.Redact(err)
 	case errors.Is(err, participant.ErrCluster), errors.Is(err, participant.ErrIdentity):
@@ -193,7 +200,14 @@ func (p *Participant) failed(c *participant.Call, err error) rm.Result {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		level, message = slog.LevelWarn, "did not complete in time"
 	}
+	unavailable := errors.Is(cause, participant.ErrUnavailable)
+	if now := time.Now().Unix(); unavailable && p.outageLogged.Swap(now) == now {
+		level = slog.LevelDebug // every call fails for the same cause, so one line a second is enough
+	}
 	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
+	if unavailable {
+		return rm.Outage(message)
+	}
 	return indefinite(message)
 }
 

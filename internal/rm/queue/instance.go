@@ -22,8 +22,16 @@ type Failure struct {
 	Since time.Time
 	Error string
 
-	avoidance time.Duration
-	until     time.Time // other instances are preferred until then
+	avoidance   time.Duration
+	until       time.Time // other instances are preferred until then
+	unavailable bool      // see rm.Result
+}
+
+// avoidedBy reports whether a call prefers other instances. Otherwise it finds out whether this one is back.
+func (f *Failure) avoidedBy(c *rm.Call, now time.Time) bool {
+	// A validation may succeed from a cache, which proves nothing. A retry's backoff may be longer than the
+	// avoidance, so every other retry must skip the instance, or the call might never reach another.
+	return now.Before(f.until) || f.unavailable && (c.Phase == rm.Validate || c.Failures%2 == 1)
 }
 
 // Failures returns the failing instances of a service, by name.
@@ -89,7 +97,7 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 	var avoided []*rm.Instance
 	list = slices.DeleteFunc(list, func(in *rm.Instance) bool {
 		f := failures[in.Name]
-		if f != nil && now.Before(f.until) {
+		if f != nil && f.avoidedBy(c, now) {
 			avoided = append(avoided, in)
 			return true
 		}
@@ -99,13 +107,15 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 	// An exclusive service is called in the order of names, on which all nodes agree.
 	if turn := binary.BigEndian.Uint64(c.Txn[8:])%(1<<31) + uint64(c.Branch) + uint64(c.Failures); !j.end.Exclusive {
 		list, avoided = rotated(list, turn), rotated(avoided, turn)
+	} else if len(list) == 0 && failures[avoided[0].Name].unavailable { // any of them may be the first to recover
+		avoided = rotated(avoided, uint64(c.Failures))
 	}
 	list = append(list, avoided...)
 	if at := slices.IndexFunc(list, func(in *rm.Instance) bool { return in.Name == c.Instance }); at > 0 && !j.end.Exclusive {
 		holder := list[at]
 		list = slices.Insert(slices.Delete(list, at, at+1), 0, holder)
 	}
-	if f := failures[list[0].Name]; f != nil && !now.Before(f.until) {
+	if f := failures[list[0].Name]; f != nil && !f.avoidedBy(c, now) {
 		f.until = now.Add(f.avoidance) // this call finds out whether it is back, and others keep away meanwhile
 	}
 	return list
@@ -131,8 +141,8 @@ func (q *Queue) observe(j *job, instance string, r *rm.Result) {
 	defer q.mu.Unlock()
 	f := q.failures[service][instance]
 	if !failed {
-		if delete(q.failures[service], instance); f != nil && len(q.failures[service]) == 0 {
-			delete(q.failures, service)
+		if f != nil && (!f.unavailable || j.call.Phase != rm.Validate) {
+			q.recovered(service, instance, j.end.Exclusive)
 		}
 		return
 	}
@@ -145,7 +155,20 @@ func (q *Queue) observe(j *job, instance string, r *rm.Result) {
 		q.failures[service][instance] = f
 	}
 	f.Error, f.avoidance = r.Reason, min(max(now.Sub(f.Since), minAvoidance), maxAvoidance)
-	f.until = now.Add(f.avoidance)
+	f.until, f.unavailable = now.Add(f.avoidance), r.Unavailable
+}
+
+// recovered clears an instance's failure. q.mu must be held.
+func (q *Queue) recovered(service, instance string, exclusive bool) {
+	for name := range q.failures[service] { // order does not matter: instances are independent
+		// The standbys get no more calls, so nothing else would clear theirs.
+		if name == instance || exclusive && name > instance {
+			delete(q.failures[service], name)
+		}
+	}
+	if len(q.failures[service]) == 0 {
+		delete(q.failures, service)
+	}
 }
 
 // forgetFailures drops what is known about instances that the service no longer has. q.mu must be held.

@@ -3,6 +3,7 @@ package publishtest
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -223,6 +224,9 @@ func outage(t *testing.T, q *Queue) {
 
 	proxy.SetDown(true)
 	Eventually(t, func() error { return Unavailable(a.Attempt(t.Context(), op), "not connected") })
+	if err := a.Attempt(t.Context(), op); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+		t.Errorf("publishing during the outage: got %v, want an error that moves calls to another agent", err)
+	}
 	Must(t, Unavailable(a.Check(t.Context(), missing)))
 	Must(t, Refused(a.Check(t.Context(), NewOperation(`{`+q.To+`,"value":0,"headers":{"Assent-Token":"1"}}`)), "reserved"))
 	Eventually(t, func() error {
