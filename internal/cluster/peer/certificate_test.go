@@ -98,7 +98,7 @@ func TestCertificatesAreComplainedOf(t *testing.T) {
 		{"n2@2", since, 1},
 		{"n3@3", from, 1},
 	} {
-		for logs[want.at].count(want.text) == 0 && ctx.Err() == nil {
+		for logs[want.at].count(want.text) < want.times && ctx.Err() == nil {
 			time.Sleep(5 * time.Millisecond)
 		}
 		if n := logs[want.at].count(want.text); n < want.times || n > 2 {
