@@ -45,7 +45,8 @@ func TestRecordsGrowLinearly(t *testing.T) {
 	reg := &registry{byName: map[string]*registered{}}
 	for i := range large {
 		name := "s" + strconv.Itoa(i)
-		reg.byName[name] = &registered{service: &txn.Service{Name: name, PrepareURL: "p", Actions: []txn.ServiceAction{{Name: "book", UndoURL: "u"}}}}
+		v := &txn.Service{Name: name, PrepareURL: "p", Actions: []txn.ServiceAction{{Name: "book", UndoURL: "u"}}}
+		reg.byName[name] = &registered{service: v, offered: v}
 	}
 	key := func(i int) wire.DeclaredLock { return wire.DeclaredLock{Key: "k/" + strconv.Itoa(i)} }
 	for name, operation := range map[string]func(i int) wire.Operation{
