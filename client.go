@@ -281,8 +281,8 @@ type Transaction struct {
 	Branches []Branch `json:"branches"`
 	Hazard   bool     `json:"hazard,omitempty"` // a participant's outcome differs from the decision
 	Replayed bool     `json:"replayed,omitempty"`
-	// Restored means that the transaction was undecided, with an action that can be undone, in the
-	// backup that the cluster was restored from. It is a hazard however it ends.
+	// Restored means that the transaction was undecided in the backup that the cluster was restored
+	// from, and that the old cluster may have ended it differently. Do not repeat its work.
 	Restored bool `json:"restored,omitempty"`
 
 	WaitsFor *LockWait `json:"waits_for,omitempty"`

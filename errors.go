@@ -28,6 +28,7 @@ const (
 	ReasonActionFailed    = "ACTION_FAILED"
 	ReasonCheckRefused    = "CHECK_REFUSED"
 	ReasonPreparedTooLong = "PREPARED_TOO_LONG"
+	ReasonRestored        = "RESTORED"
 	ReasonClientRollback  = "CLIENT_ROLLBACK"
 	ReasonUnknownService  = "UNKNOWN_SERVICE"
 	ReasonAlreadyDecided  = "ALREADY_DECIDED"

@@ -134,7 +134,7 @@ type shardBackup struct {
 	Open     int    `json:"open"`     // transactions that had not ended
 	InDoubt  int    `json:"in_doubt"` // open transactions that were preparing or decided
 	Hazards  int    `json:"hazards"`
-	Restored int    `json:"restored"` // open transactions that a restore turns into hazards
+	Restored int    `json:"restored"` // undecided transactions, which a restore may turn into hazards
 
 	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
 }
@@ -164,7 +164,7 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 			if t.Status != txn.Active {
 				s.InDoubt++
 			}
-			if !t.Status.Decided() && t.Undoable() {
+			if !t.Status.Decided() {
 				s.Restored++
 			}
 		}
@@ -189,7 +189,7 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 	row(w, "BY VERSION", quoteIfNeeded(h.Version))
 	_ = w.Flush() // the final Flush below reports write errors
 	fmt.Fprintln(out)
-	w = table(out, "SHARD", "BYTES", "SERVICES", "OPEN", "IN DOUBT", "HAZARDS", "HAZARDS IF RESTORED")
+	w = table(out, "SHARD", "BYTES", "SERVICES", "OPEN", "IN DOUBT", "HAZARDS", "UNDECIDED")
 	for _, s := range shards {
 		row(w, fmt.Sprint(s.Shard), fmt.Sprint(s.Bytes), fmt.Sprint(s.Services), fmt.Sprint(s.Open), fmt.Sprint(s.InDoubt), fmt.Sprint(s.Hazards), fmt.Sprint(s.Restored))
 	}
@@ -220,8 +220,8 @@ lost node, use assent cluster remove and --join. No node of the old cluster may 
   assent cluster release
 
 With --hold you can inspect the cluster, register services and drop messages before it acts.
-Transactions that were undecided in the backup and have an undoable action become hazards,
-however they end: see assent txn resolve --help.
+The old cluster may have ended the transactions that were undecided in the backup. They become
+hazards unless their participants confirm a commit: see assent txn resolve --help.
 
 --shards changes the number of shards. Stop the clients, wait until no transaction is open and no
 message is undelivered, resolve all hazards, and then take the backup.
@@ -381,7 +381,7 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, `restored cluster %s as incarnation %d, node %s, in %s
-state as of %s; transactions in doubt at that time: %d; transactions that become hazards: %d
+state as of %s; transactions in doubt at that time: %d; transactions that may become hazards: %d
 
 Make sure that no node of the old cluster is running, then start this one:
 
@@ -403,9 +403,10 @@ and the messages that it will send, then release it:
 	}
 	if restored > 0 {
 		text.WriteString(`
-The hazards were undecided and have an undoable action, so the old cluster may have ended them
-differently. When they have ended, compare them with the providers' records and resolve them:
+The old cluster may have ended the undecided transactions differently. When they have ended, end
+any orphans, compare the hazards with the services' records, and resolve them:
 
+  assent status
   assent txn list --state restored
   assent txn resolve --restored --note TEXT --after-commit run      (or drop)
 `)

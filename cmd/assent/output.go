@@ -78,7 +78,10 @@ func branchPath(id, branch string) string {
 }
 
 // ended reports whether every branch has carried out the decision, apart from after-commit actions.
-func ended(t *rest.Transaction) bool { return t.State == "committed" || t.State == "aborted" }
+// A restored transaction stays in the state aborting until it is resolved, even if they have.
+func ended(t *rest.Transaction) bool {
+	return t.State == "committed" || t.State == "aborted" || t.Restored && !t.EndedAt.IsZero()
+}
 
 // hazardousBranch reports whether a branch ended, or may have ended, otherwise than decided. A
 // restored transaction is a hazard even without one.
@@ -93,7 +96,7 @@ func hazardRows(w io.Writer, t *rest.Transaction) {
 	case t.Restored && t.Hazard && !ended(t):
 		row(w, "RESTORED", restored+"; resolve it once it has ended")
 	case t.Restored && t.Hazard:
-		row(w, "RESTORED", restored+"; check its actions at the providers, then: "+resolveCommand(t))
+		row(w, "RESTORED", restored+"; compare its services and providers, then: "+resolveCommand(t))
 	case t.Restored:
 		row(w, "RESTORED", "it was undecided in the backup, and has been resolved")
 	}

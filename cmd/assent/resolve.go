@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
@@ -27,14 +28,15 @@ func (*txnResolveCmd) Help() string {
   assent txn resolve ID --note "booked manually, the order stands" --after-commit run
   assent txn resolve ID --note "refunded, the order is void" --after-commit drop
 
-After a restore, compare the restored transactions with the providers' records. Resolve those
-that you had to correct one by one, and then the rest:
+After a restore, end the orphans that assent status shows, and compare the restored transactions
+with the services' records. Resolve those that you had to correct one by one, and then the rest:
 
   assent txn list --state restored
-  assent txn resolve --restored --note "matches the providers" --after-commit run
+  assent txn resolve --restored --note "matches the services" --after-commit run
 
-This skips transactions that have not ended, or in which a branch is a hazard, and is safe to
-repeat. Exit codes: 0 none are left; 3 some have not ended yet; 1 some need your decision.`
+This skips transactions that have not ended, and those with a branch that is a hazard, unless the
+old cluster has committed all of their branches. It is safe to repeat.
+Exit codes: 0 none are left; 3 some have not ended yet; 1 some need your decision.`
 }
 
 // Run resolves the transaction, or all restored transactions, and records the note.
@@ -131,7 +133,7 @@ func (c *txnResolveCmd) resolveListed(ctx context.Context, t *rest.Transaction, 
 	case !ended(t):
 		sum.NotEnded++
 		return nil
-	case hazardousBranch(t):
+	case hazardousBranch(t) && !committedEverywhere(t):
 		sum.BranchHazard++
 		return nil
 	}
@@ -146,6 +148,12 @@ func (c *txnResolveCmd) resolveListed(ctx context.Context, t *rest.Transaction, 
 		return err
 	}
 	return nil
+}
+
+// committedEverywhere reports whether every branch of an aborted transaction has turned out to be committed. That is
+// the usual state of a transaction that the old cluster finished after the backup, and needs no repair.
+func committedEverywhere(t *rest.Transaction) bool {
+	return !slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.Hazard != "committed" })
 }
 
 func resolveSummaryText(out io.Writer, sum *resolveSummary) {

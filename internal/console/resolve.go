@@ -87,7 +87,7 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 	}
 	f.add(countedEffect(len(differing), "has", "have", "not ended as decided at some service. That data stays wrong unless you repair it.").withWarning())
 	f.add(countedEffect(len(doubtful), "action", "actions", "may have taken effect without an undo. Look up each Idempotency-Key at the provider first.").listing(doubtful, asCode).withWarning())
-	f.add(countedEffect(len(restored), "was", "were", "undecided in the backup, and may have ended differently in the old cluster. Compare with the providers first.").withWarning())
+	f.add(countedEffect(len(restored), "was", "were", "undecided in the backup, and may have ended differently in the old cluster. End any orphans and compare the services first.").withWarning())
 	f.add(countedEffect(len(unfinished), "restored transaction has", "restored transactions have", "not ended, and will stay listed.").listing(unfinished, idLink))
 	f.add(countedEffect(len(holding), "has", "have", "after-commit actions on hold.").withWarning())
 	if len(holding) > 0 {

@@ -41,7 +41,7 @@ func (n *Node) result(rep *shard.Reply) (wire.Transaction, error) {
 func convert(v *shard.View) wire.Transaction {
 	t := &v.Txn
 	out := wire.Transaction{
-		ID: t.ID.String(), Owner: t.Owner, State: t.Status.String(), OnePhase: t.OnePhase, Hazard: t.Hazard() && t.Resolution == "", Replayed: v.Repeated,
+		ID: t.ID.String(), Owner: t.Owner, State: t.ReportedStatus().String(), OnePhase: t.OnePhase, Hazard: t.Hazard() && t.Resolution == "", Replayed: v.Repeated,
 		Began: unixMs(t.BeganMs), Granted: unixMs(t.GrantedMs), Decided: unixMs(t.DecidedMs), Ended: unixMs(t.EndedMs),
 		Timeout: time.Duration(t.TimeoutMs) * time.Millisecond, Branches: make([]wire.Branch, len(t.Branches)),
 		Interactive: t.Interactive, IdleTimeout: time.Duration(t.IdleMs) * time.Millisecond, Age: unixMs(t.AgeMs), StepResults: v.StepResults,

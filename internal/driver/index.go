@@ -207,6 +207,7 @@ func (x *index) page(service string, states []txn.Status, after txnid.ID, limit 
 		}
 		return 1
 	})
+	found = slices.CompactFunc(found, func(a, b *txn.Txn) bool { return a.ID == b.ID }) // a hazard is in two lists
 	return found[:min(limit, len(found))]
 }
 

@@ -308,6 +308,9 @@ func (n *Node) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, 
 		if q.Hazard && !t.Hazard() { // avoids building the view
 			return false
 		}
+		if q.State == "aborting" || q.State == "aborted" {
+			return t.ReportedStatus().String() == q.State
+		}
 		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) || t.Posted() && slices.Contains(states, inOutbox)
 	}
 	now := time.Now()
@@ -356,8 +359,8 @@ func (n *Node) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, 
 const siftedAtOnce = 1 << 10
 
 // sieve filters transactions by a query's age, abort reason and restored mark, to save the shard's loop
-// that work. It reads only immutable fields: the mark, the begin time, and the abort reason of a
-// transaction that is listed as aborting or aborted.
+// that work. It reads only immutable fields: the begin time, the mark of a transaction that is listed as
+// a hazard, and the abort reason of one that is listed as aborting or aborted.
 func sieve(q *wire.ListQuery, states []txn.Status, now time.Time) (left []txn.Status, ruledOut func(*txn.Txn) bool) {
 	byReason := q.Reason != "" && !slices.Contains(states, inHazard)
 	if byReason {
@@ -392,6 +395,8 @@ func statesOf(name string) ([]txn.Status, bool) {
 		return []txn.Status{txn.Active, txn.Preparing, txn.Committing, txn.Committed, txn.Aborting, txn.Aborted}, true
 	case "in_doubt":
 		return []txn.Status{txn.Committing, txn.Aborting}, true
+	case "aborting": // see txn.Txn.ReportedStatus
+		return []txn.Status{txn.Aborting, inHazard}, true
 	case "stuck":
 		return []txn.Status{txn.Aborting}, true
 	case "outbox", "failing":

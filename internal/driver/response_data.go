@@ -20,7 +20,7 @@ const (
 )
 
 // addPayloads adds the payloads of the branches that need an operator. With unfinished it also
-// adds those of every branch that has not ended, and of a restored transaction's actions.
+// adds those of every branch that has not ended, and of every branch of a restored transaction.
 func addPayloads(out *wire.Transaction, t *txn.Txn, unfinished bool) {
 	marked := t.Marked()
 	for i := range t.Branches {

@@ -36,11 +36,12 @@ func (s *Snapshot) restored() []Finding {
 		Kind: Restored, Severity: Critical, Outlook: "They stay listed until you resolve them.",
 		Cause: "The old cluster may have ended " + plural(len(list), "a restored transaction", "restored transactions") + " differently",
 		Affected: []Affected{
-			transactions(len(list), "was", "were", "undecided in the backup, with an action that can be undone.", Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
-			{Text: "Their after-commit actions are on hold until you resolve the transactions."},
+			transactions(len(list), "was", "were", "undecided in the backup.", Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
+			{Text: "Until you resolve them, aborted ones stay in the state aborting, and after-commit actions are on hold unless a check has confirmed them."},
 		},
 		Ways: []Way{{
-			Case: "Check the providers", Advice: "Look up each action's Idempotency-Keys, ID/BRANCH/do and ID/BRANCH/undo. Correct anything that contradicts the outcome, then resolve.",
+			Case:    "Compare the services",
+			Advice:  "End any orphans first. Look up each transaction in the databases' assent_outcome tables, and each action's Idempotency-Keys, ID/BRANCH/do and ID/BRANCH/undo, at its provider. Complete or revert what was only partly done, then resolve.",
 			Command: "assent txn list --state restored", Action: ResolveRestored,
 		}},
 	}

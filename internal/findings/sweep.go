@@ -21,6 +21,7 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 	wire.OrphanOtherCluster:   {"was prepared by another cluster.", "Another cluster prepared it", "Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service."},
 	wire.OrphanUnnamedCluster: {"does not identify its cluster.", "Its cluster is unknown", "Find out which cluster prepared it, and apply that cluster's decision at the service."},
 	wire.OrphanOtherService:   {"is another service's branch of an aborted transaction.", "It belongs to another service", "Roll it back at the service that prepared it."},
+	wire.OrphanRestored:       {"belongs to a restored transaction that the old cluster may have committed.", "Its transaction was restored", "If any other service has committed its branch, commit this one too. Otherwise roll it back. Do this before you resolve the transaction."},
 	wire.OrphanRollbackFailed: {"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails", "Fix the error, or roll the branch back at the service."},
 }
 

@@ -102,6 +102,7 @@ const (
 	PreparedTooLong      Code = "PREPARED_TOO_LONG"      // databases stayed prepared too long while actions ran
 	ExecutionLost        Code = "EXECUTION_LOST"         // a participant lost what it had executed
 	ActionResultUnusable Code = "ACTION_RESULT_UNUSABLE" // an action succeeded, but its result is too large or cannot be decoded
+	Restored             Code = "RESTORED"               // an interactive transaction was still taking steps in the backup that the cluster was restored from
 )
 
 // OfAborts lists every code that an aborted transaction can have.
@@ -122,6 +123,7 @@ var OfAborts = []Code{
 	ExecutionLost,
 	TooManyWaiters,
 	ActionResultUnusable,
+	Restored,
 }
 
 // Final reports whether a rejection follows from the transaction's id or record, and so also applies to

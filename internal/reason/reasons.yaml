@@ -517,3 +517,6 @@ aborts:
   - code: ACTION_RESULT_UNUSABLE
     summary: an action succeeded, but its result is too large or cannot be decoded
     doc: An action succeeded, but its result is too large or cannot be decoded. It is undone with `"result":null`.
+  - code: RESTORED
+    summary: an interactive transaction was still taking steps in the backup that the cluster was restored from
+    doc: It was still taking steps in the backup that the cluster was [restored](../guides/backup.md#what-a-restored-cluster-knows) from. The old cluster may have committed it.

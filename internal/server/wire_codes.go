@@ -109,4 +109,5 @@ var wireCodes = map[reason.Code]wireCode{
 	reason.PreparedTooLong:      abortReason,
 	reason.ExecutionLost:        abortReason,
 	reason.ActionResultUnusable: abortReason,
+	reason.Restored:             abortReason,
 }

@@ -192,6 +192,10 @@ func (s *Shard) resume() {
 			s.proposeAbort(r, txn.AbortCmd{Reason: reason.Timeout, Message: "the leader has changed", Refused: r.t.OnePhase})
 			continue
 		}
+		if r.t.MayLackSteps() && r.t.CheckBranch() < 0 { // it can never commit
+			s.proposeAbort(r, txn.AbortCmd{Reason: reason.Restored, Message: "the backup may lack some of its steps; the old cluster may have committed it"})
+			continue
+		}
 		switch r.t.Status {
 		case txn.Active:
 			s.startDeadline(r)

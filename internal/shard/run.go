@@ -158,6 +158,9 @@ func (s *Shard) newRun(t *txn.Txn) *run {
 			r.branches[i].results = [][]byte{a.Displayed()}
 		}
 	}
+	if t.OnePhase && t.UndecidedInBackup { // the old cluster may have sent the prepare
+		r.branches[0].maybeReached = !mutant.On("restored-is-not-contacted")
+	}
 	s.runs[t.ID] = r
 	return r
 }

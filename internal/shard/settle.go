@@ -157,6 +157,9 @@ func notSettled(why reason.Code, t *txn.Txn, ev *Settle) *reason.Error {
 		if t.OnePhase {
 			return reason.New(why, "roll it back first: the outcome that you found then decides", "transaction %s has no decision yet", t.ID)
 		}
+		if t.CheckBranch() >= 0 && t.MayLackSteps() {
+			return reason.New(why, "repair the check; or roll the transaction back, and send its messages yourself if the client's local transaction committed", "restored transaction %s is waiting for its check", t.ID)
+		}
 		if t.CheckBranch() >= 0 { // no timeout ends it, and a rollback may lose its message
 			return reason.New(why, "check whether the client's local transaction committed; if so, run assent txn commit, otherwise txn rollback", "transaction %s is waiting for its check", t.ID)
 		}

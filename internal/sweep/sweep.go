@@ -65,9 +65,19 @@ type suspect struct {
 }
 
 // Abandoned reports whether a branch that a service lists may be rolled back there: its
-// transaction has aborted, and does not record it as another service's.
+// transaction has aborted, and does not record it as another service's. The abort of a restored transaction proves
+// nothing, even after it is resolved: operators resolve those in bulk.
 func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
-	return t.State == "aborted" && (int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
+	return t.State == "aborted" && !t.Restored && (int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
+}
+
+// rollingBack reports whether a listed branch is one of the transaction's own, and has yet to acknowledge its rollback.
+func rollingBack(t *wire.Transaction, service string, branch uint32) bool {
+	if !t.Ended.IsZero() || branch == 0 || int64(branch) > int64(len(t.Branches)) {
+		return false
+	}
+	b := &t.Branches[branch-1]
+	return b.Service == service && (b.State == "rolling_back" || b.State == "refused")
 }
 
 // sweep examines a service once and returns the orphans that remain. If complete is false, there may be
@@ -161,6 +171,8 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 		return "", false, err
 	case t.State == "committed":
 		cause = wire.OrphanCommitted
+	case t.Restored && t.Abort != nil && !rollingBack(&t, service.Name, b.Branch):
+		cause = wire.OrphanRestored
 	case t.State != "aborted":
 		return "", true, nil
 	case !Abandoned(&t, service.Name, b.Branch):

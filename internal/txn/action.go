@@ -210,10 +210,14 @@ func (t *Txn) Posted() bool {
 }
 
 // Held reports whether after-commit actions must wait for an operator, because the transaction has a hazard
-// that is not yet resolved.
+// that is not yet resolved. A restored transaction that its check has committed may lack messages, but the check has
+// confirmed those that it has.
 func (t *Txn) Held() bool {
 	if mutant.On("hazard-holds-nothing") {
 		return false
+	}
+	if t.Restored && t.CheckBranch() >= 0 {
+		return t.Resolution == "" && t.anyBranch((*Branch).Hazard)
 	}
 	return t.Resolution == "" && t.Hazard()
 }

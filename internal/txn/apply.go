@@ -534,9 +534,10 @@ func (s *State) applyAbort(c AbortCmd) {
 func (s *State) abort(t *Txn, why *Abort, refused bool) {
 	before := t.Status
 	t.Status, t.DecidedMs, t.Abort = Aborting, s.since(max(t.BeganMs, t.GrantedMs)), why
+	t.markAborted()
 	for i := range t.Branches {
 		b := &t.Branches[i]
-		contacted := before != Active || b.Contacted
+		contacted := before != Active || b.Contacted || t.UndecidedInBackup && !mutant.On("restored-is-not-contacted")
 		if mutant.On("active-abort-contacts-nobody") {
 			contacted = before != Active
 		}
@@ -554,6 +555,10 @@ func (s *State) abort(t *Txn, why *Abort, refused bool) {
 	if t.StepPending {
 		t.StepPending = false
 		s.wake(s.locks.Abandon(t.ID, s.woken[:0]))
+	}
+	if before == Active && !t.Interactive && t.UndecidedInBackup && t.hasClaim { // it must not wait for locks while it rolls back
+		t.hasClaim = false
+		s.wake(s.locks.Drop(t.ID, s.woken[:0]))
 	}
 	s.decided(t)
 }

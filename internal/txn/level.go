@@ -56,7 +56,7 @@ const (
 	// LevelOwnBranches adds own branches, and the vote and batch URLs of a registration.
 	LevelOwnBranches = LevelHistory
 
-	// LevelRestored treats the outcome of a transaction that was undecided in a backup as unknown; see reincarnate.go.
+	// LevelRestored treats the outcome of a transaction that was undecided in a backup as unknown; see restored.go.
 	LevelRestored = 11
 
 	levelTop = LevelRestored // the highest in this source; a binary may support less, see Level

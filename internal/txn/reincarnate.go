@@ -3,8 +3,6 @@ package txn
 import (
 	"errors"
 	"fmt"
-
-	"github.com/assent-tx/assent/internal/mutant"
 )
 
 // Reincarnation describes the changes to a shard's snapshot when its cluster is restored from a backup.
@@ -104,19 +102,15 @@ func (s *State) markRestored(hold bool) error {
 		return nil
 	}
 	s.held, s.restarting = hold, true
-	s.applyLevel(LevelDoubt, &reader{})
+	s.applyLevel(min(Level, LevelRestored), &reader{})
 	for _, t := range s.txns { // order does not matter: transactions are independent
-		if !t.Status.Decided() && t.Undoable() && !mutant.On("restored-saga-is-no-hazard") {
-			t.Restored = true
+		if !t.Status.Decided() {
+			s.markUndecided(t)
 		}
 		t.WallDelays = t.Posted()
 	}
 	return nil
 }
-
-// keptForRepair reports whether a branch keeps its payload and result for the operator who resolves a
-// restored transaction.
-func (t *Txn) keptForRepair(b *Branch) bool { return t.Restored && b.undoable() }
 
 // Held reports whether the shard was restored with Reincarnation.Hold and has not been released.
 func (s *State) Held() bool { return s.held }

@@ -289,7 +289,7 @@ func (s *State) keepOps(t *Txn, b *Branch) {
 		}
 		return
 	}
-	if s.level >= LevelSettle && (b.Fate == FateFinishing || b.Settled != nil) {
+	if s.level >= LevelSettle && (b.Fate == FateFinishing || b.Settled != nil || t.keptForRepair(b)) {
 		n := b.opsBytes()
 		if s.owedBytes+n <= MaxOwedBytes {
 			s.owedBytes += n

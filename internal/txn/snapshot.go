@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sort"
@@ -299,10 +300,11 @@ const (
 	restoredBit
 	wallDelaysBit
 	retryableBit
+	undecidedInBackupBit // version 13 and later
 )
 
 func (t *Txn) flags() (bits byte) {
-	for i, on := range [...]bool{t.StrictOrder, t.Restored, t.WallDelays, t.Abort != nil && t.Abort.Retryable} {
+	for i, on := range [...]bool{t.StrictOrder, t.Restored, t.WallDelays, t.Abort != nil && t.Abort.Retryable, t.UndecidedInBackup} {
 		if on {
 			bits |= 1 << i
 		}
@@ -310,9 +312,10 @@ func (t *Txn) flags() (bits byte) {
 	return bits
 }
 
-func (r *reader) flags(t *Txn) {
+func (r *reader) flags(version byte, t *Txn) {
 	bits := r.byte()
 	t.StrictOrder, t.Restored, t.WallDelays = bits&strictOrderBit != 0, bits&restoredBit != 0, bits&wallDelaysBit != 0
+	t.UndecidedInBackup = version >= snapshotVersion13 && bits&undecidedInBackupBit != 0
 	if t.Abort != nil {
 		t.Abort.Retryable = bits&retryableBit != 0
 	}
@@ -410,7 +413,7 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		t.Owner = r.name()
 	}
 	if version >= snapshotVersion10 {
-		r.flags(t)
+		r.flags(version, t)
 	}
 	if version >= snapshotVersion11 {
 		t.Validated, t.Ticket = r.bool(), r.uint()
@@ -477,14 +480,20 @@ func (r *reader) interactive(t *Txn) {
 	}
 }
 
+// ErrNewer is wrapped, together with ErrFormat, by the error for a snapshot that only a newer version can read.
+var ErrNewer = errors.New("written by a newer version")
+
 // Restore decodes a snapshot, which must be of the given shard, and verifies its invariants.
 func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 	s := New(shard, shards)
 	s.registryVersion = 1
 	r := &reader{b: snapshot}
 	version := r.byte()
-	if newest := snapshotVersion(Level); version < snapshotVersion1 || version > newest {
-		r.fail(fmt.Sprintf("snapshot version %d, this binary knows %d", version, newest))
+	if newest := snapshotVersion(Level); version > newest {
+		return nil, fmt.Errorf("%w: %w: snapshot version %d, this binary knows %d", ErrFormat, ErrNewer, version, newest)
+	}
+	if version < snapshotVersion1 {
+		r.fail("snapshot version 0")
 	}
 	if a, b := r.uint(), r.uint(); a != uint64(shard) || b != uint64(shards) {
 		r.fail(fmt.Sprintf("snapshot of shard %d of %d read as shard %d of %d", a, b, shard, shards))
@@ -502,7 +511,7 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 		s.level = r.uint32("level")
 	}
 	if s.level > Level {
-		r.fail(fmt.Sprintf("snapshot at level %d, this binary knows %d", s.level, Level))
+		return nil, fmt.Errorf("%w: %w: snapshot at level %d, this binary knows %d", ErrFormat, ErrNewer, s.level, Level)
 	}
 	if version >= snapshotVersion3 && version != snapshotVersion(s.level) {
 		r.fail(fmt.Sprintf("snapshot of version %d at level %d", version, s.level))

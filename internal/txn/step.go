@@ -276,6 +276,8 @@ func (s *State) applySeal(id txnid.ID) {
 		why = reason.AlreadyDecided // or already sealed, so the decision will follow
 	case t.StepPending:
 		why = reason.StepPending
+	case s.awaitsCheck(t):
+		why = reason.AlreadyDecided // the decision will follow
 	}
 	if why != "" {
 		s.emit(Effect{Kind: EffectSealRefused, ID: id, Txn: t, Reason: why})

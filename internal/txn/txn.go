@@ -209,9 +209,10 @@ type Txn struct {
 	Ticket uint64
 	// StrictOrder is true if the transaction began at LevelDoubt or later. See Order.
 	StrictOrder bool
-	// Restored is true if the transaction was undecided and had an undoable action in the backup that
-	// the cluster was restored from. The old cluster may have ended it differently, so it is a hazard.
-	Restored bool
+	// UndecidedInBackup is true if the transaction was undecided in the backup that the cluster was restored from.
+	// Restored is true if it is a hazard for that reason; see restored.go. Neither is ever cleared. Restores below
+	// LevelRestored set only Restored, and only for transactions with an undoable action.
+	UndecidedInBackup, Restored bool
 	// WallDelays is true if the transaction had committed in that backup. A restore moves log time,
 	// so its delays are measured by the wall clock.
 	WallDelays bool

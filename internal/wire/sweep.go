@@ -20,6 +20,7 @@ const (
 	OrphanOtherCluster   = "other_cluster"   // another cluster prepared it
 	OrphanUnnamedCluster = "unnamed_cluster" // the listing does not say which cluster prepared it
 	OrphanOtherService   = "other_service"   // its transaction has aborted, but records it as another service's
+	OrphanRestored       = "restored"        // its transaction has aborted after a restore, but the old cluster may have committed it
 	OrphanRollbackFailed = "rollback_failed" // its transaction has aborted, and the rollback did not end it
 )
 

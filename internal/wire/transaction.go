@@ -114,8 +114,9 @@ type Transaction struct {
 	// Archived is true if the transaction was read from the history, which has no payloads or results.
 	Archived bool `json:"Archived,omitzero"`
 
-	// Restored is true if it was undecided, with an undoable action, in the backup that the cluster
-	// was restored from. It is then a hazard however it ends, even if no branch is.
+	// Restored is true if it was undecided in the backup that the cluster was restored from, and the old
+	// cluster may have ended it differently. It is then a hazard, even if no branch is. If it aborts, its State
+	// stays "aborting" until it is resolved, even when Ended is set.
 	Restored bool `json:"Restored,omitzero"`
 
 	// Releases, in the response to Settle, lists the keys that the branch held, prefixed with their

@@ -109,4 +109,5 @@ const (
 	ReasonPreparedTooLong      Reason = "PREPARED_TOO_LONG"      // databases stayed prepared too long while actions ran
 	ReasonExecutionLost        Reason = "EXECUTION_LOST"         // a participant lost what it had executed
 	ReasonActionResultUnusable Reason = "ACTION_RESULT_UNUSABLE" // an action succeeded, but its result is too large or cannot be decoded
+	ReasonRestored             Reason = "RESTORED"               // an interactive transaction was still taking steps in the backup that the cluster was restored from
 )

@@ -113,7 +113,8 @@ func (a *auditor) follow(j *job, t *txn.Txn) {
 		}
 	}
 	j.listed = j.listed || t.Status.Ended() && t.Marked()
-	held := t.Hazard() && t.Resolution == ""
+	a.checkRestored(j, t)
+	held := t.Hazard() && t.Resolution == "" && j.parts[0].kind != txn.Check // a check confirms its messages
 	switch {
 	case held && j.heldAt <= j.freedAt:
 		j.heldAt = at

@@ -23,9 +23,10 @@ type job struct {
 	book
 
 	// forked is set if the cluster was restored from a backup that lacked the transaction's decision.
-	// mustList is set if the transaction had an undoable action in that backup. listed is set once the
-	// transaction has been listed among the hazards; a restore that forks it clears the flag.
-	forked, mustList, listed bool
+	// listed is set once the transaction has been listed among the hazards; a restore that forks it clears the flag.
+	forked, listed bool
+	// inBackup describes a forked transaction as that backup has it. It is nil if the backup lacks it.
+	inBackup *backedUp
 }
 
 // part is one branch of a job.
@@ -58,8 +59,9 @@ func (w *world) begin() {
 		j.parts = append(j.parts, part{service: sim.Pick(w.Dice, w.services...), kind: txn.Check})
 		steps = true
 	}
+	prepared := w.Chance(w.opt.PreparedPct)
 	for n := 1 + w.IntN(w.opt.MaxParts); n > 0; n-- {
-		j.add(steps)
+		j.add(steps, prepared)
 	}
 	j.book = newBook(len(j.parts))
 	if steps {
@@ -69,14 +71,20 @@ func (w *world) begin() {
 	}
 }
 
-func (j *job) add(steps bool) {
+func (j *job) add(steps, prepared bool) {
 	w := j.w
 	p := part{service: sim.Pick(w.Dice, w.services...), kind: sim.Pick(w.Dice, 0, txn.Undoable, txn.Undoable, txn.Retriable), refuses: w.Chance(w.opt.RefusePct)}
+	if prepared && p.kind == txn.Undoable {
+		p.kind = 0
+	}
 	if len(j.parts) > 0 && j.parts[0].kind == txn.Check {
 		p.kind = txn.Retriable
 	}
 	if p.kind == 0 && slices.ContainsFunc(j.parts, func(o part) bool { return o.kind == 0 && o.service == p.service }) {
 		p.kind = txn.Undoable // a transaction has at most one prepared branch per service
+		if prepared {
+			return
+		}
 	}
 	if p.kind != txn.Retriable && w.Chance(60) {
 		p.key = fmt.Sprintf("k%d", w.IntN(w.opt.Keys))

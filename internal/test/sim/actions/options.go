@@ -9,6 +9,8 @@ type Options struct {
 	MaxParts   int
 	StepsPct   int   // percentage of transactions that are interactive
 	ThinkUs    int64 // mean time between their steps
+	// PreparedPct is the percentage of transactions that have prepared branches instead of undoable actions.
+	PreparedPct int
 
 	// The following fields are percentages.
 	RefusePct   int // actions and prepares that are refused
@@ -52,4 +54,13 @@ func Swarm(seed uint64) Options {
 		DownUs: d.Every(50, 10*ms, 20*second), RestoreUs: d.Every(40, 5*ms, 200*ms) * sim.Pick[int64](d, 1, 100),
 		StepsPct: sim.Pick(d, 25, 25, 90), ThinkUs: sim.Pick(d, 50*ms, 50*ms, 300*ms),
 	}
+}
+
+// restoreSwarm draws options under which transactions queue for few keys at the time of a backup, and finish before
+// its restore.
+func restoreSwarm(seed uint64) Options {
+	o, d := Swarm(seed), sim.NewDice(seed, 31)
+	o.Jobs, o.Keys, o.EveryUs, o.AppendUs = 20, 1, 15*ms, 20*ms
+	o.RestoreUs, o.PreparedPct = sim.Pick(d, 100*ms, second), sim.Pick(d, 30, 100)
+	return o
 }

@@ -3,6 +3,7 @@ package actions
 import (
 	"slices"
 
+	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -15,6 +16,13 @@ type backup struct {
 	snapshot []byte
 	entries  int
 	books    []book // one for each job that existed at the time
+}
+
+// backedUp describes a transaction that is undecided in a backup.
+type backedUp struct {
+	branches int
+	undoable bool
+	unsealed bool // it is interactive, and the backup does not show the request to commit
 }
 
 // planRestore schedules a backup and, some time later, its restore. A run has at most two restores.
@@ -93,7 +101,13 @@ func (j *job) rewind(old book) {
 		return
 	}
 	t := j.w.log.tip.Get(j.id)
-	j.forked, j.mustList, j.listed = true, t != nil && t.Undoable(), false
+	j.forked, j.listed, j.inBackup = true, false, nil
+	if t != nil {
+		j.inBackup = &backedUp{branches: len(t.Branches), undoable: t.Undoable(), unsealed: t.Interactive && t.Status == txn.Active}
+	}
+	if t != nil && t.Interactive && j.w.Chance(70) {
+		j.retryCommit(10)
+	}
 	for i := range j.parts {
 		j.parts[i].byHand = true // the old cluster may have done anything to it
 	}
@@ -111,16 +125,53 @@ func (a *auditor) checkHold(e *txn.Effect) {
 	}
 }
 
-// finalForked checks a transaction that the old and the restored cluster may have ended differently. If
-// the backup contained an undoable action of it, either its effects must match its outcome or it must have
-// been listed as a hazard. For other transactions, the backup gives no way to detect a divergence.
+// retryCommit repeats a client's request to commit, whose response was lost with the old cluster.
+func (j *job) retryCommit(attempts int) {
+	w := j.w
+	w.At(w.Around(100*ms), func() {
+		w.ask(func(token shard.Token) shard.Event {
+			return &shard.Seal{Token: token, ID: j.id, Wait: shard.WaitDecided}
+		})
+		if attempts > 1 {
+			j.retryCommit(attempts - 1)
+		}
+	})
+}
+
+// checkRestored checks a change to a transaction that was undecided in the backup.
+func (a *auditor) checkRestored(j *job, t *txn.Txn) {
+	w, name := a.w, a.w.short(j.id.String())
+	switch {
+	case j.inBackup == nil:
+	case t.ReportedStatus() == txn.Aborted && t.Resolution == "":
+		w.Fail("%s is reported as aborted, so agents roll back what the old cluster may have committed", name)
+	case j.decision != sim.Commit || !j.inBackup.unsealed:
+	case j.parts[0].kind != txn.Check || j.answered[0] == 0:
+		w.Fail("%s commits without a check, although the backup may lack some of its steps", name)
+	default:
+		w.Hit(RestoredChecked)
+	}
+}
+
+// finalForked checks a transaction that the old and the restored cluster may have ended differently. If the backup
+// has it, the branches that the backup knows must have ended, and its effects must match its outcome unless it was
+// listed as a hazard. Nothing can be detected for a transaction that began after the backup.
 func (a *auditor) finalForked(j *job) {
+	w := a.w
+	if j.inBackup == nil {
+		return
+	}
 	for i := range j.parts {
-		if !j.mustList || j.fits(i) {
+		p := &j.parts[i]
+		if i < j.inBackup.branches && p.kind == 0 && p.service.row(j.id, uint32(i)).outcome == sim.Prepared {
+			w.Fail("%s stays prepared after the restore", w.name(j.id, uint32(i)))
+		}
+		// An unlisted commit has a yes from every prepared branch, so only an operator can have changed one.
+		if j.fits(i) || j.decision == sim.Commit && !j.inBackup.undoable && !j.inBackup.unsealed {
 			continue
 		}
-		if a.w.Hit(Diverged); !j.listed {
-			a.w.Fail("%s is decided: %s, which does not fit %s, and it was never listed", a.w.short(j.id.String()), j.decision, a.w.name(j.id, uint32(i)))
+		if w.Hit(Diverged); !j.listed {
+			w.Fail("%s is decided: %s, which does not fit %s, and it was never listed", w.short(j.id.String()), j.decision, w.name(j.id, uint32(i)))
 		}
 	}
 }

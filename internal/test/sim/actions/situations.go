@@ -37,4 +37,6 @@ var (
 	Restored     = situations.New("cluster restored from a backup")
 	Released     = situations.New("hold released")
 	Diverged     = situations.New("restored transaction listed, whose effects do not fit its outcome")
+
+	RestoredChecked = situations.New("restored transaction that may lack steps committed by its check")
 )

@@ -28,8 +28,15 @@ type world struct {
 }
 
 // Run runs one seed.
-func Run(seed uint64, lines *sim.Lines) sim.Result {
-	w := &world{World: sim.NewWorld(seed, 29, lines), opt: Swarm(seed), incarnation: 1, byID: map[txnid.ID]*job{}, waiting: map[shard.Token]func(*shard.Reply){}}
+func Run(seed uint64, lines *sim.Lines) sim.Result { return run(seed, Swarm(seed), lines) }
+
+// RunRestores runs one seed in which the backups catch many undecided transactions.
+func RunRestores(seed uint64, lines *sim.Lines) sim.Result {
+	return run(seed, restoreSwarm(seed), lines)
+}
+
+func run(seed uint64, opt Options, lines *sim.Lines) sim.Result {
+	w := &world{World: sim.NewWorld(seed, 29, lines), opt: opt, incarnation: 1, byID: map[txnid.ID]*job{}, waiting: map[shard.Token]func(*shard.Reply){}}
 	res := w.Run(w.live)
 	if res.Failure != "" {
 		res.Failure += fmt.Sprintf("\n%+v", w.opt)

@@ -1,0 +1,63 @@
+package txn
+
+import "github.com/assent-tx/assent/internal/mutant"
+
+// The old cluster may have committed any transaction that was undecided in the backup, and with steps that the backup
+// lacks. Such a transaction is marked UndecidedInBackup. It is also marked Restored, which makes it a hazard, as soon as
+// its participants can no longer confirm its outcome:
+//
+//	in the backup                      in the restored cluster       Restored
+//	with an undoable action            commits or aborts             at the restore
+//	interactive, commit not requested  aborts, or its check decides  at the restore
+//	any other                          aborts                        at the abort
+//	                                   commits                       never: all branches are known, and voted yes
+
+// markUndecided marks a transaction that is undecided in a backup.
+func (s *State) markUndecided(t *Txn) {
+	t.UndecidedInBackup = s.level >= LevelRestored
+	if t.Undoable() && !mutant.On("restored-saga-is-no-hazard") || t.MayLackSteps() {
+		t.Restored = true
+	}
+}
+
+// markAborted makes the abort of a transaction a hazard if the old cluster may have committed it.
+func (t *Txn) markAborted() {
+	// Listings read Restored outside the shard's loop once it is set, so it must not be written again.
+	if t.UndecidedInBackup && !t.Restored && !mutant.On("restored-abort-is-no-hazard") {
+		t.Restored = true
+	}
+}
+
+// MayLackSteps reports whether the transaction is active and its client may have added steps after the backup. A
+// request to commit it refers to those steps too, so only its check may commit it.
+func (t *Txn) MayLackSteps() bool {
+	return t.UndecidedInBackup && t.Interactive && t.Status == Active && !mutant.On("restored-commits-without-steps")
+}
+
+// awaitsCheck reports whether a SEAL must be rejected because the transaction may lack steps. It starts the check, if
+// there is one. Without one, the leader aborts the transaction.
+func (s *State) awaitsCheck(t *Txn) bool {
+	if !t.MayLackSteps() {
+		return false
+	}
+	i := t.CheckBranch()
+	if i >= 0 && t.Branches[i].Act.Progress == Idle {
+		s.start(t, i)
+	}
+	return i < 0 || t.Branches[i].Act.Progress != Done
+}
+
+// keptForRepair reports whether a branch keeps its payloads and result for the operator who resolves a restored
+// transaction.
+func (t *Txn) keptForRepair(b *Branch) bool {
+	return t.Restored && (b.undoable() || t.UndecidedInBackup && t.Abort != nil)
+}
+
+// ReportedStatus returns the status that clients and participants see. A restored transaction that has aborted stays
+// Aborting until it is resolved, because agents roll back every prepared branch of an Aborted one.
+func (t *Txn) ReportedStatus() Status {
+	if t.Status == Aborted && t.Restored && t.Resolution == "" {
+		return Aborting
+	}
+	return t.Status
+}
