@@ -108,12 +108,14 @@ func (c *Cluster) pause(d time.Duration) bool {
 	}
 }
 
-// round fetches at most one chunk of each shard, and reports whether it got any records.
+// round fetches at most one chunk of each shard, and reports whether it got any records. A node without room for
+// them still finds out which are lost, because exports wait for all others.
 func (f *refiller) round() (progress bool) {
-	own, missing, news := f.store.Holdings(), false, false
-	for shard := range own {
-		missing = missing || len(own[shard].Missing) > 0
-		news = news || len(own[shard].Missing) > 0 && !slices.Equal(own[shard].Missing, f.lost[shard])
+	gaps, missing, news := make([][]history.Range, len(f.lost)), false, false
+	for shard := range gaps {
+		gaps[shard] = f.store.Missing(uint32(shard))
+		missing = missing || len(gaps[shard]) > 0
+		news = news || len(gaps[shard]) > 0 && !slices.Equal(gaps[shard], f.lost[shard])
 	}
 	if !news && (!missing || time.Since(f.asked) < askAgainAfter) {
 		f.stalled = time.Time{}
@@ -128,7 +130,7 @@ func (f *refiller) round() (progress bool) {
 		var lost []history.Range
 		var from string
 		var chunk history.Range
-		for _, gap := range own[shard].Missing {
+		for _, gap := range gaps[shard] {
 			member, part := newestSource(holdings, shard, gap)
 			switch {
 			case member != "":
@@ -141,7 +143,11 @@ func (f *refiller) round() (progress bool) {
 			f.lost[shard] = lost
 			f.store.SetLost(shard, lost)
 		}
-		if from != "" {
+		switch {
+		case from == "":
+		case !f.store.Refills():
+			f.stalled = time.Now() // this node is at fault, so its patience with the others must not run out
+		default:
 			chunk.First = chunk.Last - min(chunk.Last-chunk.First, refillChunk-1)
 			progress = f.fetch(from, shard, chunk) || progress
 		}

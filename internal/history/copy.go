@@ -22,7 +22,7 @@ func (r *reader) run(first uint64, count, maxBytes int) [][]byte {
 // missing records and reports them, but stops before those that may still be fetched.
 func (s *Store) Export(ctx context.Context, shard uint32, next uint64, count, maxBytes int) (part wire.ExportPart, err error) {
 	err = s.read(ctx, shard, func(v *view, r *reader) {
-		refills := s.expectsRefill()
+		refills := s.cfg.Refills
 		start, gaps := v.start(shard, refills)
 		part = wire.ExportPart{Next: next, History: v.coverage(shard, refills, time.Time{})}
 		switch {
@@ -91,13 +91,19 @@ func (s *Store) Holdings() []Holding {
 			}
 		}
 		if s.Refills() {
-			for _, gap := range v.gaps(uint32(shard), true) {
-				h.Missing = append(h.Missing, Range{gap.First, gap.Last})
-			}
+			h.Missing = s.Missing(uint32(shard))
 		}
-		h.Stored, h.Missing, h.Latest = h.Stored[max(len(h.Stored)-maxRanges, 0):], h.Missing[max(len(h.Missing)-maxRanges, 0):], v.latest.Number
+		h.Stored, h.Latest = h.Stored[max(len(h.Stored)-maxRanges, 0):], v.latest.Number
 	}
 	return list
+}
+
+// Missing returns at most the newest maxRanges gaps of a shard, sorted, whether or not they can be fetched at present.
+func (s *Store) Missing(shard uint32) (missing []Range) {
+	for _, gap := range s.views[shard].Load().gaps(shard, true) {
+		missing = append(missing, Range{gap.First, gap.Last})
+	}
+	return missing[max(len(missing)-maxRanges, 0):]
 }
 
 // Newest returns the newest of the wanted records that the holding has, as one range.

@@ -24,6 +24,7 @@
 //	view.go     a shard's segments and gaps, as readers see them
 //	load.go     reading the directory at startup, and repairing damaged segments
 //	expire.go   the limits on age and bytes, and a full disk
+//	clock.go    whether the wall clock can be trusted with the limit on age
 //	filter.go   what a search matches, and the terms under which a record is indexed
 //	search.go   lookups and searches
 //	copy.go     reading records by number, for exports and other nodes

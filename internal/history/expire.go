@@ -24,9 +24,14 @@ func (s *Store) reserve() uint64 { return s.cfg.MinFree + min(max(s.cfg.MinFree,
 // maintain applies the limits, and finds out whether a failure has passed.
 func (s *Store) maintain() {
 	s.checkDamaged()
-	expiredMs := uint64(max(s.cfg.Now().Add(-s.cfg.MaxAge).UnixMilli(), 0))
+	now := s.cfg.Now()
+	expiredMs := uint64(max(now.Add(-s.cfg.MaxAge).UnixMilli(), 0))
+	trusted := s.clock.steadyFor(now, now.Sub(s.created)) >= min(s.cfg.MaxAge/segmentsPerAge, maxClockProbation)
 	for shard := range s.cfg.Shards {
-		s.expire(shard, expiredMs)
+		s.reopen(shard, expiredMs)
+		if trusted {
+			s.expire(shard, expiredMs)
+		}
 	}
 	s.trim()
 	s.yieldSpace()
@@ -81,7 +86,20 @@ func (s *Store) expire(shard uint32, beforeMs uint64) {
 	}
 }
 
-// expireFirst permanently deletes a shard's first segment.
+// reopen removes a shard's floor if it covers records that are not too old and would fit, so that they are fetched
+// again. That happens when a clock that was ahead is corrected, or when a limit is raised. A floor that trim has set
+// stays, because trim leaves the archive nearly full.
+func (s *Store) reopen(shard uint32, expiredMs uint64) {
+	v := *s.views[shard].Load()
+	if !s.cfg.Refills || v.floor.Ms <= expiredMs+s.limits.spanMs || s.diskBytes() > s.cfg.MaxBytes/2 {
+		return
+	}
+	v.floor = mark{}
+	s.views[shard].Store(&v)
+	s.writeFloor(shard, v.floor)
+}
+
+// expireFirst deletes a shard's first segment, which is not fetched again.
 func (s *Store) expireFirst(shard uint32) {
 	v := s.views[shard].Load()
 	g := v.segments[0]
@@ -103,7 +121,11 @@ func (s *Store) raiseFloor(shard uint32, to mark) {
 		s.closeIndex(g)
 		s.removeFiles(g)
 	}
-	encoded := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, v.floor.Number), v.floor.Ms)
+	s.writeFloor(shard, v.floor)
+}
+
+func (s *Store) writeFloor(shard uint32, floor mark) {
+	encoded := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, floor.Number), floor.Ms)
 	// If the floor is not stored, the deleted records are a gap after the next start, which is just as true.
 	_ = replaceFile(filepath.Join(s.shardDir(shard), floorName), func(f *os.File) error {
 		_, err := f.Write(appendFrame(nil, shard, encoded))
@@ -112,7 +134,7 @@ func (s *Store) raiseFloor(shard uint32, to mark) {
 }
 
 func (s *Store) readFloor(shard uint32) mark {
-	content, _ := os.ReadFile(filepath.Join(s.shardDir(shard), floorName)) // see raiseFloor
+	content, _ := os.ReadFile(filepath.Join(s.shardDir(shard), floorName)) // see writeFloor
 	if encoded := cutFrame(content, shard); len(encoded) == 16 {
 		return mark{binary.LittleEndian.Uint64(encoded), binary.LittleEndian.Uint64(encoded[8:])}
 	}

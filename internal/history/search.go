@@ -56,7 +56,7 @@ func (s *Store) Get(ctx context.Context, shard uint32, id txnid.ID) (found *Reco
 				return
 			}
 		}
-		found, lacks = nil, v.coverage(shard, s.expectsRefill(), time.UnixMilli(int64(id.UnixMs())))
+		found, lacks = nil, v.coverage(shard, s.cfg.Refills, time.UnixMilli(int64(id.UnixMs())))
 	})
 	return found, lacks, err
 }
@@ -68,7 +68,7 @@ func (s *Store) Search(ctx context.Context, shard uint32, f *Filter) (part wire.
 		if f.MayBeArchived() {
 			q.run(ctx, v, r)
 		}
-		part = wire.SearchPart{History: v.coverage(shard, s.expectsRefill(), f.Since)}
+		part = wire.SearchPart{History: v.coverage(shard, s.cfg.Refills, f.Since)}
 		for _, m := range q.matches {
 			part.Transactions = append(part.Transactions, m.Transaction)
 		}

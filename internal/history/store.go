@@ -32,7 +32,8 @@ type Config struct {
 
 	Data   string // the node's data directory
 	Shards uint32
-	// Refills is true if other nodes may be able to fill gaps.
+	// Refills is true if other nodes may be able to fill gaps. An export then waits for missing records until SetLost
+	// names them, even while this Store has no room to fetch them.
 	Refills bool
 	// MinFree is the free disk space below which the node rejects transactions. The archive leaves more than that.
 	MinFree uint64
@@ -81,9 +82,10 @@ type batch struct {
 // Store is a node's archive. Its methods may be called concurrently. A failure never goes beyond the Store: it
 // drops records, which become gaps, and reports the cause in Status.
 type Store struct {
-	cfg    Config
-	limits limits
-	views  []atomic.Pointer[view] // by shard; replaced only while writing is held
+	cfg     Config
+	limits  limits
+	created time.Time              // the origin of monotonic time
+	views   []atomic.Pointer[view] // by shard; replaced only while writing is held
 
 	mu      sync.Mutex // guards next and busy; held only briefly, because the shards' loops take it
 	next    batch
@@ -96,6 +98,7 @@ type Store struct {
 	dir       string     // empty before Start
 	closed    bool
 	openFiles int
+	clock     clockWatch
 	encoded   []byte // scratch space
 	frames    []byte
 
@@ -136,7 +139,7 @@ func New(cfg Config) *Store {
 			return usage.AvailBytes, err
 		}
 	}
-	s := &Store{cfg: cfg, limits: limitsOf(&cfg), views: make([]atomic.Pointer[view], cfg.Shards), wake: make(chan struct{}, 1), stop: make(chan struct{})}
+	s := &Store{cfg: cfg, limits: limitsOf(&cfg), created: cfg.Now(), views: make([]atomic.Pointer[view], cfg.Shards), wake: make(chan struct{}, 1), stop: make(chan struct{})}
 	s.next = s.newBatch()
 	for i := range s.views {
 		s.views[i].Store(&view{})
@@ -354,13 +357,6 @@ func (s *Store) Refills() bool {
 	return s.cfg.Refills && !h.tight && h.failure == ""
 }
 
-// expectsRefill reports whether missing records may still arrive from other nodes, now or once the Store works
-// again. An export must wait for those. A disk that is merely tight may stay so, and is like a lower MaxBytes.
-func (s *Store) expectsRefill() bool {
-	h := s.health.Load()
-	return s.cfg.Refills && (!h.tight || h.full || h.failure != "")
-}
-
 // Status describes the archive. It does not wait for the writer.
 func (s *Store) Status() wire.Archive {
 	h := s.health.Load()
@@ -371,7 +367,7 @@ func (s *Store) Status() wire.Archive {
 	var all wire.Coverage
 	for shard := range s.cfg.Shards {
 		v := s.views[shard].Load()
-		all.Add(v.coverage(shard, s.expectsRefill(), time.Time{}))
+		all.Add(v.coverage(shard, s.cfg.Refills, time.Time{}))
 		for _, g := range v.segments {
 			a.Records += uint64(g.Count)
 			if first := unixMs(g.FirstMs); a.Oldest.IsZero() || first.Before(a.Oldest) {
