@@ -66,7 +66,8 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	head, shards, err := readBackup(f)
-	if err != nil {
+	newer := errors.Is(err, txn.ErrNewer)
+	if err != nil && !newer {
 		return &exitError{exitUnknown, fmt.Errorf("the backup was truncated or corrupted in transit: %w", err)}
 	}
 	if cluster != "" && head.Cluster != cluster {
@@ -87,6 +88,9 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	}
 	if err := pruneBackups(dir, head, c.Keep); err != nil {
 		return fmt.Errorf("%s was written, but older backups could not be removed: %w", file, err)
+	}
+	if newer {
+		fmt.Fprintf(std.err, "assent: the backup's checksums are correct, but only a newer version can show or restore its contents; it was taken by version %s\n", quoteIfNeeded(head.Version))
 	}
 	return showBackup(std.out, c.Output, file, head, shards)
 }
@@ -139,22 +143,30 @@ type shardBackup struct {
 	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
 }
 
-// readBackup reads an entire backup and verifies that every shard in it can be restored.
+// readBackup reads an entire backup and verifies that every shard in it can be restored. If the error wraps
+// txn.ErrNewer, the file is intact and the header is valid, but there are no summaries.
 func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 	r, err := backup.NewReader(bufio.NewReaderSize(from, 1<<20))
 	if err != nil {
 		return backup.Header{}, nil, err
 	}
 	var shards []shardBackup
+	var newer error
 	for i := uint32(0); ; i++ {
 		part, err := r.Next()
-		if errors.Is(err, io.EOF) {
+		switch {
+		case errors.Is(err, io.EOF) && newer != nil:
+			return r.Header(), []shardBackup{}, newer
+		case errors.Is(err, io.EOF):
 			return r.Header(), shards, nil
-		}
-		if err != nil {
+		case err != nil:
 			return r.Header(), nil, err
 		}
 		st, err := txn.Restore(i, r.Header().Shards, part)
+		if errors.Is(err, txn.ErrNewer) {
+			newer = err
+			continue
+		}
 		if err != nil {
 			return r.Header(), nil, fmt.Errorf("shard %d: %w", i, err)
 		}
@@ -187,7 +199,9 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 	row(w, "INCARNATION", fmt.Sprint(h.Incarnation))
 	row(w, "TAKEN AT", h.TakenAt.Format(time.RFC3339))
 	row(w, "BY VERSION", quoteIfNeeded(h.Version))
-	_ = w.Flush() // the final Flush below reports write errors
+	if err := w.Flush(); err != nil || len(shards) == 0 {
+		return err
+	}
 	fmt.Fprintln(out)
 	w = table(out, "SHARD", "BYTES", "SERVICES", "OPEN", "IN DOUBT", "HAZARDS", "UNDECIDED")
 	for _, s := range shards {
@@ -254,6 +268,9 @@ func (c *restoreCmd) Run(std *streams) error {
 	defer func() { _ = f.Close() }() // opened read-only
 	// Verify the whole file first, so that nothing is created from a truncated or corrupt backup.
 	head, shards, err := readBackup(f)
+	if errors.Is(err, txn.ErrNewer) {
+		return fmt.Errorf("%s is intact, but only a newer version can read it: use version %s or later", c.From, quoteIfNeeded(head.Version))
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
