@@ -130,7 +130,11 @@ after-lets-later-start       |$actions
 bad-messages-go-first        |internal/shard|^TestBadMessagesDoNotDelayGoodOnes$|
 hold-takes-requests          |$actions
 refused-retry-is-final       |$actions
-restored-saga-is-no-hazard   |$actions
+restored-abort-is-no-hazard  |internal/test/sim/actions|^TestRestoreSeeds$|-seeds=99
+restored-commits-without-steps|internal/test/sim/actions|^TestRestoreSeeds$|-seeds=99
+restored-is-not-contacted    |internal/test/sim/actions|^TestRestoreSeeds$|-seeds=99
+restored-is-not-contacted    |internal/shard|^TestRestoredOnePhaseIsDecidedByItsParticipant$|
+restored-saga-is-no-hazard   |internal/shard|^TestRestoredSagaIsAHazard$|
 undo-without-answer          |$actions
 undo-without-answer          |$search
 action-before-validation     |$order

@@ -75,6 +75,14 @@ func TestReincarnate(t *testing.T) {
 	}
 	r.trail, r.restarting, r.numberedFromMs = r.trail[:last], false, s.numberedFromMs
 	r.incarnation, r.watermark, r.nowMs, r.lastGeneration, r.members, r.placement, r.membersChangedAt = s.incarnation, s.watermark, s.nowMs, s.lastGeneration, s.members, s.placement, s.membersChangedAt
+	for _, id := range r.LiveIDs() {
+		got := r.Get(id)
+		if got.UndecidedInBackup == got.Status.Decided() {
+			t.Errorf("%s transaction %s: UndecidedInBackup = %t", got.Status, id, got.UndecidedInBackup)
+		}
+		got.UndecidedInBackup, got.Restored = false, false
+	}
+	r.level = s.level
 	if string(snapshotOf(r)) != string(before) {
 		t.Error("something else was changed")
 	}

@@ -3569,9 +3569,9 @@ type Transaction struct {
 	Releases []string `protobuf:"bytes,17,rep,name=releases,proto3" json:"releases,omitempty"`
 	// The identity that began it. Absent: it was begun without authentication, or never begun.
 	Owner string `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
-	// It was undecided, with an undoable action, in the backup that the cluster was restored
-	// from. The old cluster may have ended it differently, so it is a hazard however it ends,
-	// and its after-commit actions wait until it is resolved.
+	// It was undecided in the backup that the cluster was restored from, and the old cluster may
+	// have ended it differently, so it is a hazard. Do not repeat its work. If it aborts, its state
+	// stays aborting until it is resolved, even after it has ended.
 	Restored bool `protobuf:"varint,19,opt,name=restored,proto3" json:"restored,omitempty"`
 	// The labels of its first request. Only its owner and the role read see them.
 	Labels map[string]string `protobuf:"bytes,20,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -3792,7 +3792,8 @@ type Abort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Stable code: VOTED_NO, TIMEOUT, LOCK_TIMEOUT, CLIENT_ROLLBACK, DEADLOCK, WOUNDED,
 	// IDLE_TIMEOUT, EXECUTE_REFUSED, EXECUTE_CONFLICT, EXECUTION_LOST, TOO_MANY_WAITERS,
-	// ACTION_REFUSED, ACTION_FAILED, ACTION_RESULT_UNUSABLE, CHECK_REFUSED, PREPARED_TOO_LONG.
+	// ACTION_REFUSED, ACTION_FAILED, ACTION_RESULT_UNUSABLE, CHECK_REFUSED, PREPARED_TOO_LONG,
+	// RESTORED.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// A human-readable explanation.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
