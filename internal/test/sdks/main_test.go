@@ -86,13 +86,18 @@ const scriptTimeout = 45 * time.Minute
 // or if it leaves a process behind that holds its output open.
 func runScript(t testing.TB, language, name string, env []string, args ...string) {
 	t.Helper()
+	runScriptAt(t, scriptPath(t, language, name), env, args...)
+}
+
+// runScriptAt is runScript for a script in any checkout.
+func runScriptAt(t testing.TB, path string, env []string, args ...string) {
+	t.Helper()
 	ctx := t.Context()
 	if _, isBenchmark := t.(*testing.B); !isBenchmark { // a benchmark takes as long as its count requires
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, scriptTimeout)
 		defer cancel()
 	}
-	path := scriptPath(t, language, name)
 	p := localserver.Process{Dir: filepath.Dir(path), Env: env}
 	cmd := p.Cmd(ctx, append([]string{path}, args...)...)
 	out := t.Output()
@@ -101,6 +106,6 @@ func runScript(t testing.TB, language, name string, env []string, args ...string
 		if cmd.Process != nil {
 			_ = cmd.Cancel() // kills what is left of its process group, if anything
 		}
-		t.Fatalf("sdk/%s/%s: %v", language, name, err)
+		t.Fatalf("%s: %v", path, err)
 	}
 }
