@@ -64,9 +64,11 @@ func TestWake(t *testing.T) {
 	if h := v.Health; err != nil || h.Failures == 0 || h.FailingSince.IsZero() || h.Answered.IsZero() || !strings.Contains(h.LastError, "503") || h.RetryAt.IsZero() {
 		t.Errorf("%+v, %v", h, err)
 	}
-	if b := get(ids[0]).Branches[0]; b.RetryAt.Before(v.Health.RetryAt) {
-		t.Errorf("the branch is asked at %v, the service's first at %v", b.RetryAt, v.Health.RetryAt)
-	}
+	// Each read converts the time anew, so two reads of the same time may differ by a millisecond.
+	s.eventually("the branch's retry is not before the service's first", func() bool {
+		v, err := s.node.Service(t.Context(), "f")
+		return err == nil && !v.Health.RetryAt.IsZero() && !get(ids[0]).Branches[0].RetryAt.Before(v.Health.RetryAt)
+	})
 	if w := wake(); w.Asked != len(ids) || w.Answered != 0 || !strings.Contains(w.Error, "503") || w.Service.Health.Failures < len(ids) {
 		t.Errorf("while it is away: %+v", w)
 	}
