@@ -30,8 +30,8 @@ packages = $$($(GO) list -tags integration ./... | grep $(1) -E '$(2)')
 
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
-SEEDED   = /internal/test/sim/(actions|cluster|order|sessions|single|steady)$$
-COMPUTED = /internal/(lock|shard|txn|test/(arch|check|compat|sim/exhaust))$$|/scripts/
+SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|steady)$$
+COMPUTED    = /internal/(lock|shard|txn|test/(arch|check|compat))$$|/scripts/
 
 # These tests drive other processes, in which the race detector would find nothing.
 DRIVERS = /internal/test/(e2e|sdks)$$
@@ -140,7 +140,7 @@ test-real-time:
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e
 	@$(RECORD) $(RACETEST) $(JSON) $(INTEGRATION) ./participant ./internal/replog ./internal/test/client \
-		$(call packages,-v,$(SEEDED)|$(COMPUTED)|$(DRIVERS)$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
+		$(call packages,-v,$(SIMULATIONS)|$(COMPUTED)|$(DRIVERS)$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
 
 # Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle.
@@ -148,7 +148,7 @@ test-real-time:
 test-simulated:
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) nice $(GOTEST) $(JSON) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
-	@$(RECORD) nice $(GOTEST) $(JSON) $(INTEGRATION) $(call packages,,$(SEEDED))
+	@$(RECORD) nice $(GOTEST) $(JSON) $(INTEGRATION) $(call packages,,$(SIMULATIONS))
 	scripts/mutants.sh $(MUTANTS)
 	@$(RECORD) nice $(RACETEST) $(JSON) ./internal/test/sim/single -seeds 40
 

@@ -243,7 +243,7 @@ in_parallel() {
 }
 
 for package in $(selected | cut -d'|' -f2 | sort -u); do
-	nice go test -c -vet=off -tags mutants -o "$(binary "$package")" "./$package"
+	nice go test -c -vet=off -tags integration,mutants -o "$(binary "$package")" "./$package"
 done
 check_rows "$(selected | sed 's/^[^|]*//; /|-seeds=/d' | sort -u)" 'these tests fail without any bug'
 printf '%-34s %-28s %s\n' BUG LAYER 'FOUND BY'

@@ -109,6 +109,7 @@ func (b *Batch) MustMeet(all ...Situation) {
 // different seeds must produce different runs.
 func SameSeed(t *testing.T, seeds uint64, run Run) {
 	t.Helper()
+	seeds = max(2, seeds/seedDivisor)
 	traces := map[uint64]bool{}
 	for seed := range seeds {
 		a, b := run(seed, nil), run(seed, &Lines{})
