@@ -313,7 +313,7 @@ func (r *runner) call(c *shard.Call) {
 		Term: c.Term, Shard: r.idx, Shards: r.n.cfg.Shards, Token: c.Token, Forgotten: r.forgotten(c, e.service.Identity), OnePhase: c.OnePhase, Own: c.Own,
 		Operations: c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
-		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures,
+		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 	}
 	traced := r.traceCall(out)
 	r.n.caller.Call(out, e.endpoint, func(res rm.Result) {

@@ -334,6 +334,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	if b.phase != phase {
 		b.phase, b.failures, b.timeouts = phase, 0, 0
 	}
+	inherited := b.attempt == 0 && i < r.inheritedBranches
 	b.attempt = max(b.attempt, s.thisTerm.attemptFloor) + 1
 	s.thisTerm.lastAttempt = max(s.thisTerm.lastAttempt, b.attempt)
 	s.awaitResponse(r, i)
@@ -342,7 +343,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	c := Call{
 		Phase: phase, Service: rec.Service, Generation: rec.Generation, Version: rec.Version, Instance: b.instance, ID: t.ID, Branch: uint32(i),
 		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, i), Forgotten: s.st.ForgottenAt(rec.Service),
-		TraceParent: t.TraceParent, Failures: b.failures, Timeouts: b.timeouts,
+		TraceParent: t.TraceParent, Failures: b.failures, Timeouts: b.timeouts, Inherited: inherited,
 	}
 	switch {
 	case phase == PhaseExecute:

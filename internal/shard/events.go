@@ -379,6 +379,9 @@ type Call struct {
 
 	Failures uint32 // how many earlier attempts of this call failed
 	Timeouts uint32 // how many earlier attempts of this call timed out; each extends the next timeout
+	// Inherited is set on this leader's first call to a branch that existed when it took over. Failures is then 0,
+	// although the call may have been failing for days.
+	Inherited bool
 
 	// MayWait is set on a prepare if no branch of the transaction is known to be prepared. The participant may
 	// then wait for a conflicting transaction without closing a cycle between databases.

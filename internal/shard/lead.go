@@ -185,6 +185,7 @@ func (s *Shard) resume() {
 	live := s.st.LiveIDs()
 	for _, id := range live {
 		r := s.newRun(s.st.Get(id))
+		r.inheritedBranches = len(r.branches)
 		if s.inheritActions(r); s.st.Held() {
 			continue
 		}

@@ -13,6 +13,8 @@ type run struct {
 	// branches has one element for each branch of t, in the same order; see grow.
 	branches []branchRun
 
+	// inheritedBranches is the number of branches that the transaction had when this leader took over.
+	inheritedBranches int
 	// votes is the number of branches that have voted yes or read_only. COMMIT is proposed when all have.
 	votes int
 	// awaited is the number of branches whose awaiting is set.
