@@ -123,3 +123,17 @@ func TestShareOfRetriesFollowsTheirSuccess(t *testing.T) {
 		}
 	})
 }
+
+func TestFreshRetryOvertakesBlockedOnes(t *testing.T) {
+	for _, blocked := range []rm.Call{{Phase: rm.Rollback, Failures: 5}, {Phase: rm.Rollback, Inherited: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			q, _ := withBlockedBranches(t)
+			flood(q, withSlots(128), blocked)
+			commit, began := call(rm.Commit), time.Now()
+			commit.Failures = 1
+			if r := ask(t, q, commit, withSlots(128)); r.Kind != rm.Done || time.Since(began) > blockedFor {
+				t.Errorf("a retried commit returned %s after %s, want it to get one of the next slots", r.Kind, time.Since(began))
+			}
+		})
+	}
+}

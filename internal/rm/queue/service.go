@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
@@ -93,8 +94,9 @@ type service struct {
 	queues      [classes]fifo
 	// earned is the number of slots that a class of retries has beyond its minimum. Each retry that gets a
 	// definite response adds one and each that fails removes one, so a backlog drains quickly unless it is blocked.
-	earned [classes]int
-	turn   int // index in takingTurns of the class that is next
+	earned   [classes]int
+	overtook [classes]bool // the latest call of the class did not come from the front of its queue
+	turn     int           // index in takingTurns of the class that is next
 
 	end    rm.Endpoint       // the latest known endpoint
 	active map[*job]struct{} // calls in flight
@@ -169,13 +171,22 @@ func (s *service) pop() (*job, bool) {
 	for i := range takingTurns {
 		if at := (s.turn + i) % len(takingTurns); s.ready(takingTurns[at]) {
 			s.turn = at + 1
-			return s.queues[takingTurns[at]].pop(), true
+			return s.popFrom(takingTurns[at]), true
 		}
 	}
 	if s.ready(hanging) {
 		return s.queues[hanging].pop(), true
 	}
 	return nil, false
+}
+
+// popFrom returns the next call of a class. Every other retry is the one most likely to succeed, so that a commit that
+// has failed once does not keep its keys locked until all blocked calls have had their turn.
+func (s *service) popFrom(k class) *job {
+	if s.overtook[k] = k != beginning && !s.overtook[k]; s.overtook[k] {
+		return s.queues[k].popLikeliest()
+	}
+	return s.queues[k].pop()
 }
 
 func (s *service) ready(k class) bool { return s.queues[k].len() > 0 && s.mayStart(k) }
@@ -204,6 +215,25 @@ func (f *fifo) push(j *job) {
 		f.jobs, f.head = f.jobs[:n], 0
 	}
 	f.jobs = append(f.jobs, j)
+}
+
+// maxOvertakers is how many of the newest calls popLikeliest considers.
+const maxOvertakers = 256
+
+// popLikeliest removes the newest of the retries with the fewest failures. An inherited call counts as failed once.
+func (f *fifo) popLikeliest() *job {
+	best := len(f.jobs) - 1
+	for i := best - 1; i >= max(f.head, len(f.jobs)-maxOvertakers) && f.jobs[best].call.Failures > 1; i-- {
+		if f.jobs[i].call.Failures < f.jobs[best].call.Failures {
+			best = i
+		}
+	}
+	if best == f.head {
+		return f.pop()
+	}
+	j := f.jobs[best]
+	f.jobs = slices.Delete(f.jobs, best, best+1)
+	return j
 }
 
 func (f *fifo) pop() *job {
