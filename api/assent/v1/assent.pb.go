@@ -5345,7 +5345,8 @@ type ServiceHealth struct {
 	// A code for why the last call failed; empty if none applies. SIGNATURE_REFUSED: the service
 	// does not accept the coordinator's signature, certificate or credential. SLOW: the call timed
 	// out. IN_PROGRESS: the service responded 202. ERROR_IN_BODY: a success status came with an HTML
-	// page or a JSON error.
+	// page or a JSON error. UNAVAILABLE: the service reported that it cannot use its server.
+	// WRONG_RESPONDER: the response did not echo the service's identity.
 	Cause string `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
 	// After-commit actions whose latest attempt failed.
 	FailingMessages uint32 `protobuf:"varint,11,opt,name=failing_messages,proto3" json:"failing_messages,omitempty"`
