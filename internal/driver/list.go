@@ -546,6 +546,7 @@ func (n *Node) ServicesAt(ctx context.Context, name string) ([]wire.Service, err
 	if name != "" {
 		if e := copied[name]; e != nil {
 			list := []wire.Service{describeService(&shard.ServiceView{Service: *e.service})}
+			list[0].UnchangedOperations = e.unchangedOperations()
 			return list, n.addInstanceHealth(ctx, list)
 		}
 		return nil, nil

@@ -31,7 +31,10 @@ func TestAdviceIsAccepted(t *testing.T) {
 		"an instance that nothing waits for": {
 			failingInstance(func(v *wire.Service) { v.Instances[1].Irreplaceable, v.OpenTransactions = true, 0 }), "assent service remove-instance a pod-2", "assent txn",
 		},
-		"a hazard that has not ended":  {hazard("committing", "committing"), "assent txn get h", "assent txn resolve"},
+		"a hazard that has not ended": {hazard("committing", "committing"), "assent txn get h", "assent txn resolve"},
+		"a restored hazard that has ended": {
+			func(w *world) { hazard("aborting", "rolled_back")(w); w.byState["hazard"][0].Ended = ago(time.Hour) }, "assent txn resolve h --note TEXT", "assent txn get",
+		},
 		"a hazard with a held message": {hazard("committed", "held"), "assent txn resolve h --note TEXT --after-commit RUN_OR_DROP", "assent txn get"},
 		"a branch at a responsive service": {
 			func(w *world) { w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(time.Hour)} }, settle + " --force", "assent txn rollback",

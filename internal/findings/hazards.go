@@ -76,7 +76,7 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	f.NotAffected = "These branches no longer hold locks."
 	remedy.Target, remedy.Command = first.ID, "assent txn resolve "+first.ID+" --note TEXT"
 	switch {
-	case first.State == "committing" || first.State == "aborting":
+	case first.Ended.IsZero() && (first.State == "committing" || first.State == "aborting"):
 		remedy.Advice += " A transaction can be resolved only after its other branches have ended."
 		remedy.Command, remedy.Action = "assent txn get "+first.ID, ShowTransaction
 	case holdsMessages(first):

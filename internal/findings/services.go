@@ -176,7 +176,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	if len(checks.Transactions) > 0 {
 		f.Ways = append(f.Ways, decideCheckRemedy(checks.Transactions[0].ID))
 	}
-	if len(ids) > 0 { // a branch can be settled only after the decision
+	if slices.ContainsFunc(preparing.Transactions, func(t wire.Transaction) bool { return !awaitsOnePhase(t) }) { // a branch can be settled only after the decision
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {

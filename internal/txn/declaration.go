@@ -23,9 +23,6 @@ import (
 // From LevelUndeclared, Retired also has an empty declaration if an open transaction may have locks that were derived
 // from none of the others. It adds no locks, but shows that the change may affect every operation.
 
-// LevelUndeclared retires the empty declaration too.
-const LevelUndeclared = LevelRestored
-
 // MaxDeclarations limits the distinct declarations that apply to a service at once, retired ones included.
 const MaxDeclarations = 8
 

@@ -58,6 +58,8 @@ const (
 
 	// LevelRestored treats the outcome of a transaction that was undecided in a backup as unknown; see restored.go.
 	LevelRestored = 11
+	// LevelUndeclared also retires the empty declaration of a service; see declaration.go.
+	LevelUndeclared = LevelRestored
 
 	levelTop = LevelRestored // the highest in this source; a binary may support less, see Level
 )
@@ -121,7 +123,11 @@ func (s *State) applyLevel(level uint32, r *reader) {
 	if s.level < LevelHistory && level >= LevelHistory {
 		s.startNumbering()
 	}
+	undeclared := s.level < LevelUndeclared && level >= LevelUndeclared
 	s.level = level
+	if undeclared {
+		s.startRetiringUndeclared()
+	}
 	if level >= levelWoundWait {
 		s.locks.WoundWait()
 	}

@@ -17,9 +17,15 @@ func TestUndeclaredTransactionsStayVisibleUntilSettled(t *testing.T) {
 	if withEntry(t, s, settle(s), declaring("third")); undeclared(s) {
 		t.Errorf("after settling, retired = %q, want no empty one", s.Service("bank").Retired)
 	}
+	if s.restartVersions(); !undeclared(s) {
+		t.Error("after a restore, nothing shows that other shards may know later declarations")
+	}
 
 	s = withEntry(t, New(0, 1), AppendLevel(nil, LevelUndeclared-1), declaring(""), declaring("first"))
 	if undeclared(s) {
 		t.Error("an earlier level retires an empty declaration, which its other replicas do not")
+	}
+	if withEntry(t, s, AppendLevel(nil, LevelUndeclared)); !undeclared(s) {
+		t.Error("a change that was pending during the upgrade has no empty declaration")
 	}
 }
