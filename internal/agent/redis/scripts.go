@@ -152,7 +152,7 @@ func (d *database) explain(err error) error {
 	case code == "READONLY", code == "MASTERDOWN":
 		return participant.Unavailable(errReplica)
 	case code == "NOPERM":
-		return participant.Unavailable(errors.New("the agent's user has lost the right to run scripts on its keys: restart the agent to see which"))
+		return &deniedError{detail}
 	case isTemporary(code), strings.HasPrefix(detail, "max number of clients"):
 		return participant.Unavailable(fmt.Errorf("the server responded with %s %s", code, detail))
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
@@ -162,6 +162,12 @@ func (d *database) explain(err error) error {
 	}
 	return d.redact(err)
 }
+
+// deniedError means that the user lacks a right, which other calls may not need. It gets the status 503.
+type deniedError struct{ detail string }
+
+func (e *deniedError) Error() string { return "the server denied access: " + e.detail }
+func (e *deniedError) Unwrap() error { return participant.ErrOverloaded }
 
 // isTemporary reports whether an error code means that the server cannot run scripts at the moment: it is running
 // a slow one, is loading its data, lacks replicas for min-replicas-to-write, or cannot write a snapshot.
