@@ -133,8 +133,8 @@ var Table = map[string]Package{
 	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/typed", "participant"}},
 	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "participant"}},
 	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/txnid", "participant"}},
-	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed"}},
-	"internal/agent/rabbitmq": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish"}},
+	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed", "participant"}},
+	"internal/agent/rabbitmq": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "participant"}},
 
 	// Test beds and the demo.
 	"internal/test/certtest":    {Ring: Edge},
