@@ -32,6 +32,7 @@ var databases = config.Databases{postgres.Kind(), mysql.Kind(), redis.Kind(), ka
 // agentCmd is `assent agent`.
 type agentCmd struct {
 	Databases kong.Plugins   `embed:""`
+	Finish    agentFinishCmd `cmd:"" help:"Commit or roll back an orphaned branch in a database."`
 	Rebind    agentRebindCmd `cmd:"" help:"Bind a database to another coordinator after its own is permanently lost."`
 }
 

@@ -13,19 +13,49 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-type agentRebindCmd struct {
-	Kind        string `default:"postgres" help:"Kind of database, as named in its agent command."`
-	DSN         string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Connection string of the database, as for its agent."`
-	DSNFile     string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
-	DSNCA       string `name:"dsn-ca" placeholder:"FILE" help:"CA that issued the server's certificate (PEM)."`
-	DSNCert     string `name:"dsn-cert" placeholder:"FILE" help:"Client certificate to present to the server (PEM)."`
-	DSNKey      string `name:"dsn-key" placeholder:"FILE" help:"Private key of --dsn-cert (PEM)."`
-	Coordinator string `placeholder:"URL" help:"Coordinator to bind the database to (default: as for an agent)."`
+// databaseFlags are the flags of the commands that work directly on an agent's database.
+type databaseFlags struct {
+	Kind    string `default:"postgres" help:"Kind of database, as named in its agent command."`
+	DSN     string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Connection string of the database, as for its agent."`
+	DSNFile string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
+	DSNCA   string `name:"dsn-ca" placeholder:"FILE" help:"CA that issued the server's certificate (PEM)."`
+	DSNCert string `name:"dsn-cert" placeholder:"FILE" help:"Client certificate to present to the server (PEM)."`
+	DSNKey  string `name:"dsn-key" placeholder:"FILE" help:"Private key of --dsn-cert (PEM)."`
 
 	Prefix        string `placeholder:"NAME" help:"With --kind redis: the agent's --prefix."`
 	TrustSettings bool   `help:"With --kind redis: as for the agent."`
 
 	Credentials discovery.Credentials `embed:""`
+}
+
+// open opens the database with an agent that neither listens nor registers.
+func (c *databaseFlags) open(ctx context.Context, std *streams, databases config.Databases, coordinator, command string) (*agent.Agent, error) {
+	if slices.ContainsFunc(databases, func(k agent.Kind) bool { return k.Name == c.Kind && k.ActionsOnly }) {
+		return nil, &exitError{exitUsage, fmt.Errorf("the %s agent has no prepared branches, so there is nothing to %s", c.Kind, command)}
+	}
+	// The database records each name. A real one would also replace the role that ends the service's own branches.
+	flags := []string{"--service=(rebind)"}
+	if c.TrustSettings {
+		flags = append(flags, "--trust-settings")
+	}
+	for name, value := range map[string]string{
+		"dsn": c.DSN, "dsn-file": c.DSNFile, "dsn-ca": c.DSNCA, "dsn-cert": c.DSNCert, "dsn-key": c.DSNKey, "coordinator": coordinator, "prefix": c.Prefix,
+	} {
+		if value != "" {
+			flags = append(flags, "--"+name+"="+value)
+		}
+	}
+	settings, err := databases.Agent(c.Kind, flags...)
+	if err != nil {
+		return nil, &exitError{exitUsage, err}
+	}
+	settings.Credentials = c.Credentials
+	return agent.Open(ctx, settings, "", nil, newLogger(std.err, "text", "error"))
+}
+
+type agentRebindCmd struct {
+	databaseFlags
+	Coordinator string `placeholder:"URL" help:"Coordinator to bind the database to (default: as for an agent)."`
 
 	Commit   []string `placeholder:"ID" help:"Commit the prepared branches of this transaction; repeatable. \"all\" means all that --rollback does not name."`
 	Rollback []string `placeholder:"ID" help:"Roll back the prepared branches of this transaction; repeatable. \"all\" means all that --commit does not name."`
@@ -59,26 +89,7 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 			return &exitError{exitUsage, fmt.Errorf("--commit and --rollback both name %s", id)}
 		}
 	}
-	if slices.ContainsFunc(databases, func(k agent.Kind) bool { return k.Name == c.Kind && k.ActionsOnly }) {
-		return &exitError{exitUsage, fmt.Errorf("the %s agent has no prepared branches, so there is nothing to rebind", c.Kind)}
-	}
-	flags := []string{"--service=(rebind)"}
-	if c.TrustSettings {
-		flags = append(flags, "--trust-settings")
-	}
-	for name, value := range map[string]string{
-		"dsn": c.DSN, "dsn-file": c.DSNFile, "dsn-ca": c.DSNCA, "dsn-cert": c.DSNCert, "dsn-key": c.DSNKey, "coordinator": c.Coordinator, "prefix": c.Prefix,
-	} {
-		if value != "" {
-			flags = append(flags, "--"+name+"="+value)
-		}
-	}
-	settings, err := databases.Agent(c.Kind, flags...)
-	if err != nil {
-		return &exitError{exitUsage, err}
-	}
-	settings.Credentials = c.Credentials
-	a, err := agent.Open(ctx, settings, "", nil, newLogger(std.err, "text", "error"))
+	a, err := c.open(ctx, std, databases, c.Coordinator, "rebind")
 	if err != nil {
 		return err
 	}

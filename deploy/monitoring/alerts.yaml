@@ -108,6 +108,14 @@ groups:
           summary: "The prepared branches of {{ $labels.service }} cannot be listed"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
 
+      - alert: AssentOperationDisabled
+        expr: max by (job, cluster, service) (assent_service_disabled_operations) > 0
+        for: 1m
+        labels: {severity: warning, finding: operation_disabled}
+        annotations:
+          summary: "{{ $labels.service }} has disabled an operation"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationdisabled
+
       - alert: AssentInstanceFailing
         expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
         for: 5m

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -51,6 +52,13 @@ func (c *coordinator) request(ctx context.Context, t transaction, method, path s
 		return fmt.Errorf("the coordinator's response: %w", err)
 	}
 	return nil
+}
+
+// requestSweep implements Environment.RequestSweep.
+func (a *Agent) requestSweep(ctx context.Context) {
+	if err := a.coord.request(ctx, transaction{}, http.MethodPost, "/v1/services/"+url.PathEscape(a.settings.Service)+":wake", &struct{}{}); err != nil {
+		a.log.Debug("cannot request a sweep", "error", err)
+	}
 }
 
 // transaction identifies a transaction within its cluster. The cluster matters because any other one would have

@@ -45,6 +45,9 @@ type Environment struct {
 	// it apply to every transaction; see participant.Registrar.Sync. It blocks until the agent runs, so Open must
 	// not wait for it.
 	SyncRegistration func(ctx context.Context) error
+	// RequestSweep asks the coordinator to read the listing of prepared branches, which also names the disabled
+	// operations. If that fails, the next periodic sweep reads it.
+	RequestSweep func(ctx context.Context)
 	// OperationsPending is Agent.OperationsPending.
 	OperationsPending func(ctx context.Context) (bool, error)
 	// UnchangedOperations is Agent.UnchangedOperations.

@@ -51,18 +51,9 @@ func (a *Agent) Binding(ctx context.Context) (*Binding, error) {
 // database to b.Coordinator. It can be retried after a failure.
 func (a *Agent) Rebind(ctx context.Context, b *Binding, end func(participant.InDoubt) participant.Phase) error {
 	for _, branch := range b.InDoubt {
-		phase, want := end(branch), participant.OutcomeCommitted
-		if phase == participant.PhaseRollback {
-			want = participant.OutcomeRolledBack
-		}
-		outcome, err := a.db.Finish(ctx, &participant.Call{
-			Phase: phase, Cluster: b.Cluster, Transaction: branch.Transaction, Branch: branch.Branch, Service: a.settings.Service,
-		})
-		if err == nil && outcome != want {
-			err = fmt.Errorf("it was already ended: %s", outcome)
-		}
-		if err != nil {
-			return fmt.Errorf("%s of %s/%d: %w", phase, branch.Transaction, branch.Branch, err)
+		branch.Cluster = b.Cluster
+		if err := a.Finish(ctx, branch, end(branch)); err != nil {
+			return err
 		}
 	}
 	if left, err := a.db.InDoubt(ctx, "", 0, 1); err != nil || len(left) > 0 {

@@ -37,6 +37,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.SweepFailing:      "Sweep failing",
 	findings.InstanceFailing:   "Instance failing",
 	findings.OperationsPending: "Operations pending",
+	findings.OperationDisabled: "Operation disabled",
 	findings.KeyQueue:          "Long queue",
 	findings.NoKeys:            "Declares no keys",
 }

@@ -36,11 +36,13 @@ var (
 	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
 	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
+
+	descDisabled = prometheus.NewDesc("assent_service_disabled_operations", "Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descOrphans, descSweep} {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descOrphans, descSweep, descDisabled} {
 		ch <- d
 	}
 }
@@ -62,8 +64,12 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, e := range swept.Errors {
 		unlisted[e.Service] = e.Since
 	}
+	disabled := map[string]int{}
+	for _, d := range swept.Disabled {
+		disabled[d.Service] = d.Count
+	}
 	healthy := func(s wire.Service) bool {
-		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name] == 0 && unlisted[s.Name].IsZero() &&
+		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
 			!s.OperationsPending && n.instanceFailingSince(s.Name).IsZero()
 	}
 	for _, s := range shownServices(services, healthy) {
@@ -97,6 +103,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		gauge(descPending, pending)
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
+		gauge(descDisabled, float64(disabled[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))
 	}
 }

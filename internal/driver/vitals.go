@@ -39,6 +39,7 @@ func (n *Node) AddVitals(v *wire.Vitals) {
 	v.History = n.archiveStatus()
 	swept := n.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
+	v.DisabledOperations = swept.Disabled
 	if n.metrics == nil {
 		return
 	}

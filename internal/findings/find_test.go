@@ -201,6 +201,11 @@ var cases = []struct {
 		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Minute)}}
 		w.vitals[1].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Hour), Error: "no such table"}}
 	}},
+	{"operations are disabled", "warning operation_disabled a", "Transactions that use audit and report abort.", func(w *world) {
+		for i := range 2 { // the lead has just moved
+			w.vitals[i].DisabledOperations = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"audit", "report"}, Error: "line 3"}}
+		}
+	}},
 	{"orphans", "critical orphan a", "Branch t/2 belongs to a committed transaction. The service's in-doubt listing has 6 more.", func(w *world) {
 		for i := range 2 { // the lead has just moved
 			w.vitals[i].OrphanCounts, w.vitals[i].Orphans = map[string]int{"a": 7}, []wire.Orphan{{Service: "a", Transaction: "t", Branch: 2, Cause: wire.OrphanCommitted}}

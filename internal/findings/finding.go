@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     cluster.go, nodes.go, history.go: the rules for each subject
+//     disabled.go, cluster.go, nodes.go, history.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
@@ -33,6 +33,7 @@ const (
 	SweepFailing       Kind = "sweep_failing"
 	InstanceFailing    Kind = "instance_failing"
 	OperationsPending  Kind = "operations_pending"
+	OperationDisabled  Kind = "operation_disabled"
 	ClusterHeld        Kind = "cluster_held"
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
@@ -71,6 +72,7 @@ var Alerts = map[Kind]string{
 	SweepFailing:       "AssentSweepFailing",
 	InstanceFailing:    "AssentInstanceFailing",
 	OperationsPending:  "AssentOperationsPending",
+	OperationDisabled:  "AssentOperationDisabled",
 	ClusterHeld:        "AssentClusterHeld",
 	Restored:           "AssentRestoredUnresolved",
 	NoLeader:           "AssentShardWithoutLeader",

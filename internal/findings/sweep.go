@@ -90,7 +90,10 @@ func orphans(service string, v *wire.Vitals) Finding {
 	if n > named {
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("The service's in-doubt listing has %d more.", n-named)})
 	}
-	f.Ways = append(f.Ways, wakeRemedy(service, "You have finished them", "Sweep the service again."))
+	f.Ways = append(f.Ways, Way{
+		Case: "The branch is in an agent's database", Command: "assent agent finish --kind KIND --dsn-file FILE",
+		Advice: "This command lists the prepared branches. Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one.",
+	}, wakeRemedy(service, "You have finished them", "Sweep the service again."))
 	return f
 }
 

@@ -52,6 +52,8 @@ type entry struct {
 	orphans []wire.Orphan
 	count   int // all orphans, including those that were not kept
 	failure wire.SweepError
+
+	disabled wire.DisabledOperations // as of the latest listing
 }
 
 // New returns a Sweeper for the cluster with the given id.
@@ -159,7 +161,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	transient := func(o wire.Orphan) bool {
 		return o.Cause == wire.OrphanRollbackFailed || o.Cause == wire.OrphanOtherService
 	}
-	if err != nil || slices.ContainsFunc(orphans, transient) {
+	if err != nil || e.disabled.Count > 0 || slices.ContainsFunc(orphans, transient) {
 		e.backoff = min(max(2*e.backoff, firstBackoff), interval)
 	} else {
 		e.backoff = 0
@@ -172,6 +174,8 @@ type Report struct {
 	Orphans []wire.Orphan  // capped; a branch that several services list appears once
 	Counts  map[string]int // total number of orphans, by service
 	Errors  []wire.SweepError
+
+	Disabled []wire.DisabledOperations
 }
 
 // Report returns the current findings. It does not wait for a sweep.
@@ -180,7 +184,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		if e.count > 0 || e.failure.Error != "" {
+		if e.count > 0 || e.failure.Error != "" || e.disabled.Count > 0 {
 			withProblems = append(withProblems, e)
 		}
 	}
@@ -190,6 +194,9 @@ func (s *Sweeper) Report() Report {
 	for _, e := range withProblems {
 		if e.failure.Error != "" && len(r.Errors) < maxReported {
 			r.Errors = append(r.Errors, e.failure)
+		}
+		if e.disabled.Count > 0 && len(r.Disabled) < maxReported {
+			r.Disabled = append(r.Disabled, e.disabled)
 		}
 		if e.count > 0 {
 			if r.Counts == nil {

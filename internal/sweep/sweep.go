@@ -2,6 +2,7 @@
 // them. It rolls back those that are safe to roll back, and reports the others.
 //
 // sweep.go sweeps one service, and schedule.go decides when.
+// disabled.go keeps the disabled operations that listings name.
 package sweep
 
 import (
@@ -117,6 +118,9 @@ func (s *Sweeper) list(ctx context.Context, service Service) (listed map[branchI
 		page, err := s.coordinator.List(ctx, service, after)
 		if err != nil {
 			return nil, false, err
+		}
+		if after == "" {
+			s.recordDisabled(service, page)
 		}
 		for _, b := range page.Branches {
 			if len(listed) == maxBranches {

@@ -37,6 +37,8 @@ type Vitals struct {
 	OrphanCounts map[string]int `json:"OrphanCounts,omitzero"` // total number of orphans, by service
 	SweepErrors  []SweepError   `json:"SweepErrors,omitzero"`
 
+	DisabledOperations []DisabledOperations `json:"DisabledOperations,omitzero"` // also from the sweep
+
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
 
 	History *Archive `json:"History,omitzero"` // nil if the member runs a version without history
@@ -65,6 +67,14 @@ type Disk struct {
 type Certificate struct {
 	Use     string    `json:"Use"` // api, peer, participant, client-ca, peer-ca or participant-ca
 	Expires time.Time `json:"Expires"`
+}
+
+// DisabledOperations are the declared operations that a service reports it cannot run.
+type DisabledOperations struct {
+	Service string   `json:"Service"`
+	Count   int      `json:"Count"`
+	Names   []string `json:"Names"` // the first few, in order
+	Error   string   `json:"Error"` // the cause for the first
 }
 
 // AgentDown is an agent inside a node that has not started and registered.

@@ -59,6 +59,7 @@ func newDatabase(c connector, s *sqlagent.Sessions, env *agent.Environment, log 
 	kills.SetMaxOpenConns(1)
 	return &database{db: db, log: log, worker: &worker{
 		killer:  killer{db: kills, timeout: s.StatementTimeout, log: log},
+		engines: engineCheck{log: log},
 		metrics: sqlagent.NewMetrics(env.Metrics),
 		irreversible: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "assent_agent_irreversible_writes_total",
@@ -73,7 +74,7 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if err := d.warnAboutSettings(ctx, s); err != nil {
 		return err
 	}
-	if d.worker.catalog, err = s.OpenCatalog(ctx, env, d.checkDeclared); err != nil {
+	if d.worker.catalog, err = s.OpenCatalog(env, d.statementCheck(lockTimeout)); err != nil {
 		return err
 	}
 	config := s.Config(env, d.db)
@@ -81,23 +82,10 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
 	}
-	return d.registerMetrics(env.Registerer)
-}
-
-// checkDeclared implements sqlagent.CheckFunc. Preparing a statement makes the server check its syntax, its names
-// and the account's privileges.
-func (d *database) checkDeclared(ctx context.Context, source *sqlagent.Statement) error {
-	st, err := parseStatement(source)
-	if err != nil {
+	if err := d.worker.catalog.Start(ctx, d); err != nil {
 		return err
 	}
-	return onSession(ctx, d.db, func(s *session) error {
-		prepared, err := s.PrepareContext(ctx, source.SQL)
-		if err != nil {
-			return err
-		}
-		return errors.Join(prepared.Close(), d.worker.engines.check(ctx, s, st.targets))
-	})
+	return d.registerMetrics(env.Registerer)
 }
 
 // warnAboutSettings logs warnings about server settings that work, but poorly.

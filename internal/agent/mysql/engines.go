@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,9 @@ var agentTables = []string{"assent_outcome", "assent_watermark", "assent_cluster
 // follows views and triggers as far as the account may read their definitions. It does not follow stored
 // routines. session.inspect detects the writes that this check misses.
 type engineCheck struct {
+	log     *slog.Logger
+	keyless sync.Map // the tables that warnWithoutPrimaryKey has reported
+
 	mu     sync.Mutex
 	passed map[target]time.Time // when each entry expires
 }
@@ -35,7 +39,7 @@ func (c *engineCheck) check(ctx context.Context, s *session, targets []target) e
 		if c.hasPassed(t) {
 			continue
 		}
-		exists, err := followTarget(ctx, s, t, "", map[target]bool{})
+		exists, err := c.followTarget(ctx, s, t, "", map[target]bool{})
 		if err != nil {
 			return err
 		}
@@ -71,7 +75,7 @@ func (c *engineCheck) reset() {
 
 // followTarget looks up a target and everything that writing it also writes. path names the views and triggers
 // that led to it.
-func followTarget(ctx context.Context, s *session, t target, path string, seen map[target]bool) (exists bool, err error) {
+func (c *engineCheck) followTarget(ctx context.Context, s *session, t target, path string, seen map[target]bool) (exists bool, err error) {
 	t.schema = cmp.Or(t.schema, s.schema)
 	if seen[t] {
 		return true, nil
@@ -84,7 +88,7 @@ func followTarget(ctx context.Context, s *session, t target, path string, seen m
 	follow := func(targets []target, through string) error {
 		for _, next := range targets {
 			next.schema = cmp.Or(next.schema, t.schema)
-			if _, err := followTarget(ctx, s, next, path+" through "+through, seen); err != nil {
+			if _, err := c.followTarget(ctx, s, next, path+" through "+through, seen); err != nil {
 				return err
 			}
 		}
@@ -110,6 +114,9 @@ func followTarget(ctx context.Context, s *session, t target, path string, seen m
 		return true, sqlagent.Reject(sqlagent.ClassStatement,
 			"it writes or joins table %q%s, whose engine is %s, so it could not be rolled back: convert the table with ALTER TABLE … ENGINE=InnoDB%s",
 			t.schema+"."+t.table, path, engine, alternative)
+	}
+	if err := c.warnWithoutPrimaryKey(ctx, s, t, schema, table); err != nil {
+		return true, err
 	}
 	triggers, err := s.query(ctx, `SELECT trigger_name, event_manipulation, action_statement FROM information_schema.triggers
 		WHERE event_object_schema = `+schema+` AND event_object_table = `+table)

@@ -67,7 +67,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		return nil, err
 	}
 	d := &database{db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
-	if d.catalog, err = s.OpenCatalog(ctx, env, d.checkDeclared); err != nil {
+	if d.catalog, err = s.OpenCatalog(env, d.statementCheck(s.LockTimeout)); err != nil {
 		d.Close()
 		return nil, err
 	}
@@ -82,6 +82,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	}
 	if err == nil {
 		err = d.warnAboutSettings(ctx, &s, env.MaxInFlight)
+	}
+	if err == nil {
+		err = d.catalog.Start(ctx, d)
 	}
 	if err == nil {
 		err = d.metrics.register(env.Registerer, pool, d.catalog)

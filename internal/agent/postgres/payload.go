@@ -43,23 +43,6 @@ func checkText(s *sqlagent.Statement) error {
 	return nil
 }
 
-// checkDeclared implements sqlagent.CheckFunc. The server parses the statement and resolves its names.
-func (d *database) checkDeclared(ctx context.Context, s *sqlagent.Statement) error {
-	if err := checkText(s); err != nil {
-		return err
-	}
-	conn, err := d.pool.Acquire(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Release()
-	description, err := conn.Conn().PgConn().Prepare(ctx, "", s.SQL, nil)
-	if err == nil && len(description.ParamOIDs) != len(s.Args) {
-		err = fmt.Errorf("it has %d placeholders and %d args", len(description.ParamOIDs), len(s.Args))
-	}
-	return err
-}
-
 // onlyQueries reports whether all statements of an operation appear to be read-only.
 func onlyQueries(op *sqlagent.Operation) bool {
 	return !slices.ContainsFunc(op.Statements, func(s sqlagent.Statement) bool { return !looksLikeQuery(s.SQL) })

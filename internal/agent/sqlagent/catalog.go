@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -43,6 +42,7 @@ type Catalog struct {
 	versions atomic.Pointer[versions]
 	valid    prometheus.Gauge
 
+	requestSweep   func(context.Context) // has the coordinator read DisabledOperations
 	fetchUnchanged func(context.Context) ([]string, error)
 	unchanged      sync.Map // by name, the operations of the first file that may run before it has settled
 
@@ -62,19 +62,28 @@ type versions struct {
 	settled  bool           // every open transaction has the locks of current
 }
 
-// CheckFunc reports why the database could not run a statement, without running it. The arguments are null.
-type CheckFunc func(ctx context.Context, s *Statement) error
-
-// OpenCatalog loads the operations file and watches it until Close. It returns nil if there is no file.
-func (s *Sessions) OpenCatalog(ctx context.Context, env *agent.Environment, check CheckFunc) (*Catalog, error) {
+// OpenCatalog loads the operations file. It returns nil if there is no file.
+func (s *Sessions) OpenCatalog(env *agent.Environment, check CheckFunc) (*Catalog, error) {
 	if s.Operations == "" {
 		return nil, nil //nolint:nilnil // a nil Catalog is valid
 	}
-	c, err := loadCatalog(ctx, s, env, check)
+	return loadCatalog(s, env, check)
+}
+
+// Start checks the file against the database that holds branches, and watches it until Close. It fails for a
+// statement that the server rejects only if no branch is prepared; see check.go.
+func (c *Catalog) Start(ctx context.Context, branches participant.Resource) error {
+	if c == nil {
+		return nil
+	}
+	passed, err := c.checkAtStart(ctx, branches)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
+	if first := c.versions.Load().current; !passed {
+		c.watching.Go(func() { c.checkUntilPassed(ctx, first) })
+	}
 	c.watching.Go(func() {
 		if c.apply(ctx) != nil {
 			return // canceled, or the agent stops because it cannot register
@@ -88,22 +97,19 @@ func (s *Sessions) OpenCatalog(ctx context.Context, env *agent.Environment, chec
 			}
 		}
 	})
-	return c, nil
+	return nil
 }
 
-func loadCatalog(ctx context.Context, s *Sessions, env *agent.Environment, check CheckFunc) (*Catalog, error) {
+func loadCatalog(s *Sessions, env *agent.Environment, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
 		path: s.Operations, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
-		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations,
+		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
 	}
 	c.valid.Set(1)
 	text, file, err := readFile(c.path)
-	if err == nil {
-		err = c.checkStatements(ctx, file)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -120,17 +126,6 @@ func readFile(path string) (text []byte, file operationsFile, err error) {
 		err = fmt.Errorf("--operations %s: %w", path, err)
 	}
 	return text, file, err
-}
-
-func (c *Catalog) checkStatements(ctx context.Context, file operationsFile) error {
-	for _, name := range slices.Sorted(maps.Keys(file)) {
-		for _, s := range file[name].statements {
-			if err := c.check(ctx, &s.Statement); err != nil {
-				return fmt.Errorf("--operations %s: line %d: operation %s: %w", c.path, s.line, name, err)
-			}
-		}
-	}
-	return nil
 }
 
 // poll reloads the file if it has changed.
@@ -159,9 +154,7 @@ func (c *Catalog) poll(ctx context.Context) {
 func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	file, err := parseFile(text)
 	if err == nil {
-		checking, cancel := context.WithTimeout(ctx, checkTimeout)
-		defer cancel()
-		err = c.checkStatements(checking, file)
+		err = c.checkFile(ctx, file)
 	}
 	if err != nil {
 		return err
@@ -213,6 +206,11 @@ func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Oper
 		return orVote(nil, fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`, c.versions.Load().current.names()))
 	}
 	v := c.versions.Load()
+	if t := v.current[name]; t != nil {
+		if cause := t.disabled.Load(); cause != nil {
+			return nil, No(ClassStatement, "operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
+		}
+	}
 	switch old := v.previous[name]; {
 	case v.settled, v.previous != nil && old == nil: // only the new declarations could have admitted it
 		return orVote(v.current.expand(name, fields))
@@ -276,7 +274,7 @@ func (c *Catalog) Collectors() []prometheus.Collector {
 
 // Close stops watching the file.
 func (c *Catalog) Close() {
-	if c != nil {
+	if c != nil && c.stop != nil {
 		c.stop()
 		c.watching.Wait()
 	}

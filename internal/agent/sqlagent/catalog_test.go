@@ -68,7 +68,7 @@ func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
 		UnchangedOperations: func(context.Context) ([]string, error) { return c.unaffected, c.outage },
 	}
 	var err error
-	c.Catalog, err = loadCatalog(t.Context(), s, env, func(_ context.Context, s *Statement) error {
+	c.Catalog, err = loadCatalog(s, env, func(_ context.Context, s *Statement) error {
 		if strings.Contains(s.SQL, c.missing) {
 			return errors.New("no such table")
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"go.yaml.in/yaml/v3"
 
@@ -20,13 +21,14 @@ import (
 // maxFileBytes limits the size of an operations file.
 const maxFileBytes = 1 << 20
 
-// operationsFile is the contents of --operations, by the name of each operation. It is immutable.
+// operationsFile is the contents of --operations, by the name of each operation. Only template.disabled changes.
 type operationsFile map[string]*template
 
 // template is a declared operation.
 type template struct {
 	wire.Declaration
 	statements []templateStatement
+	disabled   atomic.Pointer[string] // why the server rejects one of the statements; nil if it does not
 }
 
 type templateStatement struct {

@@ -143,6 +143,9 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 		return p.failed(&participant.Call{Phase: participant.Phase(rm.List.String())}, err)
 	}
 	l := &rm.Listing{}
+	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
+		l.Disabled = r.DisabledOperations()
+	}
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs); err != nil {
 			return indefinite("invalid listing: " + err.Error())

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/participant"
+)
+
+type agentFinishCmd struct {
+	databaseFlags
+	Coordinator string `placeholder:"URL" help:"Coordinator that confirms the outcome (default: as for an agent)."`
+
+	Commit   string `placeholder:"ID/BRANCH" xor:"outcome" help:"Commit this branch. An ID alone means every branch of that transaction in the database."`
+	Rollback string `placeholder:"ID/BRANCH" xor:"outcome" help:"Roll back this branch, named as for --commit."`
+	Force    bool   `help:"Finish the branch even if the coordinator cannot be reached, has not decided, or has decided otherwise."`
+}
+
+// Help is shown by --help.
+func (*agentFinishCmd) Help() string {
+	return `Commits or rolls back an orphan: a prepared branch that no coordinator is going to
+finish. assent status names orphans, and says which outcome they need. Without --commit
+or --rollback, this command lists the database's prepared branches.
+
+  assent agent finish --kind redis --dsn-file shop.dsn
+  assent agent finish --kind redis --dsn-file shop.dsn --commit 0197b0c4-8000-7abc-8000-000000000001/1
+
+Use the agent's DSN. The agent may keep running. The outcome is recorded in the database,
+so the branch cannot run again. It must agree with the coordinator's decision, unless
+that has expired or a restore has put it in doubt. Services that use the Go SDK with
+PostgreSQLPrepared or MySQLPrepared have the same tables and are finished in the same way.`
+}
+
+// finishTimeout bounds the whole command, which may wait for a lock or a standby.
+const finishTimeout = time.Minute
+
+// Run lists the prepared branches, or finishes those that the flags name.
+func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config.Databases) error {
+	phase, done := participant.PhaseCommit, "committed"
+	if c.Rollback != "" {
+		phase, done = participant.PhaseRollback, "rolled back"
+	}
+	name := cmp.Or(c.Commit, c.Rollback)
+	id, number, err := parseBranchName(name)
+	if err != nil {
+		return &exitError{exitUsage, fmt.Errorf("--%s: %w", phase, err)}
+	}
+	ctx, cancel := context.WithTimeout(ctx, finishTimeout)
+	defer cancel()
+	a, err := c.open(ctx, std, databases, c.Coordinator, "finish")
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	branches, err := a.Prepared(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case name == "":
+		return printPrepared(std, branches)
+	}
+	branches = slices.DeleteFunc(branches, func(b participant.InDoubt) bool { return number != 0 && b.Branch != number })
+	if len(branches) == 0 {
+		return &exitError{exitRefused, fmt.Errorf("%s is not prepared in this database: without --%s, the command lists the branches that are", typed.Value(name), phase)}
+	}
+	for _, b := range branches {
+		if !c.Force {
+			if err := a.Confirm(ctx, b, phase); errors.Is(err, agent.ErrUnconfirmed) {
+				return &exitError{exitRefused, fmt.Errorf("%w; check the transaction's other services, and use --force if you are sure", err)}
+			} else if err != nil {
+				return err
+			}
+		}
+		if err := a.Finish(ctx, b, phase); err != nil {
+			return err
+		}
+		fmt.Fprintf(std.out, "%s/%d is %s\n", b.Transaction, b.Branch, done)
+	}
+	return nil
+}
+
+// parseBranchName parses ID or ID/BRANCH. The results are zero for the parts that are missing.
+func parseBranchName(name string) (id string, branch uint32, err error) {
+	if name == "" {
+		return "", 0, nil
+	}
+	id, suffix, hasBranch := strings.Cut(typed.Value(name), "/")
+	parsed, err := txnid.Parse(strings.ToLower(id))
+	if err != nil {
+		return "", 0, fmt.Errorf("%.64q is not a transaction id", id)
+	}
+	number, err := strconv.ParseUint(suffix, 10, 32)
+	if hasBranch && (err != nil || number == 0) {
+		return "", 0, fmt.Errorf("%.64q is not a branch number: the first branch is 1", suffix)
+	}
+	return parsed.String(), uint32(number), nil
+}
+
+func printPrepared(std *streams, branches []participant.InDoubt) error {
+	if len(branches) == 0 {
+		fmt.Fprintln(std.out, "no branch is prepared in this database")
+		return nil
+	}
+	w := table(std.out, "BRANCH", "PREPARED")
+	for _, b := range branches {
+		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339))
+	}
+	return w.Flush()
+}

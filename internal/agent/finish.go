@@ -1,0 +1,87 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/participant"
+)
+
+// An operator finishes the orphans that no sweep may end. That goes through the database's Finish, as a coordinator's
+// decision does, so that the branch leaves the same outcome row and a late prepare cannot run it again.
+
+// ErrUnconfirmed means that the coordinator does not confirm the outcome that an operator has chosen.
+var ErrUnconfirmed = errors.New("the coordinator does not confirm this outcome")
+
+// Prepared lists the database's prepared branches. If id is not empty, it lists only those of that transaction.
+func (a *Agent) Prepared(ctx context.Context, id string) ([]participant.InDoubt, error) {
+	if a.db == nil {
+		return nil, errNoBranches
+	}
+	list, err := a.db.InDoubt(ctx, id, 0, maxSweepBranches)
+	for i, b := range list {
+		if id != "" && b.Transaction != id {
+			return list[:i], err
+		}
+	}
+	return list, err
+}
+
+// Confirm returns an error that wraps ErrUnconfirmed unless the coordinator agrees that b ends with phase, or leaves
+// the decision to the operator. Before the rollback of an unknown transaction, it has the abort recorded.
+func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase participant.Phase) error {
+	t := transaction{b.Cluster, b.Transaction}
+	var found struct {
+		State    string
+		Restored bool
+	}
+	err := a.coord.request(ctx, t, http.MethodGet, "/v1/transactions/"+t.id, &found)
+	var rejected *discovery.RefusedError
+	if errors.As(err, &rejected) {
+		switch {
+		case rejected.Reason == discovery.ReasonIDExpired:
+			found.State, err = "expired", nil
+		case rejected.Reason == discovery.ReasonNotFound && phase == participant.PhaseRollback:
+			found.State, err = a.coord.abort(ctx, t)
+		case rejected.Reason == discovery.ReasonNotFound:
+			found.State, err = "unknown", nil
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnconfirmed, err)
+	}
+	var agrees bool
+	switch found.State {
+	case "expired":
+		agrees = true
+	case "committing", "committed":
+		agrees = phase == participant.PhaseCommit
+	case "aborting", "aborted": // the cluster that a restore has replaced may have committed it
+		agrees = phase == participant.PhaseRollback || found.Restored
+	}
+	if !agrees {
+		return fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, found.State)
+	}
+	return nil
+}
+
+// Finish ends a prepared branch with PhaseCommit or PhaseRollback. It can be retried after a failure.
+func (a *Agent) Finish(ctx context.Context, b participant.InDoubt, phase participant.Phase) error {
+	want := participant.OutcomeCommitted
+	if phase == participant.PhaseRollback {
+		want = participant.OutcomeRolledBack
+	}
+	outcome, err := a.db.Finish(ctx, &participant.Call{
+		Phase: phase, Cluster: b.Cluster, Transaction: b.Transaction, Branch: b.Branch, Service: a.settings.Service,
+	})
+	if err == nil && outcome != want {
+		err = fmt.Errorf("its outcome is %s", outcome)
+	}
+	if err != nil {
+		return fmt.Errorf("%s of %s/%d: %w", phase, b.Transaction, b.Branch, err)
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+)
+
+// statementCheck returns the agent's sqlagent.CheckFunc. Preparing a statement makes the server check its syntax, its
+// names and the account's privileges.
+func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc {
+	limit := fmt.Sprintf(`SET @assent_lock_wait_timeout = @@session.lock_wait_timeout, @@session.lock_wait_timeout = %d`, lockTimeout/time.Second)
+	const restore = `SET @@session.lock_wait_timeout = @assent_lock_wait_timeout`
+	return func(ctx context.Context, source *sqlagent.Statement) error {
+		st, err := parseStatement(source)
+		if err != nil {
+			return err
+		}
+		connected := false
+		err = onSession(ctx, d.db, func(s *session) error {
+			if err := s.exec(ctx, limit); err != nil {
+				return err
+			}
+			connected = true
+			defer func() { s.tainted = s.exec(ctx, restore) != nil || s.tainted }()
+			prepared, err := s.PrepareContext(ctx, source.SQL)
+			if err != nil {
+				return err
+			}
+			return errors.Join(prepared.Close(), d.worker.engines.check(ctx, s, st.targets))
+		})
+		if err != nil && (!connected || !rejectsStatement(err)) {
+			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
+		}
+		return err
+	}
+}
+
+// rejectsStatement reports whether a branch would get a no vote that is not retryable for err.
+func rejectsStatement(err error) bool {
+	var no interface{ Refused() (retryable bool) }
+	return errors.As(classify(err), &no) && !no.Refused()
+}
+
+// DisabledOperations is included in the listing of prepared branches.
+func (d *database) DisabledOperations() map[string]string {
+	return d.worker.catalog.DisabledOperations()
+}

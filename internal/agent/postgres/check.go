@@ -1,0 +1,69 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+)
+
+// inconclusiveClasses are the SQLSTATE classes of errors that say nothing about a statement: those of the connection,
+// deadlocks, exhausted resources, lock timeouts, cancellations and failures of the server.
+var inconclusiveClasses = []string{"08", "40", "53", "55", "57", "58", "F0", "XX"}
+
+// statementCheck returns the agent's sqlagent.CheckFunc. The server parses the statement and resolves its names.
+func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc {
+	return func(ctx context.Context, s *sqlagent.Statement) error {
+		if err := checkText(s); err != nil {
+			return err
+		}
+		conn, err := d.pool.Acquire(ctx)
+		if err != nil {
+			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
+		}
+		defer conn.Release()
+		placeholders, err := countPlaceholders(ctx, conn.Conn().PgConn(), s.SQL, lockTimeout)
+		switch state := sqlState(err); {
+		case err != nil && (len(state) < 2 || slices.Contains(inconclusiveClasses, state[:2])):
+			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
+		case err == nil && placeholders != len(s.Args):
+			return fmt.Errorf("it has %d placeholders and %d args", placeholders, len(s.Args))
+		}
+		return err
+	}
+}
+
+// countPlaceholders has the server describe a statement. The pipeline is one implicit transaction, which bounds the
+// lock timeout.
+func countPlaceholders(ctx context.Context, pg *pgconn.PgConn, sql string, lockTimeout time.Duration) (n int, err error) {
+	pipeline := pg.StartPipeline(ctx)
+	milliseconds := strconv.AppendInt(nil, max(lockTimeout.Milliseconds(), 1), 10)
+	pipeline.SendQueryParams(`SELECT set_config('lock_timeout', $1, true)`, [][]byte{milliseconds}, nil, nil, nil)
+	pipeline.SendPrepare("", sql, nil)
+	for err = pipeline.Sync(); err == nil; {
+		var result any
+		switch result, err = pipeline.GetResults(); r := result.(type) {
+		case *pgconn.ResultReader:
+			_, err = r.Close()
+		case *pgconn.StatementDescription:
+			if err == nil {
+				return len(r.ParamOIDs), pipeline.Close()
+			}
+		default:
+			if err == nil {
+				err = errors.New("the server did not describe the statement")
+			}
+		}
+	}
+	_ = pipeline.Close() // the first error is the cause
+	return 0, err
+}
+
+// DisabledOperations is included in the listing of prepared branches.
+func (d *database) DisabledOperations() map[string]string { return d.catalog.DisabledOperations() }

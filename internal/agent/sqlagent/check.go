@@ -1,0 +1,117 @@
+package sqlagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+// Checking a statement takes locks, so it may wait for a migration that in turn waits for a prepared branch. Only this
+// agent can end that branch. An agent with prepared branches therefore starts first, and checks its file afterwards.
+// An unchecked operation is safe to run, because a statement that the server rejects is a no vote.
+
+// recheckInterval is the time between checks of the operations that have not passed yet.
+const recheckInterval = 2 * time.Second
+
+// CheckFunc reports why the database could not run a statement, without running it. The arguments are null. It must
+// bound its lock waits, and wrap ErrUnchecked in any error that the statement has not caused.
+type CheckFunc func(ctx context.Context, s *Statement) error
+
+// ErrUnchecked means that a check was inconclusive, for example because a table is locked.
+var ErrUnchecked = errors.New("the statement could not be checked")
+
+// checkFile returns the first error of the file's statements.
+func (c *Catalog) checkFile(ctx context.Context, file operationsFile) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	for _, name := range slices.Sorted(maps.Keys(file)) {
+		if err := c.checkOperation(ctx, name, file[name]); err != nil {
+			return fmt.Errorf("--operations %s: %w", c.path, err)
+		}
+	}
+	return nil
+}
+
+func (c *Catalog) checkOperation(ctx context.Context, name string, t *template) error {
+	for _, s := range t.statements {
+		if err := c.check(ctx, &s.Statement); err != nil {
+			return fmt.Errorf("line %d: operation %s: %w", s.line, name, err)
+		}
+	}
+	return nil
+}
+
+// checkAtStart checks the file unless branches are prepared, and reports whether it has passed.
+func (c *Catalog) checkAtStart(ctx context.Context, branches participant.Resource) (passed bool, err error) {
+	if prepared, err := branches.InDoubt(ctx, "", 0, 1); err != nil || len(prepared) > 0 {
+		return false, err
+	}
+	if err = c.checkFile(ctx, c.versions.Load().current); errors.Is(err, ErrUnchecked) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// checkUntilPassed checks the operations of the first file until all have passed or ctx is done.
+func (c *Catalog) checkUntilPassed(ctx context.Context, file operationsFile) {
+	remaining := maps.Clone(file)
+	for c.checkRemaining(ctx, remaining); len(remaining) > 0; c.checkRemaining(ctx, remaining) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(recheckInterval):
+		}
+	}
+}
+
+// checkRemaining disables the operations that the server rejects, and removes those that pass from remaining.
+func (c *Catalog) checkRemaining(ctx context.Context, remaining operationsFile) {
+	changed := false
+	for _, name := range slices.Sorted(maps.Keys(remaining)) {
+		t := remaining[name]
+		if c.versions.Load().current[name] != t { // replaced by a file that has passed
+			continue
+		}
+		checking, cancel := context.WithTimeout(ctx, checkTimeout)
+		err := c.checkOperation(checking, name, t)
+		cancel()
+		switch {
+		case errors.Is(err, ErrUnchecked):
+			c.log.Debug("an operation could not be checked; will retry", "file", c.path, "error", err)
+		case err != nil:
+			// No truncates the text to the limit of a reason.
+			if cause := participant.No(err.Error()).Error(); t.disabled.Swap(&cause) == nil {
+				changed = true
+				c.log.Error("an operation is disabled until the file or the database is corrected", "file", c.path, "error", err)
+			}
+		default:
+			delete(remaining, name)
+			if t.disabled.Swap(nil) != nil {
+				changed = true
+				c.log.Info("an operation is enabled again", "file", c.path, "operation", name)
+			}
+		}
+	}
+	if changed {
+		c.requestSweep(ctx)
+	}
+}
+
+// DisabledOperations returns the cause for each operation that has a statement which the server rejects.
+func (c *Catalog) DisabledOperations() map[string]string {
+	if c == nil {
+		return nil
+	}
+	disabled := map[string]string{}
+	for name, t := range c.versions.Load().current {
+		if cause := t.disabled.Load(); cause != nil {
+			disabled[name] = *cause
+		}
+	}
+	return disabled
+}
