@@ -23,7 +23,7 @@ import (
 )
 
 var (
-	chaosMinutes = flag.Float64("chaos.minutes", 1, "how long TestChaos breaks things")
+	chaosMinutes = flag.Float64("chaos.minutes", 2, "how long TestChaos breaks things")
 	chaosSeed    = flag.Uint64("chaos.seed", 1, "which faults, in which order; 0: others each time")
 	chaosPlain   = flag.Bool("chaos.plain", false, "run TestChaos without TLS, logins and signed calls")
 )
@@ -59,7 +59,7 @@ func (p *postgresPlace) books(ctx context.Context) (legs map[string][]leg, holds
 	}
 	_, _ = fmt.Sscan(query("SELECT sum(balance) FROM account"), &holds)
 	_, _ = fmt.Sscan(query("SELECT count(*) FROM pg_prepared_xacts"), &doubt)
-	return legs, holds, accounts * balance, doubt, err
+	return legs, holds, spareAccount * balance, doubt, err
 }
 
 // chaos is a cluster with two ledgers and two databases, all of which can break.
@@ -87,10 +87,10 @@ type fault struct {
 // mended, and must be as if nothing had happened: each transfer everywhere or nowhere, as
 // its client was told; what clients have read and appended strictly serializable; nothing
 // open, prepared or locked; replicas the same; and work goes on. The cluster is protected, and
-// the least roles are enough for all of that.
+// the least roles are enough for all of that. Finally the cluster is restored from a backup under load.
 func TestChaos(t *testing.T) {
 	length := time.Duration(*chaosMinutes * float64(time.Minute))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*length+6*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*length+10*time.Minute)
 	defer cancel()
 	seed := *chaosSeed
 	if seed == 0 {
@@ -106,7 +106,8 @@ func TestChaos(t *testing.T) {
 	c.participants(ctx)
 	faults := c.faults()
 	c.random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
-	const audited = 90 * time.Second // after which there is an audit
+	faults = append(c.blockingFaults(), faults...) // first, so that a short run has them too
+	const audited = 90 * time.Second               // after which there is an audit
 	next := 0
 	for round, end := 0, time.Now().Add(length); !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {
 		until := time.Now().Add(audited)
@@ -115,12 +116,15 @@ func TestChaos(t *testing.T) {
 		}
 		c.round(ctx, round, until, func() *fault {
 			next++
-			return &faults[next%len(faults)]
+			return &faults[(next-1)%len(faults)]
 		})
 	}
 	t.Log(c.caller.seen())
 	if !c.compared && !t.Failed() {
 		t.Error("replicas never compared their states")
+	}
+	if !t.Failed() {
+		c.restoreUnderLoad(ctx)
 	}
 }
 
@@ -221,35 +225,51 @@ func (c *chaos) participants(ctx context.Context) {
 		c.history.names, c.history.alone[name], c.history.services[name] = append(c.history.names, name), true, onLedger{}
 	}
 	for _, name := range []string{"pg-a", "pg-b"} {
-		server := pgtest.Start(c.t)
+		server := pgtest.Start(c.t, "max_connections = 300")
 		if err := server.SQL(
 			ctx, "postgres",
 			"CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0))",
 			"CREATE TABLE transfer (id text PRIMARY KEY, account int NOT NULL, amount bigint NOT NULL)",
 			"CREATE TABLE item (n bigserial PRIMARY KEY, key text NOT NULL, value bigint NOT NULL)",
-			fmt.Sprintf("INSERT INTO account SELECT i, %d FROM generate_series(1, %d) i", balance, accounts),
+			fmt.Sprintf("INSERT INTO account SELECT i, %d FROM generate_series(1, %d) i", balance, spareAccount),
+			"CREATE TABLE note (id text PRIMARY KEY)",
 		); err != nil {
 			c.t.Fatal(err)
 		}
 		c.servers = append(c.servers, server)
-		c.children[name] = &child{
-			log: filepath.Join(c.dir, name+".log"), env: []string{"ASSENT_AGENT_DSN=" + server.DSN("postgres")},
-			args: []string{
-				"agent", "postgres", "--service", name, "--listen", porttest.Address(c.t), "--coordinator", c.balance,
-				"--isolation", "read committed", "--sweep-interval", "1s", "--orphan-after", "2s",
-			},
-		}
+		c.children[name] = c.agent(name, name, server)
 		c.bank.places = append(c.bank.places, &postgresPlace{name, server})
 		c.history.names, c.history.services[name] = append(c.history.names, name), onPostgres{}
 	}
-	for name, child := range c.children {
-		if c.secrets != nil {
+	second := c.agent("pg-a", secondInstance, c.servers[0])
+	if c.secrets != nil {
+		first := c.children["pg-a"]
+		args, env := len(first.args), len(first.env)
+		for name, child := range c.children {
 			c.protectService(ctx, name, child)
 		}
+		second.args, second.env = append(second.args, first.args[args:]...), append(second.env, first.env[env:]...)
+	}
+	c.children[secondInstance] = second
+	for _, child := range c.children {
 		child.start(c.t, c.binary)
 		c.t.Cleanup(child.kill)
 	}
 	registered(ctx, c.t, c.Nodes[0], c.history.names)
+}
+
+// secondInstance is the other agent of pg-a.
+const secondInstance = "pg-a-2"
+
+// agent configures an instance of a service. The server knows its sessions by the instance's name.
+func (c *chaos) agent(service, instance string, server *pgtest.Cluster) *child {
+	return &child{
+		log: filepath.Join(c.dir, instance+".log"), env: []string{"ASSENT_AGENT_DSN=" + server.DSN("postgres") + "&application_name=" + instance},
+		args: []string{
+			"agent", "postgres", "--service", service, "--listen", porttest.Address(c.t), "--coordinator", c.balance,
+			"--operations", c.operationsFile(), "--allow-sql", "--isolation", "read committed", "--sweep-interval", "1s", "--orphan-after", "2s",
+		},
+	}
 }
 
 // smallDisk puts the data of the last node on a disk that can be filled, where this

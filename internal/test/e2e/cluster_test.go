@@ -39,7 +39,8 @@ type cluster struct {
 	bank    *bank
 	caller  *caller
 	client  *assent.Client
-	balance string // a load balancer before all nodes
+	balance string      // a load balancer before all nodes
+	lost    atomic.Bool // the cluster was restored, so it may reject the retries of clients
 
 	secrets *serveproc.Secrets // nil: it is not protected
 	shop    string             // the token of caller and client
@@ -534,6 +535,14 @@ func (c *cluster) newLoad(ctx context.Context) (*load, context.Context) {
 	return l, ctx
 }
 
+func (c *cluster) clientFailed(err error) {
+	if c.lost.Load() {
+		c.t.Log(err)
+	} else {
+		c.t.Error(err)
+	}
+}
+
 // patience of one transaction: it may meet many faults in a row.
 const patience = 2 * time.Minute
 
@@ -563,7 +572,7 @@ func (c *cluster) oneShots(ctx context.Context, l *load, clients int) {
 				}
 				switch {
 				case err != nil:
-					c.t.Error(err)
+					c.clientFailed(err)
 					return
 				case strings.HasPrefix(o.State, "commit"):
 					c.bank.tell(id, "committed", "")
@@ -590,7 +599,7 @@ func (c *cluster) stepByStep(ctx context.Context, l *load, clients int, now func
 		l.all.Go(func() {
 			for ctx.Err() == nil {
 				if err := c.interactive(ctx, own, now); err != nil {
-					c.t.Error(err)
+					c.clientFailed(err)
 					return
 				}
 			}
