@@ -31,7 +31,7 @@ packages = $$($(GO) list -tags integration ./... | grep $(1) -E '$(2)')
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
 SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|steady)$$
-COMPUTED    = /internal/(lock|shard|txn|test/(arch|check|compat))$$|/scripts/
+COMPUTED    = /internal/(lock|shard|txn|test/(arch|check|compat))$$
 
 # These tests drive other processes, in which the race detector would find nothing.
 DRIVERS = /internal/test/(e2e|sdks)$$
