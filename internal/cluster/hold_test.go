@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,7 +45,12 @@ func restoreHeld(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 // An operator releases a restored cluster through any node, then resolves all restored transactions
 // with one setting, whether they hold after-commit actions or not.
 func TestReleaseAndResolveRestored(t *testing.T) {
-	hotel := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	var vacant atomic.Bool
+	hotel := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !vacant.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
 	t.Cleanup(hotel.Close)
 	old := newWorld(t, 2)
 	old.found("n1")
@@ -75,13 +81,15 @@ func TestReleaseAndResolveRestored(t *testing.T) {
 		})
 		must(func(ctx context.Context) (wire.Transaction, error) {
 			return first.Enlist(ctx, ids[i], wire.Step{Number: 1, Operations: []wire.StepOperation{
-				{Operation: wire.Operation{Service: "hotel", Action: "book", Payload: []byte("1")}, Now: true},
+				{Operation: wire.Operation{Service: "hotel", Action: "book", Payload: []byte("1")}},
 				{Operation: wire.Operation{Service: "hotel", Action: "mail", Payload: []byte("2")}},
 			}})
 		})
 	}
+	must(func(ctx context.Context) (wire.Transaction, error) { return first.Commit(ctx, ids[0], wire.WaitNone) })
 	b, parts := old.backUp(first)
 	first.stop()
+	vacant.Store(true)
 
 	w := restoreHeld(t, b, parts)
 	m := w.add("r2")
@@ -116,7 +124,9 @@ func TestReleaseAndResolveRestored(t *testing.T) {
 	w.await("the new node knows of the release", held(false))
 
 	must(func(ctx context.Context) (wire.Transaction, error) { return m.Commit(ctx, ids[0], wire.WaitCompleted) })
-	must(func(ctx context.Context) (wire.Transaction, error) { return m.Rollback(ctx, ids[1]) })
+	if got := must(func(ctx context.Context) (wire.Transaction, error) { return m.Commit(ctx, ids[1], wire.WaitCompleted) }); got.State != "aborting" {
+		t.Errorf("a commit that the backup does not show: state = %q, want aborting", got.State)
+	}
 	w.await("both have ended", func() bool {
 		list := restored()
 		return len(list) == 2 && !list[0].Ended.IsZero() && !list[1].Ended.IsZero()

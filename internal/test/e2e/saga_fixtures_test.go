@@ -297,7 +297,7 @@ func (b *sagaBed) stage(ctx context.Context, coordinator string, shards int) (li
 		for shard := range shards {
 			id := assent.NewID()
 			s := &openSaga{
-				sagaCase: &sagaCases[i], id: fmt.Sprintf("%s%03x%s", id[:15], shard, id[18:]), // these digits select the shard
+				sagaCase: new(sagaCases[i]), id: fmt.Sprintf("%s%03x%s", id[:15], shard, id[18:]), // these digits select the shard
 				began: time.Now(), resumed: make(chan struct{}), keys: map[string]string{},
 			}
 			b.mu.Lock()
@@ -351,6 +351,7 @@ func (b *sagaBed) begin(ctx context.Context, coordinator string, s *openSaga) {
 // sagaView is what these tests read of a transaction.
 type sagaView struct {
 	State            string
+	EndedAt          string `json:"ended_at"`
 	Hazard, Restored bool
 	Branches         []struct{ Action, When, State string }
 }
@@ -390,14 +391,20 @@ func (b *sagaBed) finish(ctx context.Context, coordinator string, list []*openSa
 		if s.client == "interactive" {
 			b.post(ctx, url+"/commit", `{}`)
 		}
-		v := b.awaitSaga(ctx, coordinator, s, "be "+s.ends, func(v *sagaView) bool { return v.State == s.ends })
 		// The old cluster may have decided these differently after the backup.
-		inDoubt := restored && (s.stopped == "preparing" || s.client == "interactive")
+		inDoubt, state := restored && (s.stopped == "preparing" || s.stopped == "active"), s.ends
+		if inDoubt && s.client == "interactive" { // the backup may lack some of its steps
+			s.ends, s.hotel, s.provider = "aborted", "book cancel", ""
+		}
+		if inDoubt && s.ends == "aborted" {
+			state = "aborting" // until it is resolved
+		}
+		v := b.awaitSaga(ctx, coordinator, s, "end as "+state, func(v *sagaView) bool { return v.State == state && v.EndedAt != "" })
 		if v.Restored != inDoubt || v.Hazard != inDoubt {
 			b.t.Errorf("%s: restored=%v and hazard=%v, want both %v", s.name, v.Restored, v.Hazard, inDoubt)
 		}
 		if v.Hazard {
-			if effects := b.providerEffects(s); strings.Contains(effects, "mail") {
+			if effects := b.providerEffects(s); strings.Contains(effects, "mail") && s.client != "marked" {
 				b.t.Errorf("%s: the provider has seen %q before the hazard is resolved", s.name, effects)
 			}
 			resolution := `{"note":"checked"}`

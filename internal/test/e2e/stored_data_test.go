@@ -158,7 +158,7 @@ func openStored(t *testing.T, r *release, pg storedPG) {
 					t.Fatalf("%v\n%s", err, out)
 				}
 			}
-			openStore(ctx, t, dir, data, pg)
+			openStore(ctx, t, dir, data, pg, from == "backup")
 		})
 	}
 }
@@ -203,7 +203,7 @@ func readBackup(t *testing.T, file string) {
 	}
 }
 
-func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG) {
+func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG, restored bool) {
 	t.Helper()
 	member := storedMember(t, data)
 	proc := serve(ctx, t, build(t), data, "--peer", porttest.Address(t))
@@ -212,6 +212,9 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG)
 	}
 	for i := range storedTxns {
 		s := &storedTxns[i]
+		if restored && s.state == "active" { // the restore aborts one, which unblocks the other
+			continue
+		}
 		if !s.hasEnded() {
 			awaitState(ctx, t, proc, s, s.state)
 			continue
@@ -239,6 +242,10 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG)
 	var committed []*storedTxn
 	for i := range storedTxns {
 		s := &storedTxns[i]
+		if restored && i == interactive { // the backup may lack some of its steps
+			awaitState(ctx, t, proc, s, "aborting")
+			continue
+		}
 		switch s.state {
 		case "hazard":
 			awaitState(ctx, t, proc, s, "hazard")
@@ -260,7 +267,11 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG)
 	if rows := bookRows(ctx, t, filepath.Join(dir, "book.db"), "SELECT transfer || '|' || amount FROM entry ORDER BY transfer"); !slices.Equal(rows, want) {
 		t.Errorf("the book has\n%s, want\n%s", strings.Join(rows, "\n"), strings.Join(want, "\n"))
 	}
-	if rows := bookRows(ctx, t, filepath.Join(dir, "book.db"), "SELECT id || '|' || balance FROM account ORDER BY id LIMIT 5"); !slices.Equal(rows, []string{"1|95", "2|103", "3|93", "4|91", "5|91"}) {
+	balances := []string{"1|95", "2|103", "3|93", "4|91", "5|91"}
+	if restored {
+		balances[4] = "5|102"
+	}
+	if rows := bookRows(ctx, t, filepath.Join(dir, "book.db"), "SELECT id || '|' || balance FROM account ORDER BY id LIMIT 5"); !slices.Equal(rows, balances) {
 		t.Errorf("the accounts hold %v", rows)
 	}
 }
