@@ -78,8 +78,14 @@ func (c *coordinator) abort(ctx context.Context, t transaction) (string, error) 
 }
 
 func (c *coordinator) stateOf(ctx context.Context, t transaction, method, path string) (string, error) {
-	var body struct{ State string }
+	var body struct {
+		State    string
+		Restored bool
+	}
 	err := c.request(ctx, t, method, path, &body)
+	if body.Restored && (body.State == "aborting" || body.State == "aborted") {
+		body.State = "restored" // the cluster that the restore has replaced may have committed it
+	}
 	var rejected *discovery.RefusedError
 	if !errors.As(err, &rejected) {
 		return body.State, err

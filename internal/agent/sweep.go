@@ -22,6 +22,7 @@ const (
 //	  no record, cluster on hold        leave it until the cluster is released
 //	  aborted                           roll back
 //	  committed, or expired             leave it and report a hazard
+//	  aborted after a restore           the same: the old cluster may have committed it
 //
 // Every instance of a service sweeps the whole database, including the branches that other instances prepared. That is
 // safe because a branch is rolled back only once its abort is recorded, and a rollback can be repeated.
@@ -109,7 +110,7 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt) error {
 	switch state {
 	case "aborted":
 		return a.rollback(ctx, cluster, b)
-	case "committed", "expired":
+	case "committed", "expired", "restored":
 		a.metrics.hazards.Inc()
 		a.log.Error("a branch is prepared although its transaction has ended: leaving it unchanged; compare the data, then end it manually",
 			"transaction", b.Transaction, "branch", b.Branch, "state", state)
