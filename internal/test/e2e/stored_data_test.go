@@ -244,6 +244,12 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG,
 		s := &storedTxns[i]
 		if restored && i == interactive { // the backup may lack some of its steps
 			awaitState(ctx, t, proc, s, "aborting")
+			await(ctx, t, func() error { // it can be resolved once both services have rolled back
+				if status, response := request(ctx, t, http.MethodPost, proc.URL+"/v1/transactions/"+s.id+"/resolve", `{"note":"checked"}`); status != http.StatusOK {
+					return fmt.Errorf("resolve %s: status %d, %s", s.id, status, response)
+				}
+				return nil
+			})
 			continue
 		}
 		switch s.state {
