@@ -27,13 +27,18 @@ func TestBranchOfRestoredAbortIsReported(t *testing.T) {
 		listed             uint32
 		open               bool
 	}{
+		"undecided":                         {"preparing", "preparing", time.Time{}, 1, true},
+		"not in the backup, still held":     {"active", "waiting", time.Time{}, 2, false},
 		"its rollback is pending":           {"aborting", "rolling_back", time.Time{}, 1, true},
 		"not in the backup, others pending": {"aborting", "rolling_back", time.Time{}, 2, false},
 		"not in the backup":                 {"aborting", "hazard", ended, 2, false},
 		"in the backup":                     {"aborting", "rolled_back", ended, 1, false},
 		"resolved":                          {"aborted", "rolled_back", ended, 2, false},
 	} {
-		tx := wire.Transaction{State: c.state, Restored: true, Abort: &wire.Abort{}, Ended: c.ended, Branches: []wire.Branch{{Service: "bank", State: c.branchState}}}
+		tx := wire.Transaction{State: c.state, Restored: true, Ended: c.ended, Branches: []wire.Branch{{Service: "bank", State: c.branchState}}}
+		if c.state == "aborting" || c.state == "aborted" {
+			tx.Abort = &wire.Abort{}
+		}
 		s := &Sweeper{coordinator: oneTransaction{t: tx}, cluster: ours}
 		cause, open, err := s.classify(t.Context(), Service{Name: "bank"}, rm.Prepared{Branch: c.listed, Cluster: ours})
 		if err != nil || open != c.open || !open && cause != wire.OrphanRestored {

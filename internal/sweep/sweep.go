@@ -72,13 +72,14 @@ func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
 	return t.State == "aborted" && !t.Restored && (int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
 }
 
-// rollingBack reports whether a listed branch is one of the transaction's own, and has yet to acknowledge its rollback.
-func rollingBack(t *wire.Transaction, service string, branch uint32) bool {
+// willEnd reports whether a restored transaction has yet to end a listed branch. It never ends one that the backup
+// lacks, so that is an orphan even while the transaction is undecided.
+func willEnd(t *wire.Transaction, service string, branch uint32) bool {
 	if !t.Ended.IsZero() || branch == 0 || int64(branch) > int64(len(t.Branches)) {
 		return false
 	}
 	b := &t.Branches[branch-1]
-	return b.Service == service && (b.State == "rolling_back" || b.State == "refused")
+	return b.Service == service && (t.Abort == nil || b.State == "rolling_back" || b.State == "refused")
 }
 
 // sweep examines a service once and returns the orphans that remain. If complete is false, there may be
@@ -175,7 +176,7 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 		return "", false, err
 	case t.State == "committed":
 		cause = wire.OrphanCommitted
-	case t.Restored && t.Abort != nil && !rollingBack(&t, service.Name, b.Branch):
+	case t.Restored && !willEnd(&t, service.Name, b.Branch):
 		cause = wire.OrphanRestored
 	case t.State != "aborted":
 		return "", true, nil

@@ -36,7 +36,7 @@ func TestRestoreKeepsTheUnknownHalf(t *testing.T) {
 		case r.URL.Path == "/debit/rollback":
 			fmt.Fprint(w, `{"outcome":"committed"}`)
 		case r.URL.Path == "/credit/in-doubt" && creditPrepared.Load():
-			fmt.Fprintf(w, `{"branches":[{"cluster":%q,"transaction":%q,"branch":"2"}]}`, cluster.Cluster, id)
+			fmt.Fprintf(w, `{"branches":[{"cluster":%q,"transaction":%q,"branch":2}]}`, cluster.Cluster, id)
 		case strings.HasSuffix(r.URL.Path, "/in-doubt"):
 			fmt.Fprint(w, `{"branches":[]}`)
 		default:
