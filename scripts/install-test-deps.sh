@@ -101,7 +101,7 @@ services=()
 for package in ${missing[@]+"${missing[@]}"}; do
 	case $package in
 	postgresql | pgbouncer | redis-server | prometheus | prometheus-alertmanager) services+=("$package") ;;
-	mariadb-server) services+=(mariadb) ;;
+	mariadb-server) services+=(mariadb mariadb.socket) ;;
 	rabbitmq-server)
 		services+=("$package")
 		command -v epmd >/dev/null || services+=(epmd epmd.socket)
@@ -111,7 +111,7 @@ done
 
 if [ $((${#missing[@]} + ${#programs[@]})) -gt 0 ]; then
 	echo "For the tests, scripts/install-test-deps.sh will:"
-	[ ${#missing[@]} -eq 0 ] || echo "  * install these system packages as root: ${missing[*]}"
+	[ ${#missing[@]} -eq 0 ] || echo "  * install these system packages and their dependencies as root: ${missing[*]}"
 	[ ${#services[@]} -eq 0 ] || echo "  * leave their services stopped and disabled: ${services[*]}"
 	[ ${#programs[@]} -eq 0 ] || echo "  * put these programs into $root/bin: ${programs[*]}"
 	[ -z "$check" ] || fail "Nothing has been installed. Run \`make deps${scope:+-$scope}\` first."
