@@ -304,6 +304,9 @@ func (n *Node) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, 
 	if err := n.leads(at); err != nil {
 		return nil, err
 	}
+	if q.State == "aborting" { // some restored hazards are reported so; see txn.Txn.ReportedStatus
+		states = append(states, inHazard)
+	}
 	match := func(t *txn.Txn) bool {
 		if q.Hazard && !t.Hazard() { // avoids building the view
 			return false
@@ -395,8 +398,6 @@ func statesOf(name string) ([]txn.Status, bool) {
 		return []txn.Status{txn.Active, txn.Preparing, txn.Committing, txn.Committed, txn.Aborting, txn.Aborted}, true
 	case "in_doubt":
 		return []txn.Status{txn.Committing, txn.Aborting}, true
-	case "aborting": // see txn.Txn.ReportedStatus
-		return []txn.Status{txn.Aborting, inHazard}, true
 	case "stuck":
 		return []txn.Status{txn.Aborting}, true
 	case "outbox", "failing":

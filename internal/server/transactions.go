@@ -204,7 +204,7 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 		// Show only the service's own branches, because a step lets it join any transaction.
 		t.Branches = slices.DeleteFunc(slices.Clone(t.Branches), func(b wire.Branch) bool { return !c.Covers(access.Register, b.Service) })
 		t.WaitsFor, t.Labels, t.Keys, t.KeysOmitted = nil, nil, nil, false
-	case c.Has(access.Register) && (t.State == "aborted" || t.Restored && t.Abort != nil): // an orphan's branch may be missing from the record
+	case c.Has(access.Register) && (t.State == "aborted" || t.State == "aborting" && t.Restored): // an orphan's branch may be missing from the record
 		t = wire.Transaction{ID: t.ID, State: t.State, Archived: t.Archived, Restored: t.Restored}
 	default:
 		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
