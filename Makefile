@@ -58,7 +58,7 @@ SDKTEST     = $(if $(SDK),$(if $(wildcard sdk/$(SDK)/test.sh),,$(error SDK must 
 # RECORD runs a command with a short report, and keeps its timings under the name of the current target.
 # Most parallel tests wait, so more of them run at once than there are CPUs on a small machine.
 TIERS   = $(GO) run ./scripts/tiers
-TIMINGS = $(CURDIR)/bin/timings
+TIMINGS = bin/timings
 RECORD  = $(TIERS) run $(TIMINGS)/$@.json
 JSON    = -json -parallel 4 -timeout 60m
 
@@ -122,7 +122,7 @@ test-integration: ## linters, the race detector, and the tests that need `make d
 DEEP_PARTS = test-long sim fuzz kill kill-postgres kill-sdks history chaos failover neighbours versions test-servers test-deploy
 
 test-deep: ## hours of long runs, older releases, other servers and deployment; or only PARTS, which are targets below
-	@scripts/install-test-deps.sh --check
+	$(if $(PARTS),,@scripts/install-test-deps.sh --check)
 	$(MAKE) --keep-going -j1 $(or $(PARTS),$(DEEP_PARTS)) PARTS= FIRST_SEED=$(or $(FIRST_SEED),$$(date +%s)000)
 	$(if $(PARTS),,@$(TIERS) check deep $(TIMINGS)/test-long.json $(TIMINGS)/test-deploy.json)
 
@@ -138,7 +138,8 @@ test-go: ## the part of `make test test-integration` that needs no Node.js, Pyth
 # Tests that depend on the real clock. The race detector also repeats the default tier of its packages.
 test-real-time:
 	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') ./internal/test/e2e
+	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') \
+		./internal/test/e2e $(call packages,,$(COMPUTED))
 	@$(RECORD) $(RACETEST) $(JSON) $(INTEGRATION) ./participant ./internal/replog ./internal/test/client \
 		$(call packages,-v,$(SIMULATIONS)|$(COMPUTED)|$(DRIVERS)$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
@@ -157,8 +158,9 @@ test-sdks: ## the SDKs for TypeScript, Python and Java, and an audited transfer 
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(SDKTEST) -json -timeout 90m $(if $(SDK),-run 'TestSDK/^$(SDK)$$')
 
-test-long: ## every test with the tag "deep" once: chaos, network namespaces, older releases, `assent bench`
+test-long: ## every test with the tag "deep" once: chaos, network namespaces, older releases, `assent bench`; and whether the first tier compiles on macOS
 	@scripts/install-test-deps.sh deep
+	GOOS=darwin $(GO) vet ./...
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(DEEP) -p 1 -run "$$($(TIERS) pattern deep)" $$($(TIERS) packages deep)
 
@@ -200,7 +202,7 @@ fmt: ## format as `make lint` wants it
 
 sim: ## SEEDS simulated coordinators, as many with actions and with order keys, and CLUSTERS simulated clusters, from FIRST_SEED on; a failing seed prints how to run it alone
 	$(GO) test ./internal/test/sim/single -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
-	$(GO) test ./internal/test/sim/actions -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
+	$(GO) test ./internal/test/sim/actions -count=1 -timeout 0 -v -run 'Seeds$$' -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
 	$(GO) test ./internal/test/sim/order -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
 	$(GO) test ./internal/test/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(CLUSTERS)
 

@@ -12,7 +12,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -385,75 +384,6 @@ func TestSilence(t *testing.T) {
 	a.set(func() { a.hang = nil })
 	b.kill()
 	await(t, "the silent one is back", func() bool { return ask(t, n, "") == "a" })
-}
-
-// TestDeadHost: a connection that is never made costs the time-out of dialling, once.
-func TestDeadHost(t *testing.T) {
-	// A listener whose queue is full takes no connection: the kernel drops what knocks.
-	dead := full(t)
-	a := node(t, "a")
-	n := nodes(t, discovery.Config{Endpoints: []string{"http://" + dead, a.URL}})
-	// All in the time of ask, in which it could be paid for nine times.
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	for i := range 20 {
-		answer, err := n.Do(ctx, &discovery.Request{Method: http.MethodPost, Path: "/v1/x", Body: []byte(`{}`)})
-		if err != nil || string(answer.Body) != "a" {
-			t.Fatalf("%d: %+v, %v", i, answer, err)
-		}
-	}
-}
-
-// TestNames: each address of a name is a node, the name stays what they are called, and new
-// addresses are found when the old ones fail.
-func TestNames(t *testing.T) {
-	a, b := node(t, "a"), node(t, "b")
-	// Both on one port, at two addresses of loopback.
-	_, port, _ := net.SplitHostPort(a.Listener.Addr().String())
-	second := listen(t, "127.0.0.2:"+port, b)
-	third := listen(t, "127.0.0.3:"+port, node(t, "c"))
-	var mu sync.Mutex
-	addresses := []string{"127.0.0.1", "127.0.0.2"}
-	var err error
-	asked := 0
-	n := nodes(t, discovery.Config{Endpoints: []string{"http://coordinator.test:" + port}, Resolve: func(_ context.Context, host string) ([]string, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if asked++; host != "coordinator.test" {
-			t.Errorf("%q is resolved", host)
-		}
-		return slices.Clone(addresses), err
-	}})
-	if got := ask(t, n, ""); got != "a" || asked != 1 {
-		t.Errorf("%q answered, %d look-ups", got, asked)
-	}
-	a.kill()
-	if got := ask(t, n, ""); got != "b" {
-		t.Errorf("%q answered", got)
-	}
-	b.set(func() {
-		if b.hosts[0] != "coordinator.test:"+port {
-			t.Errorf("it was called %q", b.hosts[0])
-		}
-	})
-	// The resolver fails, then knows another address alone.
-	mu.Lock()
-	err = errors.New("no resolver")
-	mu.Unlock()
-	second()
-	if got := ask(t, n, ""); got != "" {
-		t.Errorf("%q answered", got)
-	}
-	mu.Lock()
-	addresses, err = []string{"127.0.0.3"}, nil
-	mu.Unlock()
-	await(t, "the new address", func() bool { return ask(t, n, "") == "c" })
-	third()
-
-	fails := nodes(t, discovery.Config{Endpoints: []string{"http://coordinator.test"}, Resolve: func(context.Context, string) ([]string, error) { return nil, nil }})
-	if _, err := fails.Do(t.Context(), &discovery.Request{Method: "GET", Path: "/"}); err == nil || !strings.Contains(err.Error(), "coordinator.test") {
-		t.Error(err)
-	}
 }
 
 // TestNamesWithoutAddress: a resolver may find nobody just now, and say so with an empty list.

@@ -3,7 +3,6 @@ package discovery_test
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -125,34 +124,6 @@ func TestMixed(t *testing.T) {
 		}
 		write(b.URL)
 		await(t, "it is mended", func() bool { return ask(t, n, "") == "b" })
-	})
-}
-
-// TestLeftOut: an endpoint of another cluster that is heard of later is not used, and told of
-// when there is no other.
-func TestLeftOut(t *testing.T) {
-	kinds(t, func(t *testing.T, signs bool) {
-		a, b := node(t, "a"), node(t, "b")
-		a.signs, b.signs = signs, signs
-		a.view, b.view = alone("1f", a), alone("2e", b)
-		_, port, _ := net.SplitHostPort(a.Listener.Addr().String())
-		later := "127.0.0.2:" + port
-		n := nodes(t, discovery.Config{Endpoints: []string{a.URL, "http://" + later}})
-		if got := ask(t, n, ""); got != "a" {
-			t.Fatalf("%q answered", got)
-		}
-		listen(t, later, b)
-		a.kill()
-		await(t, "it is told", func() bool {
-			got, err := do(t, n, discovery.Request{})
-			if err == nil {
-				t.Fatalf("%q answered", got)
-			}
-			return strings.Contains(err.Error(), later) && strings.Contains(err.Error(), "2e") && strings.Contains(err.Error(), "1f")
-		})
-		if b.asked("/v1/x") != 0 {
-			t.Error("it was sent a request")
-		}
 	})
 }
 

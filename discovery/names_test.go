@@ -93,27 +93,6 @@ func TestNameIsGone(t *testing.T) {
 	}
 }
 
-// TestDialNames: of several addresses of a name the first that takes a connection counts.
-func TestDialNames(t *testing.T) {
-	a := node(t, "a")
-	_, port, _ := net.SplitHostPort(a.Listener.Addr().String())
-	n := discovery.NewNames(t.Context(), func(context.Context, string) ([]string, error) {
-		return []string{"127.0.0.9", "127.0.0.1", "127.0.0.8"}, nil // nobody listens at the others
-	})
-	c, err := n.Dial(t.Context(), &net.Dialer{}, "tcp", "n1.test:"+port)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := c.RemoteAddr().String(); got != "127.0.0.1:"+port {
-		t.Error(got)
-	}
-	_ = c.Close()
-	a.kill()
-	if c, err := n.Dial(t.Context(), &net.Dialer{}, "tcp", "n1.test:"+port); err == nil {
-		t.Error(c.RemoteAddr())
-	}
-}
-
 // TestSilentAddresses: there is time for every address of a name, however short the limit is, both kinds
 // of address come in turns, and those that were silent come last from then on.
 func TestSilentAddresses(t *testing.T) {

@@ -52,7 +52,7 @@ command -v curl >/dev/null || missing+=(curl)
 if [ "$scope" != go ]; then
 	# The console is tested in a browser, which needs a font.
 	command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
-	[ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
+	[ "$(uname)" = Darwin ] || [ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
 	# For the Python SDK. Debian's Python cannot create a virtual environment without this package.
 	python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
 	# For the Java SDK, and for Kafka, which runs from jars that Maven fetches.
@@ -76,13 +76,13 @@ if [ "$scope" = deploy ]; then
 	command -v qemu-aarch64 >/dev/null || missing+=(qemu-user)
 fi
 # Modules are fetched over TLS.
-[ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki ] || [ -n "${SSL_CERT_FILE:-}" ] || missing+=(ca-certificates)
+[ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki ] || [ -e /etc/ssl/cert.pem ] || [ -n "${SSL_CERT_FILE:-}" ] || missing+=(ca-certificates)
 
 at_least() { printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
 
 # require NAME MINIMUM FOUND stops the script if a toolchain is too old for the SDKs.
 require() {
-	at_least "$2" "$3" || fail "The SDKs need $1 $2 or later, but this system has $3. Put a newer one first on the PATH," \
+	at_least "$2" "$3" || fail "The SDKs need $1 $2 or later, but this system has ${3:-none that runs}. Put a newer one first on the PATH," \
 		'or use `make deps-go test-go`. Nothing has been installed.'
 }
 
@@ -114,7 +114,7 @@ if [ $((${#missing[@]} + ${#programs[@]})) -gt 0 ]; then
 	[ ${#missing[@]} -eq 0 ] || echo "  * install these system packages and their dependencies as root: ${missing[*]}"
 	[ ${#services[@]} -eq 0 ] || echo "  * leave their services stopped and disabled: ${services[*]}"
 	[ ${#programs[@]} -eq 0 ] || echo "  * put these programs into $root/bin: ${programs[*]}"
-	[ -z "$check" ] || fail "Nothing has been installed. Run \`make deps${scope:+-$scope}\` first."
+	[ -z "$check" ] || fail "Nothing has been installed. To do so, run \`$([ -z "$scope" ] && echo make deps || echo "scripts/install-test-deps.sh $scope")\`."
 fi
 [ -z "$check" ] || exit 0
 

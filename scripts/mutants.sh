@@ -231,7 +231,7 @@ export -f binary check_row
 # check_rows runs the rows in $1, and exits with the message $2 if any has the wrong result.
 check_rows() {
 	in_parallel "$(getconf _NPROCESSORS_ONLN)" < <(grep -E "$simulated" <<<"$1")
-	in_parallel 1 < <(grep -vE "$simulated" <<<"$1")
+	in_parallel 1 < <(grep -vE "$simulated|^\$" <<<"$1")
 	if [ -e "$dir/failed" ]; then
 		printf '%s:\n%s\n' "$2" "$(sort "$dir/failed")" >&2
 		exit 1

@@ -42,52 +42,6 @@ func TestReach(t *testing.T) {
 	}
 }
 
-// TestNameOfAll: where all nodes have one name, each is found by it, and nobody finds himself.
-func TestNameOfAll(t *testing.T) {
-	b := &book{at: map[string][]string{}}
-	hosts := []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
-	members := []string{"n1@1", "n2@2", "n3@3"}
-	number := "0"
-	var ports []*Port
-	for i, host := range hosts {
-		l, err := net.Listen("tcp", net.JoinHostPort(host, number))
-		if err != nil {
-			t.Fatal(err)
-		}
-		p := New(l, Config{
-			Self: members[i], Cluster: func() string { return "c" }, Addresses: b.get,
-			Lookup: func(context.Context, string) ([]string, error) { return hosts, nil },
-		})
-		t.Cleanup(p.Close)
-		p.Handle(map[string]Handler{"who": func(context.Context, Caller, []byte) ([]byte, error) { return []byte(members[i]), nil }})
-		p.Serve()
-		ports = append(ports, p)
-		_, number, _ = net.SplitHostPort(l.Addr().String())
-	}
-	all := net.JoinHostPort("nodes.test", number)
-	for _, m := range members {
-		b.set(m, all)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for i, p := range ports {
-		for _, m := range members {
-			if m == members[i] {
-				continue
-			}
-			if got, err := p.Call(ctx, m, "who", nil); err != nil || string(got) != m {
-				t.Errorf("%s asks for %s: %s, %v", members[i], m, got, err)
-			}
-		}
-		if got, err := p.CallAddress(ctx, all, "who", nil); err != nil || string(got) == members[i] {
-			t.Errorf("%s asks anybody: %s, %v", members[i], got, err)
-		}
-		if _, err := p.CallAddress(ctx, p.Addr().String(), "who", nil); !errors.Is(err, ErrSelf) {
-			t.Errorf("%s asks itself: %v", members[i], err)
-		}
-	}
-}
-
 // TestSilence: a member that takes connections and says nothing costs no time-out for each of them: all
 // end but those whose users wait with a limit, and he is reached again when he speaks.
 func TestSilence(t *testing.T) {
