@@ -168,3 +168,24 @@ func TestPageIsNoSuccessFromAServiceWithAnIdentity(t *testing.T) {
 		}
 	}
 }
+
+func TestEchoOfTheNamelessInstanceOutlastsOtherInstances(t *testing.T) {
+	a := newAddress(t, occupant{ownIdentity, "{}"})
+	cl, alone := newClient(t, Config{}), a.endpoint()
+	alone.UpdatedMs = 1
+	wantKind(t, "with the echo", ask(t, cl, identified(rm.Do), alone), rm.Executed)
+	a.Store(&occupant{body: "{}"})
+
+	joined := a.endpoint()
+	joined.UpdatedMs, joined.Instances = 2, []rm.Instance{{Name: "-", Endpoint: alone}, {Name: "two", Endpoint: rm.Endpoint{UpdatedMs: 2}}}
+	cl.Update("ledger", joined)
+	wantKind(t, "after another instance has registered", ask(t, cl, identified(rm.Do), joined), rm.Indefinite)
+
+	alone.UpdatedMs = 2 // a removal leaves the service's time unchanged
+	cl.Update("ledger", alone)
+	wantKind(t, "after that has left", ask(t, cl, identified(rm.Do), alone), rm.Indefinite)
+
+	alone.UpdatedMs = 3
+	cl.Update("ledger", alone)
+	wantKind(t, "after a new registration", ask(t, cl, identified(rm.Do), alone), rm.Executed)
+}

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -34,9 +35,14 @@ const (
 // source identifies the program that serves a call. An instance may also register actions that others serve.
 type source struct{ instance, base string }
 
+// nameless is the name of the nameless instance in rm.Endpoint.Instances. Its sources also have that name while it is
+// the only instance, and so is not listed.
+const nameless = "-"
+
 // sourceOf relies on the layout of the SDKs: BASE/PHASE and BASE/actions/NAME/PHASE. Any other action is a source of
 // its own.
 func sourceOf(instance string, c *rm.Call, e *rm.Endpoint) source {
+	instance = cmp.Or(instance, nameless)
 	if !c.Phase.Acts() {
 		return source{instance, e.CommitURL[:max(strings.LastIndexByte(e.CommitURL, '/'), 0)]}
 	}
@@ -49,7 +55,9 @@ func sourceOf(instance string, c *rm.Call, e *rm.Endpoint) source {
 
 // echo is the state of a source that has echoed its identity.
 type echo struct {
-	updatedMs   uint64    // of the registration under which it did
+	// updatedMs is the service's latest UpdatedMs at which the instance still had the registration under which it
+	// echoed. The instance's own would not do: the nameless one takes the service's when the others leave.
+	updatedMs   uint64
 	waivedUntil time.Time // responses without the echo count until then
 
 	// These are zero while the source echoes.
@@ -66,15 +74,16 @@ type echoes struct {
 	byService map[string]map[source]*echo
 }
 
-// verify returns r, or an indefinite result if the response may have come from another program.
-func (s *echoes) verify(instance string, c *rm.Call, e *rm.Endpoint, r *rm.Result) rm.Result {
+// verify returns r, or an indefinite result if the response may have come from another program. e is the instance's
+// endpoint, and serviceMs is the UpdatedMs of the whole service.
+func (s *echoes) verify(instance string, c *rm.Call, e *rm.Endpoint, serviceMs uint64, r *rm.Result) rm.Result {
 	if c.Identity == "" || !r.Responded {
 		return *r
 	}
 	from := sourceOf(instance, c, e)
 	switch {
 	case r.Identity == c.Identity:
-		s.record(c.Service, from, e)
+		s.record(c.Service, from, e, serviceMs)
 	case r.Identity != "":
 		return rm.Misdirected(r, "it has the identity of other data")
 	case r.Kind != rm.Indefinite && r.Kind != rm.Done && !c.Phase.Acts():
@@ -87,17 +96,17 @@ func (s *echoes) verify(instance string, c *rm.Call, e *rm.Endpoint, r *rm.Resul
 	return *r
 }
 
-func (s *echoes) record(service string, from source, e *rm.Endpoint) {
+func (s *echoes) record(service string, from source, e *rm.Endpoint, serviceMs uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if known := s.byService[service][from]; known != nil && known.updatedMs >= e.UpdatedMs {
-		*known = echo{updatedMs: known.updatedMs, waivedUntil: known.waivedUntil}
+		*known = echo{updatedMs: max(known.updatedMs, serviceMs), waivedUntil: known.waivedUntil}
 		return
 	}
 	if s.byService[service] == nil {
 		s.byService[service] = map[source]*echo{}
 	}
-	s.byService[service][from] = &echo{updatedMs: e.UpdatedMs}
+	s.byService[service][from] = &echo{updatedMs: max(e.UpdatedMs, serviceMs)}
 }
 
 // required reports whether a response that lacks the echo must have had it. It may block for renewalCheckInterval.
@@ -106,12 +115,12 @@ func (s *echoes) required(service string, from source, e *rm.Endpoint) bool {
 	defer s.mu.Unlock()
 	known, now := s.byService[service][from], time.Now()
 	switch {
-	case known == nil || known.updatedMs != e.UpdatedMs:
+	case known == nil || known.updatedMs < e.UpdatedMs:
 		return false
 	case now.Before(known.waivedUntil):
 		known.waivedUntil = now.Add(waiverPeriod)
 		return false
-	case s.renewed == nil || from.instance == "" || now.Sub(known.checkedAt) < renewalCheckInterval:
+	case s.renewed == nil || from.instance == nameless || now.Sub(known.checkedAt) < renewalCheckInterval:
 		return true
 	}
 	known.checkedAt = now
@@ -134,10 +143,14 @@ func (s *echoes) required(service string, from source, e *rm.Endpoint) bool {
 func (s *echoes) forget(service string, e *rm.Endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	instances := e.Instances
+	if len(instances) == 0 && (e.CommitURL != "" || len(e.Actions) > 0) { // a removed service has neither
+		instances = []rm.Instance{{Name: nameless, Endpoint: *e}}
+	}
 	for from, known := range s.byService[service] { // order does not matter: sources are independent
-		current := from.instance == "" && len(e.Instances) == 0 && e.UpdatedMs == known.updatedMs ||
-			slices.ContainsFunc(e.Instances, func(in rm.Instance) bool { return in.Name == from.instance && in.UpdatedMs == known.updatedMs })
-		if !current {
+		if slices.ContainsFunc(instances, func(in rm.Instance) bool { return in.Name == from.instance && in.UpdatedMs <= known.updatedMs }) {
+			known.updatedMs = max(known.updatedMs, e.UpdatedMs)
+		} else {
 			delete(s.byService[service], from)
 		}
 	}

@@ -50,7 +50,7 @@ func (q *Queue) request(j *job, instance string, e *rm.Endpoint, c *rm.Call) rm.
 	a := j.attempt.begin(e.Timeout(c))
 	for _, t := range q.transports {
 		if r, mine := t.Ask(a, c, e); mine {
-			return q.echoes.verify(instance, c, e, &r)
+			return q.echoes.verify(instance, c, e, j.end.UpdatedMs, &r)
 		}
 	}
 	return rm.Result{Reason: "this version of the coordinator does not support the service's protocol", Undelivered: true}
