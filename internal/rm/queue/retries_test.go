@@ -137,3 +137,17 @@ func TestFreshRetryOvertakesBlockedOnes(t *testing.T) {
 		})
 	}
 }
+
+func TestCallsThatTimedOutDoNotDelayOtherRetries(t *testing.T) {
+	for _, phases := range [][2]rm.Phase{{rm.Rollback, rm.Commit}, {rm.Prepare, rm.Prepare}, {rm.Undo, rm.Undo}, {rm.Do, rm.Do}} {
+		synctest.Test(t, func(t *testing.T) {
+			q, _ := withBlockedBranches(t)
+			flood(q, withSlots(64), rm.Call{Phase: phases[0], Failures: 1, Timeouts: 1})
+			retry, began := call(phases[1]), time.Now()
+			retry.Failures = 1
+			if r := ask(t, q, retry, withSlots(64)); r.Kind == rm.Indefinite || time.Since(began) > 0 {
+				t.Errorf("a retried %s returned %s after %s, want a response without waiting", retry.Phase, r.Kind, time.Since(began))
+			}
+		})
+	}
+}

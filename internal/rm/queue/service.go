@@ -64,6 +64,10 @@ const (
 	// finishingAgain and beginningAgain are the retries of those. They take turns with beginning calls.
 	finishingAgain
 	beginningAgain
+	// finishingHung and beginningHung are the retries that have timed out before. Each may hold its slot for a
+	// multiple of the timeout, so they are kept apart from the other retries.
+	finishingHung
+	beginningHung
 	// hanging calls are outbox messages that have timed out before. They get a free slot last.
 	hanging
 	classes
@@ -71,10 +75,14 @@ const (
 
 func classOf(c *rm.Call) class {
 	begins := c.Phase.Works() || c.Phase == rm.Do
-	retry := c.Failures > 0 || c.Timeouts > 0 || c.Inherited
+	retry := c.Failures > 0 || c.Inherited
 	switch {
 	case c.AfterCommit && c.Timeouts > 0:
 		return hanging
+	case begins && c.Timeouts > 0:
+		return beginningHung
+	case c.Timeouts > 0:
+		return finishingHung
 	case begins && retry:
 		return beginningAgain
 	case begins:
@@ -102,7 +110,7 @@ type service struct {
 	active map[*job]struct{} // calls in flight
 }
 
-var takingTurns = [...]class{beginning, finishingAgain, beginningAgain}
+var takingTurns = [...]class{beginning, finishingAgain, beginningAgain, finishingHung, beginningHung}
 
 // share returns a fraction of the slots, and at least one.
 func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) }
@@ -115,8 +123,8 @@ func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) 
 // Each class of retries has between an eighth and half of the slots. The minimum is small because a service has fewer
 // database connections than slots, and a retry that waits for a lock holds one.
 func (s *service) mayStart(k class) bool {
-	work := s.inFlight[beginning] + s.inFlight[beginningAgain]
-	others := work + s.inFlight[finishingAgain]
+	work := s.inFlight[beginning] + s.inFlight[beginningAgain] + s.inFlight[beginningHung]
+	others := work + s.inFlight[finishingAgain] + s.inFlight[finishingHung]
 	roomForWork := work == 0 || others < s.maxInFlight-s.share(4)
 	roomForRetry := s.inFlight[k] < s.share(8)+s.earned[k]
 	switch {
@@ -124,9 +132,9 @@ func (s *service) mayStart(k class) bool {
 		return false
 	case k == beginning:
 		return roomForWork
-	case k == beginningAgain:
+	case k == beginningAgain, k == beginningHung:
 		return roomForWork && roomForRetry
-	case k == finishingAgain:
+	case k == finishingAgain, k == finishingHung:
 		return roomForRetry && (s.inFlight[k] == 0 || others < s.maxInFlight-s.share(8))
 	case k == hanging:
 		return s.inFlight[k] < s.share(2)
