@@ -51,7 +51,7 @@ func (c *txnResolveCmd) Run(ctx context.Context, std *streams) error {
 	}
 	response, err := c.resolve(ctx, c.ID)
 	switch {
-	case rejectedAs(err, reason.AfterCommitUndecided):
+	case rejectedAs(err, reason.AfterCommitUndecided) && c.AfterCommit == nil:
 		return fmt.Errorf("%w\n  add --after-commit run, or --after-commit drop", err)
 	case rejectedAs(err, reason.NotAHazard):
 		return fmt.Errorf("%w\n  assent txn get %s shows its details", err, c.ID)

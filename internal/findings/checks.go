@@ -31,29 +31,29 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 			NotAffected: "Transactions whose clients commit or roll back by themselves.", Outlook: keepsRetrying,
 			Ways: []Way{wakeRemedy(name, "It can be fixed", "Check its log and fix the error.")},
 		}
-		if id, lastError := firstFailingCheck(s.checks[name]); id != "" {
-			f.Said, f.Ways = lastError, append(append(configRemedies(rm.Cause(lastError)), f.Ways...), decideCheckRemedy(id))
+		if t, lastError := firstFailingCheck(s.checks[name]); t != nil {
+			f.Said, f.Ways = lastError, append(append(configRemedies(rm.Cause(lastError)), f.Ways...), decideCheckRemedy(t))
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-func firstFailingCheck(sample wire.TransactionPage) (id, lastError string) {
+func firstFailingCheck(sample wire.TransactionPage) (t *wire.Transaction, lastError string) {
 	for i := range sample.Transactions {
 		for _, b := range sample.Transactions[i].Branches {
 			if b.When == "check" && b.LastError != "" {
-				return sample.Transactions[i].ID, b.LastError
+				return &sample.Transactions[i], b.LastError
 			}
 		}
 	}
-	return "", ""
+	return nil, ""
 }
 
-func decideCheckRemedy(id string) Way {
-	return Way{
-		Case:    "A check cannot wait",
-		Advice:  "Find out whether the client's local transaction committed, then commit or roll back to match. Only the transaction's owner may commit. An incorrect rollback loses its messages.",
-		Command: "assent txn get " + id, Action: ShowTransaction, Target: id,
+func decideCheckRemedy(t *wire.Transaction) Way {
+	advice := "Find out whether the client's local transaction committed, then commit or roll back to match. Only the transaction's owner may commit. An incorrect rollback loses its messages."
+	if t.Restored {
+		advice = "Only its check can commit a restored transaction. Roll it back, and submit its messages in a new transaction if the client's local transaction committed."
 	}
+	return Way{Case: "A check cannot wait", Advice: advice, Command: "assent txn get " + t.ID, Action: ShowTransaction, Target: t.ID}
 }

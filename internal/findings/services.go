@@ -174,7 +174,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages." + freesQueue(v), Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
 	}
 	if len(checks.Transactions) > 0 {
-		f.Ways = append(f.Ways, decideCheckRemedy(checks.Transactions[0].ID))
+		f.Ways = append(f.Ways, decideCheckRemedy(&checks.Transactions[0]))
 	}
 	if slices.ContainsFunc(preparing.Transactions, func(t wire.Transaction) bool { return !awaitsOnePhase(t) }) { // a branch can be settled only after the decision
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})

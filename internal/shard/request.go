@@ -341,6 +341,11 @@ func (s *Shard) resolve(ev *Resolve) {
 			"transaction %s has after-commit actions, which are on hold because of the hazard", t.ID))
 		return
 	}
+	if ev.Posted == RunPosted && t.LostMessages() {
+		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided, `if the old cluster did not send them, submit their payloads in a new transaction; then resolve with "after_commit": "drop"`,
+			"transaction %s has aborted in this cluster, so its after-commit actions cannot run", t.ID))
+		return
+	}
 	s.wait(ev.ID, waiter{token: ev.Token, kind: waitGet})
 	a := txn.Audit{Deed: txn.DeedResolve, Subject: ev.ID.String(), Reason: ev.Note}
 	if ev.Posted == DropPosted && t.Posted() {

@@ -9,15 +9,29 @@ import "github.com/assent-tx/assent/internal/mutant"
 //	in the backup                      in the restored cluster       Restored
 //	with an undoable action            commits or aborts             at the restore
 //	interactive, commit not requested  aborts, or its check decides  at the restore
+//	submitted, waiting for locks       commits or aborts             at the restore
 //	any other                          aborts                        at the abort
 //	                                   commits                       never: all branches are known, and voted yes
 
 // markUndecided marks a transaction that is undecided in a backup.
 func (s *State) markUndecided(t *Txn) {
 	t.UndecidedInBackup = s.level >= LevelRestored
-	if t.Undoable() && !mutant.On("restored-saga-is-no-hazard") || t.MayLackSteps() {
+	if t.Undoable() && !mutant.On("restored-saga-is-no-hazard") || t.MayLackSteps() || t.mayHaveAbortedUnseen() {
 		t.Restored = true
 	}
+}
+
+// mayHaveAbortedUnseen reports whether the old cluster may have aborted a submission before calling anyone. Its client
+// may then have repeated the work, and no participant has a tombstone that would refuse this copy.
+func (t *Txn) mayHaveAbortedUnseen() bool {
+	return t.UndecidedInBackup && !t.Interactive && t.Status == Active
+}
+
+// LostMessages reports whether the transaction has messages that the old cluster may have owed: it has aborted here,
+// but one of its branches has ended otherwise.
+func (t *Txn) LostMessages() bool {
+	return t.UndecidedInBackup && t.Abort != nil && t.anyBranch((*Branch).Hazard) &&
+		t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Kind == Retriable })
 }
 
 // markAborted makes the abort of a transaction a hazard if the old cluster may have committed it.

@@ -252,7 +252,11 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG,
 			})
 			continue
 		}
-		switch s.state {
+		state := s.state
+		if restored && state == "active" { // it waited for a lock in the backup
+			state = "hazard"
+		}
+		switch state {
 		case "hazard":
 			awaitState(ctx, t, proc, s, "hazard")
 			post(ctx, t, proc, "/v1/transactions/"+s.id+"/resolve", `{"note":"looked at"}`)
