@@ -102,8 +102,10 @@ release: ## dist/: binaries, packages, image, SDKs, SBOM and checksums; VERSION,
 check: lint ## formatting, linters and the quickest tests
 	$(GOTEST) $(call packages,-v,$(SLOW))
 
+# Some tests build the binary, and would compile its packages a second time if those were not in the cache yet.
 # The longest package is named first, so that it starts first.
 test: ## the tests that need only Go
+	$(GO) build -toolexec='env GOGC=400' ./...
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) ./internal/test/e2e ./...
 	@$(TIERS) check default $(TIMINGS)/$@.json

@@ -204,10 +204,10 @@ check_row() {
 		printf 'fails without any bug: %s\n%s\n' "$package $tests $args" "$(tail -n 30 "$out")" >&2
 		echo "$package $tests" >>"$dir/failed"
 		return 0
-	elif found=$(grep -m1 -oE 'seed [0-9]+, step [0-9]+' "$out"); then
-		verdict=$found
-		seed=${found#seed }
-		[[ $args != -seeds=* ]] || check_row "|$package|$tests|-seeds=1 -seed=${seed%%,*}"
+	elif seed=$(grep -m1 -oE 'repeat: .* -seed=[0-9]+' "$out"); then
+		seed=${seed##*=}
+		verdict="seed $seed"
+		[[ $args != -seeds=* ]] || check_row "|$package|$tests|-seeds=1 -seed=$seed"
 	elif [[ $args == -seeds=* ]]; then
 		verdict='SURVIVES (no seed is named)' # so the failure may have another cause
 		tail -n 30 "$out" >&2
