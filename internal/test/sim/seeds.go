@@ -48,11 +48,12 @@ func Seeds(t *testing.T, usual int, run Run) *Batch {
 	}
 	b.run(*seedFlag, n, run)
 	if f := b.failed; f != nil {
+		repeat := fmt.Sprintf("repeat: go test %s -run '^%s$' -seeds=1 -seed=%d -lines", pkg(), t.Name(), f.Seed) // scripts/mutants.sh reads it
 		lines := &Lines{}
 		if again := run(f.Seed, lines); again.Failure == "" || again.Trace != f.Trace {
-			t.Fatalf("%s\nbut it does not fail again in the same way: the simulator is not deterministic: %s", f.Failure, again.Failure)
+			t.Fatalf("%s\nbut it does not fail again in the same way: the simulator is not deterministic: %s\n%s", f.Failure, again.Failure, repeat)
 		}
-		t.Fatalf("%s\n%s\nrepeat: go test %s -run '^%s$' -seeds=1 -seed=%d -lines", strings.Join(lines.Last(), "\n"), f.Failure, pkg(), t.Name(), f.Seed)
+		t.Fatalf("%s\n%s\n%s", strings.Join(lines.Last(), "\n"), f.Failure, repeat)
 	}
 	return b
 }
