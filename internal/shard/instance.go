@@ -36,8 +36,9 @@ const (
 
 // leases is the leader's volatile state for named instances.
 type leases struct {
-	// renewedUs has, by service and instance, when the instance last registered or renewed under this leader.
-	renewedUs map[string]map[string]int64
+	// renewed has, by service and instance, when the instance last registered or renewed under this leader. The wall
+	// time is kept as it was read, so that a step of the clock does not look like a renewal.
+	renewed map[string]map[string]Time
 	// sinceUs is when this leadership began, and checkUs is when it next looks for expired instances.
 	sinceUs, checkUs int64
 	// mostInstances is the highest number of instances that a check has counted. It never falls, because
@@ -51,14 +52,19 @@ func (s *Shard) instanceLifetimeUs() int64 {
 
 // InstanceRenewedMs returns when an instance last registered or renewed with this leader, in Unix ms, or 0.
 func (s *Shard) InstanceRenewedMs(service, instance string) uint64 {
-	return s.wallMs(s.leases.renewedUs[service][instance])
+	return s.leases.renewed[service][instance].WallMs
+}
+
+// leaseBeganUs returns when the current lifetime of a named instance began.
+func (s *Shard) leaseBeganUs(service, instance string) int64 {
+	return max(s.leases.renewed[service][instance].MonoUs, s.leases.sinceUs)
 }
 
 func (s *Shard) renew(service, instance string) {
-	if s.leases.renewedUs[service] == nil {
-		s.leases.renewedUs[service] = map[string]int64{}
+	if s.leases.renewed[service] == nil {
+		s.leases.renewed[service] = map[string]Time{}
 	}
-	s.leases.renewedUs[service][instance] = max(s.now.MonoUs, 1)
+	s.leases.renewed[service][instance] = s.now
 }
 
 func (s *Shard) renewInstance(ev *RenewInstance) {
@@ -75,10 +81,16 @@ func (s *Shard) renewInstance(ev *RenewInstance) {
 
 // renewedByPut responds to a registration that only renews an instance, and reports whether it is one. The
 // instance may have restarted, so calls that wait for the service are retried, as after any registration.
+//
+// An instance that has not renewed for a lifetime is left only because it is the last. Its registration is recorded
+// as a new one, so that nodes forget what they have learned about the previous process.
 func (s *Shard) renewedByPut(ev *PutService) bool {
 	name := ev.Service.Name
 	v := s.st.Service(name)
 	if v == nil || len(s.requests.services[name]) > 0 || !v.Renews(ev.Service) {
+		return false
+	}
+	if s.now.MonoUs-s.leaseBeganUs(name, ev.Service.Instance) >= s.instanceLifetimeUs() {
 		return false
 	}
 	s.renew(name, ev.Service.Instance)
@@ -99,12 +111,12 @@ func (s *Shard) serviceBack(name string) {
 func (s *Shard) instancesChanged(name string) {
 	v := s.st.Service(name)
 	if v == nil || len(v.Instances) == 0 {
-		delete(s.leases.renewedUs, name)
+		delete(s.leases.renewed, name)
 		return
 	}
-	for instance := range s.leases.renewedUs[name] { // order does not matter: instances are independent
+	for instance := range s.leases.renewed[name] { // order does not matter: instances are independent
 		if v.FindInstance(instance) == nil {
-			delete(s.leases.renewedUs[name], instance)
+			delete(s.leases.renewed[name], instance)
 		}
 	}
 }
@@ -146,7 +158,7 @@ func (s *Shard) expireInstances() {
 			if instance.Instance == "" {
 				return s.now.MonoUs
 			}
-			return max(s.leases.renewedUs[v.Name][instance.Instance], s.leases.sinceUs)
+			return s.leaseBeganUs(v.Name, instance.Instance)
 		}
 		latest := v.Instances[0]
 		for _, instance := range v.Instances {

@@ -65,7 +65,7 @@ func newLeadership(shards uint32) leadership {
 		},
 		foreign:        newForeign(shards),
 		outbox:         newOutbox(),
-		leases:         leases{renewedUs: map[string]map[string]int64{}},
+		leases:         leases{renewed: map[string]map[string]Time{}},
 		settling:       map[string]*settling{},
 		ordering:       ordering{turns: map[turn]uint64{}, heads: map[string]*announcement{}},
 		kept:           keptResults{byID: map[txnid.ID]keptResult{}},
