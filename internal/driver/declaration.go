@@ -9,6 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/declare"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -133,6 +134,22 @@ func (e *registered) eligible(c *shard.Call) (names []string) {
 		names = append(names, cmp.Or(instance.Instance, wire.Nameless))
 	}
 	return names
+}
+
+// excuseOutdated makes a refusal retryable if the branch is open at an instance that lacks a parameter which another
+// instance declares. An open branch cannot move, but the next transaction may open its branch elsewhere.
+func (e *registered) excuseOutdated(c *rm.Call, res *rm.Result) {
+	open := c.Opened || c.Executed > 0 || c.First > 0
+	if !open || res.Kind != rm.No && res.Kind != rm.Refused || res.Lost() || e.service.Version == 0 {
+		return
+	}
+	d, holder := e.declarations(), e.service.FindInstance(storedInstanceName(res.Instance))
+	if holder == nil || len(d.stored) < 2 || d.unreadable {
+		return
+	}
+	if knows := d.forAllPayloads(&shard.Call{Operations: c.Operations}, d.rules.Knows); !knows(holder) {
+		res.Reason = rm.ExecutionLost + ": the branch was open at an instance that lacks a parameter: " + res.Reason
+	}
 }
 
 // prefer returns the instances that satisfy ok, or all of them if none does.

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -27,7 +28,7 @@ type registry struct {
 // registered is one service's entry in the registry. It is immutable.
 type registered struct {
 	service  *txn.Service
-	offered  *txn.Service // see txn.Service.Offered
+	offered  *txn.Service // see offeredToNewWork
 	endpoint rm.Endpoint
 	// declarations compiles them on first use, outside the shard's loop unless a call needs them first.
 	declarations func() *declarations
@@ -48,8 +49,7 @@ func (r *runner) publish() {
 	for _, v := range services {
 		e := old.byName[v.Name]
 		if e == nil || e.service != v {
-			offered := v.Offered()
-			e = &registered{service: v, offered: offered, level: st.Level(), endpoint: r.n.endpoint(offered), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
+			e = &registered{service: v, offered: offeredToNewWork(v), level: st.Level(), endpoint: r.n.endpoint(v.Offered()), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
 			r.endpoints++
 			e.endpoint.Version = r.endpoints
 			changed = append(changed, e)
@@ -73,6 +73,31 @@ func (r *runner) publish() {
 			other.post(&shard.ServiceBack{Name: e.service.Name})
 		}
 	}
+}
+
+// offeredToNewWork is like txn.Service.Offered, without the undo and validate URLs that only the nameless instance has
+// if a named one has since registered the action. The nameless instance never expires, so it has probably stopped.
+// Transactions that already need those URLs still call it.
+func offeredToNewWork(v *txn.Service) *txn.Service {
+	all := v.Offered()
+	if len(v.Instances) < 2 || v.Instances[0].Instance != "" {
+		return all
+	}
+	for i := range all.Actions { // Offered has copied them
+		a := &all.Actions[i]
+		var undo, validate string
+		superseded := false
+		for _, named := range v.Instances[1:] {
+			if own := named.Action(a.Name); own != nil {
+				undo, validate = cmp.Or(undo, own.UndoURL), cmp.Or(validate, own.ValidateURL)
+				superseded = superseded || named.UpdatedMs >= v.Instances[0].UpdatedMs
+			}
+		}
+		if superseded {
+			a.UndoURL, a.ValidateURL = undo, validate
+		}
+	}
+	return all
 }
 
 func (n *Node) endpoint(v *txn.Service) rm.Endpoint {

@@ -320,6 +320,7 @@ func (r *runner) call(c *shard.Call) {
 		failpointCall("after-call", done.Phase) // the shard may have reused c by now
 		r.n.metrics.called(out, &res, traced.answered(out, &res))
 		r.n.sweeping.called(out.Service, &e.endpoint, &res)
+		e.excuseOutdated(out, &res)
 		done.Answer, done.Reason, done.Results, done.Execution = translate(out.Phase, &res), res.Reason, res.Results, res.Execution
 		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut, res.RetryAfter.Microseconds(), res.Retryable
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
