@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,9 +20,9 @@ type agentFinishCmd struct {
 	databaseFlags
 	Coordinator string `placeholder:"URL" help:"Coordinator that confirms the outcome (default: as for an agent)."`
 
-	Commit   string `placeholder:"ID/BRANCH" xor:"outcome" help:"Commit this branch. An ID alone means every branch of that transaction in the database."`
-	Rollback string `placeholder:"ID/BRANCH" xor:"outcome" help:"Roll back this branch, named as for --commit."`
-	Force    bool   `help:"Finish the branch even if the coordinator cannot be reached, has not decided, or has decided otherwise."`
+	Commit   []string `placeholder:"ID/BRANCH" xor:"outcome" help:"Commit this branch; repeatable. An ID alone means every branch of that transaction in the database."`
+	Rollback []string `placeholder:"ID/BRANCH" xor:"outcome" help:"Roll back this branch, named as for --commit."`
+	Force    bool     `help:"Finish the branch even if the coordinator cannot be reached, has not decided, or has decided otherwise."`
 }
 
 // Help is shown by --help.
@@ -46,14 +45,17 @@ const finishTimeout = time.Minute
 
 // Run lists the prepared branches, or finishes those that the flags name.
 func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config.Databases) error {
-	phase, done := participant.PhaseCommit, "committed"
-	if c.Rollback != "" {
-		phase, done = participant.PhaseRollback, "rolled back"
+	phase, names := participant.PhaseCommit, c.Commit
+	if len(c.Rollback) > 0 {
+		phase, names = participant.PhaseRollback, c.Rollback
 	}
-	name := cmp.Or(c.Commit, c.Rollback)
-	id, number, err := parseBranchName(name)
-	if err != nil {
-		return &exitError{exitUsage, fmt.Errorf("--%s: %w", phase, err)}
+	var wanted []branchName
+	for _, name := range names {
+		id, number, err := parseBranchName(name)
+		if err != nil {
+			return &exitError{exitUsage, fmt.Errorf("--%s: %w", phase, err)}
+		}
+		wanted = append(wanted, branchName{typed.Value(name), id, number})
 	}
 	ctx, cancel := context.WithTimeout(ctx, finishTimeout)
 	defer cancel()
@@ -62,16 +64,39 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 		return err
 	}
 	defer a.Close()
-	branches, err := a.Prepared(ctx, id)
-	switch {
-	case err != nil:
-		return err
-	case name == "":
+	if len(wanted) == 0 {
+		branches, err := a.Prepared(ctx, "")
+		if err != nil {
+			return err
+		}
 		return printPrepared(std, branches)
 	}
-	branches = slices.DeleteFunc(branches, func(b participant.InDoubt) bool { return number != 0 && b.Branch != number })
+	for _, name := range wanted {
+		if err := c.finish(ctx, std, a, name, phase); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// branchName is the value of --commit or --rollback. The number 0 means every branch of the transaction.
+type branchName struct {
+	text, id string
+	number   uint32
+}
+
+func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agent, name branchName, phase participant.Phase) error {
+	branches, err := a.Prepared(ctx, name.id)
+	if err != nil {
+		return err
+	}
+	branches = slices.DeleteFunc(branches, func(b participant.InDoubt) bool { return name.number != 0 && b.Branch != name.number })
 	if len(branches) == 0 {
-		return &exitError{exitRefused, fmt.Errorf("%s is not prepared in this database: without --%s, the command lists the branches that are", typed.Value(name), phase)}
+		return &exitError{exitRefused, fmt.Errorf("%s is not prepared in this database: without --%s, the command lists the branches that are", name.text, phase)}
+	}
+	done := "committed"
+	if phase == participant.PhaseRollback {
+		done = "rolled back"
 	}
 	for _, b := range branches {
 		if !c.Force {
@@ -89,11 +114,8 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 	return nil
 }
 
-// parseBranchName parses ID or ID/BRANCH. The results are zero for the parts that are missing.
+// parseBranchName parses ID or ID/BRANCH. The branch is 0 if it is missing.
 func parseBranchName(name string) (id string, branch uint32, err error) {
-	if name == "" {
-		return "", 0, nil
-	}
 	id, suffix, hasBranch := strings.Cut(typed.Value(name), "/")
 	parsed, err := txnid.Parse(strings.ToLower(id))
 	if err != nil {

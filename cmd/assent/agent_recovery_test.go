@@ -169,6 +169,10 @@ func testAgentFinish(t *testing.T, d *realDatabase) {
 			t.Errorf("%s: counter = %s, %v; want %d", tt.body, got, err, commits)
 		}
 	}
+
+	id := recentID(100)
+	d.prepare(t, cluster, id)
+	finish(exitRefused, id+"/1 is rolled back", "--force", "--rollback", id, "--rollback", recentID(101)) // the second is not prepared
 }
 
 // An ALTER TABLE waits for a prepared branch, and another operation's table is gone. The agent must end the branch

@@ -58,6 +58,7 @@ func TestAgent(t *testing.T) {
 		"conflicts are waited out": conflictsAreWaitedOut, "conflicts do not deadlock": conflictsDoNotDeadlock,
 		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
 		"a commit overtakes prepares": commitOvertakesPrepares,
+		"stalled sessions are ended":  stalledSessionsAreEnded, "update of a view is rejected": updateOfViewIsRejected,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
-// inconclusiveClasses are the SQLSTATE classes of errors that say nothing about a statement: those of the connection,
+// inconclusive lists the SQLSTATEs and classes of errors that say nothing about a statement: those of the connection,
 // deadlocks, exhausted resources, lock timeouts, cancellations and failures of the server.
-var inconclusiveClasses = []string{"08", "40", "53", "55", "57", "58", "F0", "XX"}
+var inconclusive = []string{"08", "40", "53", lockNotAvailable, "55006", "57", "58", "F0", "XX"}
 
 // statementCheck returns the agent's sqlagent.CheckFunc. The server parses the statement and resolves its names.
 func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc {
@@ -30,7 +30,7 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 		defer conn.Release()
 		placeholders, err := countPlaceholders(ctx, conn.Conn().PgConn(), s.SQL, lockTimeout)
 		switch state := sqlState(err); {
-		case err != nil && (len(state) < 2 || slices.Contains(inconclusiveClasses, state[:2])):
+		case err != nil && (len(state) < 2 || slices.Contains(inconclusive, state[:2]) || slices.Contains(inconclusive, state)):
 			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
 		case err == nil && placeholders != len(s.Args):
 			return fmt.Errorf("it has %d placeholders and %d args", placeholders, len(s.Args))

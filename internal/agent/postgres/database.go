@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"golang.org/x/time/rate"
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
@@ -27,6 +28,8 @@ type database struct {
 	catalog   *sqlagent.Catalog
 	textCache textCache
 	log       *slog.Logger
+
+	stallChecks *rate.Limiter // see stalled.go
 }
 
 var _ agent.Database = (*database)(nil)
@@ -56,7 +59,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.Environment, log *slog.Logger) (*database, error) {
 	conn := conf.ConnConfig
 	if _, set := conn.RuntimeParams["application_name"]; !set {
-		conn.RuntimeParams["application_name"] = "assent agent " + env.Service
+		conn.RuntimeParams["application_name"] = applicationPrefix + env.Service
 	}
 	configureSessions(conn)
 	conf.MaxConns = int32(s.MaxConnections) //nolint:gosec // complete has bounded it
@@ -66,7 +69,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	if err != nil {
 		return nil, err
 	}
-	d := &database{db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
+	d := &database{stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1), db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
 	if d.catalog, err = s.OpenCatalog(env, d.statementCheck(s.LockTimeout)); err != nil {
 		d.Close()
 		return nil, err

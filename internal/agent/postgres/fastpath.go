@@ -64,6 +64,9 @@ func (d *database) finish(ctx context.Context, c *participant.Call) (participant
 	}
 	o, err := d.Participant.Finish(ctx, c)
 	d.resetPoolOnStandby(err)
+	if err != nil && d.stallChecks.Allow() {
+		d.endStalledSessions(ctx, stalledAfter)
+	}
 	return o, err
 }
 

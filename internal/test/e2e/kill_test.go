@@ -36,6 +36,10 @@ func TestMain(m *testing.M) {
 	if buildDir, err = os.MkdirTemp("", "assent-e2e-"); err != nil {
 		panic(err)
 	}
+	// With a cold cache these builds take minutes, which must not count against the first test's timeout.
+	// Each test that needs a binary reports the error.
+	_, _ = built()
+	_, _ = released()
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		_ = os.RemoveAll(buildDir)
 		os.Exit(code)
