@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/discovery"
@@ -48,12 +49,18 @@ func TestRegisterWhileItIsRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	removal.Header.Set("Assent-Timeout", "10ms")
-	resp, err := http.DefaultClient.Do(removal)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatal(resp, err)
+	// The removal cannot complete, so the response takes the whole timeout. A busy node may not begin it in that time.
+	for timeout, status := 10*time.Millisecond, 0; status != http.StatusOK; timeout *= 2 {
+		removal.Header.Set("Assent-Timeout", timeout.String())
+		resp, err := http.DefaultClient.Do(removal)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+		if status = resp.StatusCode; status != http.StatusOK && status != http.StatusGatewayTimeout {
+			t.Fatalf("removal: status %d", status)
+		}
 	}
-	_ = resp.Body.Close()
 	http.DefaultClient.CloseIdleConnections()
 	// The shop opens when the registration says what it waits for.
 	log := &untilSaid{words: "the service is being removed", then: func() { s.open.Store(true) }}
