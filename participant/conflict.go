@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 )
 
 // At SERIALIZABLE, PostgreSQL cannot cancel a prepared transaction, so work that conflicts with one
@@ -19,7 +18,7 @@ import (
 // so right after its quick attempts: while it waits, its other prepared branches block others.
 //
 // On MariaDB a prepared branch keeps its connection. Once prepared branches hold them all, waiting for
-// one can deadlock in the same way, and the same rule applies.
+// one can deadlock in the same way, and the same rule applies; see mysql_slots.go.
 
 // mustYield reports whether the prepare c must vote no rather than wait for a branch of the prepared transaction
 // holder. The same id is another branch of c's transaction, in the same database.
@@ -42,41 +41,6 @@ func (n *native) waitOutConflict(ctx context.Context, c *Call, conflict error) e
 	}
 	// Only the server's message: what the service wrapped around it may contain data.
 	return fmt.Errorf("%w: the work conflicts with other transactions in the database and is retried: %w", ErrOverloaded, serverError(conflict))
-}
-
-// slotStall is how long prepared branches must hold every slot before calls stop waiting for one. Decisions that
-// depend on nothing else usually arrive sooner.
-const slotStall = 100 * time.Millisecond
-
-var errSlotsPrepared = errors.New("prepared branches hold every database connection, and waiting for one could deadlock with another database")
-
-// takeSlot waits until the branch may hold a connection. It does not wait while the slots are stalled, because the
-// calls that must yield may be queued behind this one.
-func (x *xaBranches) takeSlot(ctx context.Context, c *Call) error {
-	select {
-	case x.slots <- struct{}{}:
-		return nil
-	default:
-	}
-	wait, cancel := context.WithTimeout(ctx, x.p.cfg.LockTimeout)
-	defer cancel()
-	for wait.Err() == nil {
-		next := slotStall
-		if count, youngest, attached := x.attached.newest(); count == cap(x.slots) {
-			if next -= time.Since(attached); next <= 0 && c.mustYield(youngest) {
-				return errSlotsPrepared
-			} else if next <= 0 {
-				break
-			}
-		}
-		select {
-		case x.slots <- struct{}{}:
-			return nil
-		case <-time.After(next):
-		case <-wait.Done():
-		}
-	}
-	return fmt.Errorf("%w: %d branches hold a connection each, which is the limit", ErrOverloaded, cap(x.slots))
 }
 
 // refusalOf returns the row of the no vote that a prepare's error implies, or nil if it is not a vote.

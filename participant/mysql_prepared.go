@@ -26,7 +26,8 @@ import (
 //
 // On MariaDB a prepared branch keeps its connection until it ends. At most MaxOpenConns-2 branches, or
 // half of the server's max_connections, are in progress or prepared at once; further calls get a 503.
-// If all of those are prepared and waiting might deadlock with another database, the vote is a retryable no.
+// The last of those slots is reserved for transactions that are already prepared elsewhere. If prepared and
+// open branches hold them all and waiting might deadlock with another database, the vote is a retryable no.
 // Another process can end the branch only by killing that connection, which takes a moment and requires
 // the same account. Prefer one process per service there.
 //
@@ -92,9 +93,9 @@ func (p *Participant) XAStats() XAStats {
 // is active, committed or attached to another session. The outcome row decides.
 type xaBranches struct {
 	boundDatabase
-	qualifier string        // the prefix of every bqual; identifies the database on its server
-	active    sync.Map      // *sql.Tx to *mysqlTx
-	slots     chan struct{} // semaphore for XA transactions that have a connection
+	qualifier string   // the prefix of every bqual; identifies the database on its server
+	active    sync.Map // *sql.Tx to *mysqlTx
+	slots     xaSlots
 	attached  attachedBranches
 	lost      atomic.Uint64
 }
@@ -114,7 +115,10 @@ func newXABranches(p *Participant) *xaBranches {
 	if conns := p.cfg.DB.Stats().MaxOpenConnections; conns > 0 {
 		slots = min(slots, conns-2) // leaves the reserved connection, and one to end branches
 	}
-	return &xaBranches{boundDatabase: boundDatabase{p: p}, qualifier: hex.EncodeToString(sum[:16]) + ":", slots: make(chan struct{}, slots)}
+	return &xaBranches{
+		boundDatabase: boundDatabase{p: p}, qualifier: hex.EncodeToString(sum[:16]) + ":",
+		slots: xaSlots{limit: slots, reserveLast: p.mysql.mariaDB},
+	}
 }
 
 // xid returns the branch's XID as written in statements. The gtrid is the cluster followed by the
@@ -141,20 +145,27 @@ func (x *xaBranches) begin(ctx context.Context, level sql.IsolationLevel, idle t
 	if err := x.takeSlot(ctx, c); err != nil {
 		return nil, err
 	}
-	free := func() { <-x.slots }
+	var t *mysqlTx
+	open := c.Phase == PhaseExecute
+	onEnd := func(attached bool) {
+		if open {
+			x.slots.endOpen()
+		}
+		if attached {
+			x.attached.add(keyOf(c), t, x.slots.free)
+		} else {
+			x.slots.free()
+		}
+	}
 	t, err := x.p.mysql.begin(ctx, level, idle, x.xid(c))
 	if err != nil {
-		free()
+		onEnd(false)
 		return nil, err
 	}
 	x.active.Store(t.tx, t)
 	t.onEnd = func(attached bool) {
 		x.active.Delete(t.tx)
-		if attached {
-			x.attached.add(keyOf(c), t, free)
-		} else {
-			free()
-		}
+		onEnd(attached)
 	}
 	return t, nil
 }
