@@ -446,8 +446,12 @@ func (s *Shard) voted(r *run, i int, ev *CallDone) {
 	}
 	switch ev.Answer {
 	case VoteYes, VoteReadOnly:
+		first := ev.Answer == VoteYes && !r.holdsPrepared()
 		b.vote, b.results = ev.Answer, ev.Results
 		r.votes++
+		if first {
+			s.retryPrepares(r)
+		}
 		if r.acts {
 			s.limitPrepared(r)
 			s.proceed(r)

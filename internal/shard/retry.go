@@ -95,6 +95,17 @@ func (s *Shard) retryNow(r *run, i int) {
 	}
 }
 
+// retryPrepares ends the backoff of a transaction's prepares at its first yes vote. From then on the transaction
+// blocks others while it waits, and a participant that rejected a call with MayWait may accept one without it.
+func (s *Shard) retryPrepares(r *run) {
+	for i := range r.branches {
+		b := &r.branches[i]
+		if b.phase == PhasePrepare && !b.votedYes() && b.retryAtUs != 0 && b.notBeforeUs <= s.now.MonoUs && b.doubtUntilUs == 0 {
+			s.retryNow(r, i)
+		}
+	}
+}
+
 // retryCall repeats a branch's latest call. Unless beforeDeadline holds, the call counts towards the participant's
 // limit of concurrent retries.
 func (s *Shard) retryCall(r *run, i int) {
