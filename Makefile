@@ -103,11 +103,11 @@ check: lint ## formatting, linters and the quickest tests
 	$(GOTEST) $(call packages,-v,$(SLOW))
 
 # Some tests build the binary, and would compile its packages a second time if those were not in the cache yet.
-# The longest package is named first, so that it starts first.
+# The longest package is named first, so that it starts first. Two more packages than CPUs fill the waits.
 test: ## the tests that need only Go
 	$(GO) build -toolexec='env GOGC=400' ./...
 	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) $(GOTEST) $(JSON) ./internal/test/e2e ./...
+	@$(RECORD) $(GOTEST) $(JSON) -p $$(($$(getconf _NPROCESSORS_ONLN) + 2)) ./internal/test/e2e ./...
 	@$(TIERS) check default $(TIMINGS)/$@.json
 	@echo 'The other tiers add (docs/internals/testing.md):'
 	@echo '  make deps test-integration  linters, the race detector, real databases and brokers, the console, the SDKs,'
