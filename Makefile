@@ -31,10 +31,12 @@ packages = $$($(GO) list -tags integration ./... | grep $(1) -E '$(2)')
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
 SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|steady)$$
-COMPUTED    = /internal/(lock|shard|txn|test/(arch|check|compat))$$
 
-# These tests drive other processes, in which the race detector would find nothing.
-DRIVERS = /internal/test/(e2e|sdks)$$
+# The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
+# start few goroutines or are expensive to build with it.
+CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|console|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|test/(client|own)
+CONCURRENT  = /assent/(assenttest|discovery|participant|internal/($(CONCURRENT_INTERNAL)))$$
+OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|demo/.*|typed))$$
 
 # `make check` leaves out these packages, whose tests take longest.
 SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(cluster|replog|test/(arch|check|client|e2e|sim/(cluster|exhaust|order|sessions|steady))))$$
@@ -60,6 +62,7 @@ SDKTEST     = $(if $(SDK),$(if $(wildcard sdk/$(SDK)/test.sh),,$(error SDK must 
 TIERS   = $(GO) run ./scripts/tiers
 TIMINGS = bin/timings
 RECORD  = $(TIERS) run $(TIMINGS)/$@.json
+CPUS    = $$(getconf _NPROCESSORS_ONLN)
 JSON    = -json -parallel 4 -timeout 60m
 
 # The race detector needs its own build of every package. That is faster without debug information, which
@@ -69,7 +72,7 @@ RACETEST = env CGO_ENABLED=1 $(GOTEST) -race -gcflags=all=-dwarf=false -gcflags=
 	-exec='env CGO_ENABLED=0'
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.
-GOLANGCI = $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
+GOLANGCI = $(GO) run -toolexec='env GOGC=400' github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 
 # Go files under version control or about to be; generated ones are formatted too.
 GOFILES = $(shell find . \( -name '.?*' -o -name testdata -o -name node_modules \) -prune -o -name '*.go' -print)
@@ -107,7 +110,7 @@ check: lint ## formatting, linters and the quickest tests
 test: ## the tests that need only Go
 	$(GO) build -toolexec='env GOGC=400' ./...
 	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) $(GOTEST) $(JSON) -p $$(($$(getconf _NPROCESSORS_ONLN) + 2)) ./internal/test/e2e ./...
+	@$(RECORD) $(GOTEST) $(JSON) -p $$(($(CPUS) + 2)) ./internal/test/e2e ./...
 	@$(TIERS) check default $(TIMINGS)/$@.json
 	@echo 'The other tiers add (docs/internals/testing.md):'
 	@echo '  make deps test-integration  linters, the race detector, real databases and brokers, the console, the SDKs,'
@@ -137,13 +140,14 @@ test-go: ## the part of `make test test-integration` that needs no Node.js, Pyth
 	@echo '  packages  $(TOOLCHAIN_PACKAGES)'
 	@echo '  tests     $(TOOLCHAIN_TESTS)'
 
-# Tests that depend on the real clock. The race detector also repeats the default tier of its packages.
+# Tests that depend on the real clock. The race detector also repeats the default tier of its packages, and
+# the longest of them are named first.
 test-real-time:
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') \
-		./internal/test/e2e $(call packages,,$(COMPUTED))
-	@$(RECORD) $(RACETEST) $(JSON) $(INTEGRATION) ./participant ./internal/replog ./internal/test/client \
-		$(call packages,-v,$(SIMULATIONS)|$(COMPUTED)|$(DRIVERS)$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES)))
+		./internal/test/e2e $$($(TIERS) packages integration | grep -vE '$(CONCURRENT)|$(SIMULATIONS)|/internal/test/sdks$$')
+	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) ./participant ./internal/replog ./internal/agent/postgres ./internal/cluster \
+		$$($(GO) list $(INTEGRATION) ./... | grep -E '$(CONCURRENT)' $(if $(GO_ONLY),| grep -vE '$(TOOLCHAIN_PACKAGES)'))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
 
 # Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle.
@@ -160,11 +164,12 @@ test-sdks: ## the SDKs for TypeScript, Python and Java, and an audited transfer 
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(SDKTEST) -json -timeout 90m $(if $(SDK),-run 'TestSDK/^$(SDK)$$')
 
-test-long: ## every test with the tag "deep" once: chaos, network namespaces, older releases, `assent bench`; and whether the first tier compiles on macOS
+test-long: ## every test with the tag "deep" once: chaos, network namespaces, older releases, `assent bench`; the remaining race checks, and a build for macOS
 	@scripts/install-test-deps.sh deep
 	GOOS=darwin $(GO) vet ./...
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(DEEP) -p 1 -run "$$($(TIERS) pattern deep)" $$($(TIERS) packages deep)
+	@$(RECORD) $(RACETEST) $(JSON) $(INTEGRATION) $(call packages,,$(OTHER_RACES))
 
 test-servers: ## the agents and the SDK against other servers and versions, which it installs, and their long runs; or only PARTS
 	@scripts/install-test-deps.sh servers

@@ -17,4 +17,9 @@ func TestOlderStoredSagas(t *testing.T) {
 	eachRelease(t, olderWithActions, storedAndRestoredSagas)
 }
 
+func TestOlderStoredWithDatabase(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, (*release).isOlder, func(t *testing.T, r *release) { openStored(t, r, agentOnStoredDatabase) })
+}
+
 func olderWithActions(r *release) bool { return r.isOlder() && r.hasActions() }

@@ -163,11 +163,11 @@ func dumpPrepared(ctx context.Context, t *testing.T, server *pgtest.Cluster) str
 	return script
 }
 
-// TestStoredWithDatabase is TestStored with the agent, on the tables and prepared transactions that each
-// release left in PostgreSQL.
+// TestStoredWithDatabase is TestStored with the agent, on the tables and prepared transactions that the
+// latest release left in PostgreSQL.
 func TestStoredWithDatabase(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, nil, func(t *testing.T, r *release) {
+	eachRelease(t, (*release).isLatest, func(t *testing.T, r *release) {
 		if *makeStored == r.commit {
 			makeStore(t, r)
 		}
