@@ -392,7 +392,12 @@ func TestStuckUndo(t *testing.T) {
 	a.fail("/cancel", 500)
 	for outcome, state := range map[string]string{"undone": "undone", "done": "hazard"} {
 		id := a.submit(pay, book, car)
-		if b := a.reaches(id, "aborting ACTION_REFUSED: rolled_back stuck refused").Branches[1]; len(b.Payloads) != 1 || string(b.Result) != `{"room":12}` || b.LastError == "" {
+		var b rest.Branch
+		a.await("true", func() any { // on a busy machine, the undo is stuck before its first attempt has failed
+			b = a.reaches(id, "aborting ACTION_REFUSED: rolled_back stuck refused").Branches[1]
+			return b.LastError != ""
+		})
+		if len(b.Payloads) != 1 || string(b.Result) != `{"room":12}` {
 			t.Errorf("an operator cannot tell what to undo: %+v", b)
 		}
 		a.lists("state=stuck&service=hotel", id)
