@@ -46,6 +46,13 @@ func (n *narrowService) call(action, payload string) string {
 	n.t.Helper()
 	id := n.submit(wire.Submission{Wait: wire.WaitNone, Operations: []wire.Operation{{Service: "shop", Action: action, Payload: []byte(`"` + payload + `"`)}}}).ID
 	n.await(id, "acting")
+	if payload == "block" { // until it has the slot, a later call may overtake it
+		n.eventually("the slot is occupied", func() bool {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			return slices.Contains(n.got, "/"+action+` "block"`)
+		})
+	}
 	return id
 }
 
