@@ -148,7 +148,7 @@ func TestDialNames(t *testing.T) {
 	a := node(t, "a")
 	_, port, _ := net.SplitHostPort(a.Listener.Addr().String())
 	n := discovery.NewNames(t.Context(), func(context.Context, string) ([]string, error) {
-		return []string{"127.0.0.9", "127.0.0.1", "127.0.0.8"}, nil // nobody listens at the others
+		return []string{"127.0.0.9", "127.0.0.1", "127.0.0.8"}, nil // the others refuse connections
 	})
 	c, err := n.Dial(t.Context(), &net.Dialer{}, "tcp", "n1.test:"+port)
 	if err != nil {

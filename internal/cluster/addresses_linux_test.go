@@ -52,7 +52,7 @@ func TestAllMoved(t *testing.T) {
 			}
 		},
 		"they have changed places": func() {
-			w.move(t) // so nobody has these addresses at hand yet
+			w.move(t) // so no node has cached these addresses yet
 			w.startAll()
 			w.await("everybody has written down where all are", func() bool {
 				return !slices.ContainsFunc(w.members, func(m *machine) bool {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestNameOfAll: where all nodes have one name, each is found by it, and nobody finds himself.
+// TestNameOfAll: if all nodes share one name, each is found by it, and no node connects to itself.
 func TestNameOfAll(t *testing.T) {
 	b := &book{at: map[string][]string{}}
 	hosts := []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}

@@ -30,7 +30,7 @@ func onePort(t *testing.T) (first, second net.Listener, port int) {
 		if second, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			return first, second, port
 		}
-		_ = first.Close() // the other one is taken by somebody else
+		_ = first.Close() // the port is in use at the other address
 	}
 	t.Fatal("no port is free at both addresses")
 	return nil, nil, 0
@@ -68,7 +68,7 @@ func TestSilentFirstAddress(t *testing.T) {
 // call reaches the other address.
 func TestSilentFirstAddressWithTLS(t *testing.T) {
 	roots := x509.NewCertPool()
-	silent, well, port := onePort(t) // nobody accepts at the first
+	silent, well, port := onePort(t) // the first accepts no connection
 	t.Cleanup(func() { _ = silent.Close() })
 	s := served(t, well, http.HandlerFunc(yes), (*httptest.Server).StartTLS)
 	roots.AddCert(s.Certificate())

@@ -99,7 +99,7 @@ func makeStore(t *testing.T, r *release) {
 	}
 	for name, s := range services {
 		s.kill()
-		putService(ctx, t, proc, name, "http://127.0.0.1:1") // nobody is to be called by who opens the store
+		putService(ctx, t, proc, name, "http://127.0.0.1:1") // a test that opens the store must not call a live address
 	}
 	putService(ctx, t, proc, "gate", "http://127.0.0.1:1")
 	for storedMember(t, proc.Data) == "" { // it writes down its members after a while
