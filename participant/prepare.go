@@ -149,9 +149,7 @@ func (p *Participant) preparedRow(c *Call) row {
 	r := newRow(c, statePrepared)
 	if c.OnePhase || p.prepared != nil { // a prepared transaction's row is invisible until it commits
 		r.state = stateCommitted
-	}
-	if !c.OnePhase && p.prepared != nil || p.runsActions {
-		r.operations = nil // never passed to a handler again
+		r.operations = nil // never passed to a handler again, and perhaps too large for one statement
 	}
 	return r
 }
@@ -179,7 +177,7 @@ func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call) (v Vote, en
 		return Vote{Vote: "read_only", Results: results}, nil, nil
 	case errors.Is(err, ReadOnly):
 		end := newRow(c, stateReadOnly)
-		end.results = results
+		end.operations, end.results = nil, results
 		return Vote{}, &end, nil
 	case err != nil:
 		return Vote{}, nil, err

@@ -248,7 +248,16 @@ func TestServerCrash(t *testing.T) {
 	t.Run("statement too large", func(t *testing.T) {
 		f := fixtureOn(t, f.server)
 		f.exec("SET GLOBAL max_allowed_packet = 65536")
-		f.open().refuses("max_allowed_packet", stmt("SELECT LENGTH(?)", `"\\`+strings.Repeat("x", 40_000)+`"`)) // sent as hex
+		a, text := f.open(), strings.Repeat("x", 40_000)
+		a.refuses("max_allowed_packet", stmt("SELECT LENGTH(?)", `"\\`+text+`"`)) // sent as hex
+
+		// The limit applies to each statement, not to the payload.
+		insert := stmt("INSERT INTO effect (marker) VALUES (LENGTH(?))", `"`+text+`"`)
+		c := prepareCall(newID(), op(insert, insert))
+		c.OnePhase = true
+		a.vote(c, "yes", "")
+		a.vote(c, "yes", "")
+		f.expect("SELECT count(*) FROM effect WHERE marker = '40000'", "2")
 	})
 }
 
