@@ -81,6 +81,10 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 		History: history.Config{MaxAge: time.Hour},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
 	}
+	if nodes > 1 {
+		// Only a leader knows which calls have failed, so leadership must not move unless the test moves it.
+		cfg.Cluster.BalanceEvery, cfg.Log.ElectionTimeoutMs = time.Hour, 4000
+	}
 	var err error
 	if len(roles) > 0 {
 		file := filepath.Join(t.TempDir(), "identities.yaml")

@@ -3,6 +3,7 @@
 package console_test
 
 import (
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -242,7 +243,7 @@ func TestTransferDrainAndUndo(t *testing.T) {
 	w.service("bank-a")
 	b := newTab(t)
 	b.tolerate("status of 400", "status of 503")
-	eventually(t, "the lead is moved", func() bool { // the cluster moves leads, too, and may be first
+	eventually(t, "the lead is moved", func() bool { // the target may not have caught up yet
 		b.open(w.console + "transfer?shard=1")
 		if b.text("legend") == "" {
 			return false
@@ -291,6 +292,25 @@ func TestNewWorkForALostServiceIsStoppedBeforeSettling(t *testing.T) {
 	eventually(t, "bank-a is removed", func() bool {
 		_, err := w.Service(t.Context(), "bank-a")
 		return err != nil
+	})
+}
+
+func TestNewLeaderDoesNotReportALostServiceAsResponding(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	bank, _ := w.owingBank("a")
+	bank.answers.Store("/commit", func(http.ResponseWriter) { <-t.Context().Done() })
+	next := 0
+	eventually(t, "a leader knows of no failed call", func() bool {
+		next++
+		for shard := range uint32(len(w.nodes)) {
+			_, _ = w.TransferShard(t.Context(), shard, []string{"n1", "n2"}[next%2]) // the next round retries
+		}
+		body := w.request("settle?service=bank-b", nil).body
+		if strings.Contains(body, "bank-b is responding") {
+			t.Fatal("the page says that bank-b is responding")
+		}
+		return strings.Contains(body, "No call to bank-b has succeeded or failed yet")
 	})
 }
 

@@ -50,6 +50,8 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 		}}, nil
 	case len(o.ids) == 0:
 		return nothingToDo(title, "Nothing is open at %s.", s.Name)
+	case s.Health.Failures == 0 && s.Health.Answered.IsZero():
+		return nothingToDo(title, "No call to %s has succeeded or failed yet, for example because a leader has just changed. Reload this page in a few seconds.", s.Name)
 	case !failing(&s.Health):
 		return nothingToDo(title, "%s is responding, so it will finish its transactions on its own. To settle one anyway, open that transaction.", s.Name)
 	}
