@@ -27,16 +27,12 @@ func readDeclarations(file string, body *rest.PutServiceBody) error {
 	if err != nil {
 		return err
 	}
-	var content any
+	// Decode it as the API would, so that a file and a request accept the same fields.
+	encoded := json.RawMessage("{}")
 	if node != nil {
-		if err := node.Decode(&content); err != nil {
+		if encoded, err = yamlfile.JSON(node.Content[0]); err != nil {
 			return err
 		}
-	}
-	// Decode it as the API would, so that a file and a request accept the same fields.
-	encoded, err := json.Marshal(content)
-	if err != nil {
-		return errors.New("a name is not a string: put it in quotes, and likewise each lock that contains {")
 	}
 	var declared struct {
 		Operations map[string]rest.Declaration `json:"operations"`

@@ -21,7 +21,12 @@ func Decode(node *yaml.Node, into any) error {
 	if node.Kind == yaml.DocumentNode {
 		node = node.Content[0]
 	}
-	if err := (checked{}).check(node, reflect.TypeOf(into), "the file"); err != nil {
+	return DecodePart(node, "the file", into)
+}
+
+// DecodePart is like Decode for a part of a file. Errors refer to it as what.
+func DecodePart(node *yaml.Node, what string, into any) error {
+	if err := (checked{}).check(node, reflect.TypeOf(into), what); err != nil {
 		return err
 	}
 	err := node.Decode(into)
@@ -29,7 +34,10 @@ func Decode(node *yaml.Node, into any) error {
 	if errors.As(err, &mismatch) { // such as a key that one mapping has twice
 		return errors.New(mismatch.Errors[0])
 	}
-	return err
+	if err != nil { // such as a mapping that merges itself
+		return fmt.Errorf("line %d: %s", node.Line, libraryError.ReplaceAllString(err.Error(), ""))
+	}
+	return nil
 }
 
 // checked records the visited nodes, so that aliases cause neither cycles nor repeated work.
@@ -63,6 +71,8 @@ func (c checked) check(node *yaml.Node, t reflect.Type, what string) error {
 		return c.mapping(node, t, what)
 	case t.Kind() == reflect.Slice:
 		return c.list(node, t.Elem(), what)
+	case isBraced(node):
+		return unquotedBraces(node)
 	case node.Kind == yaml.MappingNode && len(node.Content) == 2 && node.Content[1].Kind == yaml.ScalarNode:
 		return fmt.Errorf("line %d: %s must be one plain value: remove the space after the colon in it, or put it in quotes", node.Line, what)
 	case node.Kind != yaml.ScalarNode:
@@ -107,14 +117,20 @@ func (c checked) mapping(node *yaml.Node, t reflect.Type, what string) error {
 		key.Value = typed.Value(key.Value)
 		field, name := fields[key.Value], fmt.Sprintf("%q", key.Value)
 		switch {
-		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
+		case lines[key.Value] != 0:
+			return repeatedKey(key, "set", lines[key.Value])
+		case isMerge(key) && value.Kind == yaml.SequenceNode:
 			field, name = reflect.SliceOf(t), what
-		case key.ShortTag() == "!!merge":
+		case isMerge(key):
 			field, name = t, what
+		case field == nil && lacksValue(node, value) && strings.Contains(key.Value, ":"):
+			return fmt.Errorf("line %d: %.60q in %s needs a space after its colon, or quotes if it is part of a value", key.Line, key.Value, what)
+		case field == nil && isBraced(node):
+			return unquotedBraces(node)
+		case field == nil && lacksValue(node, value) && len(lines) > 0:
+			return fmt.Errorf("line %d: the comma before %.60q ends a value in %s: put the whole value in quotes, or remove the comma", key.Line, key.Value, what)
 		case field == nil:
 			return fmt.Errorf("line %d: unknown key %.60q in %s; did you mean %q? The keys are %s", key.Line, key.Value, what, typed.Nearest(strings.ToLower(key.Value), keys), strings.Join(keys, ", "))
-		case lines[key.Value] != 0:
-			return fmt.Errorf("line %d: %s is already set in line %d", key.Line, name, lines[key.Value])
 		}
 		lines[key.Value] = key.Line
 		if err := c.check(value, field, name); err != nil {
