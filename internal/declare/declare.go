@@ -46,14 +46,19 @@ type param struct {
 	Type
 }
 
-// Check reports the first error in a service's declarations.
+// Check reports the first error in a service's new declarations. Unlike Compile, which must accept what earlier
+// releases have stored, it also rejects templates that cannot be what their author meant.
 func Check(d wire.Declarations) error {
-	_, err := Compile(d)
+	_, err := compileSet(d, checkIntent)
 	return err
 }
 
 // Compile validates declarations and prepares them for use.
 func Compile(d wire.Declarations) (*Set, error) {
+	return compileSet(d, func(string) error { return nil })
+}
+
+func compileSet(d wire.Declarations, checkKey func(string) error) (*Set, error) {
 	if len(d.Operations) > MaxOperations {
 		return nil, reason.New(reason.InvalidService, "divide them among several services", "%d operations; at most %d are allowed", len(d.Operations), MaxOperations).Exceeds("operations", MaxOperations)
 	}
@@ -67,7 +72,7 @@ func Compile(d wire.Declarations) (*Set, error) {
 			if !isName(name, "._-:") {
 				return nil, invalid(group.field, "1 to 63 characters: letters, digits, '.', '_', '-' and ':'", "%.80q is not a valid name", name)
 			}
-			compiled, err := compile(group.from[name], group.field+"."+name, group.field == "operations")
+			compiled, err := compile(group.from[name], group.field+"."+name, group.field == "operations", checkKey)
 			if err != nil {
 				return nil, err
 			}
@@ -80,7 +85,7 @@ func Compile(d wire.Declarations) (*Set, error) {
 	return s, nil
 }
 
-func compile(d wire.Declaration, at string, isOperation bool) (*declaration, error) {
+func compile(d wire.Declaration, at string, isOperation bool, checkKey func(string) error) (*declaration, error) {
 	switch {
 	case len(d.Params) > MaxParams:
 		return nil, reason.New(reason.InvalidService, "declare only the parameters that must be checked", "%d parameters; at most %d are allowed", len(d.Params), MaxParams).Exceeds(at+".params", MaxParams)
@@ -98,13 +103,16 @@ func compile(d wire.Declaration, at string, isOperation bool) (*declaration, err
 		case repeated:
 			return nil, invalid(at+".params."+name, "rename one of them", "it differs from %q only in letter case", other)
 		case !ok:
-			return nil, invalid(at+".params."+name, "use integer, number, string, uuid, boolean or json, with [] after it for a list", "%.40q is not a type", d.Params[name])
+			return nil, invalid(at+".params."+name, "use integer, number, string, uuid, boolean or json, with [] after it for a list, and then ? if it is optional", "%.40q is not a type", d.Params[name])
 		}
 		c.params, folded[foldName(name)] = append(c.params, param{name, t}), name
 	}
 	c.locked = make([]bool, len(c.params))
 	for i, l := range d.Locks {
 		t, err := parseTemplate(l, c.params)
+		if err == nil {
+			err = checkKey(l.Key)
+		}
 		if err != nil {
 			return nil, invalid(fmt.Sprintf("%s.locks[%d].key", at, i), "write a lock key with {parameter} where a value goes, such as account/{id}", "%.300q: %v", l.Key, err)
 		}

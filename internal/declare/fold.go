@@ -75,6 +75,18 @@ func fold(text string, c collation) string {
 	return strings.TrimRight(b.String(), " ")
 }
 
+// withoutLeadingVowels removes the vowels that Thai, Lao and related scripts write before their consonant. MariaDB's
+// uca1400 collations sort such a vowel after the consonant, so both orders are equal. This is not part of fold, whose
+// keys nodes of earlier releases must share.
+func withoutLeadingVowels(folded string) string {
+	return strings.TrimRight(strings.Map(func(r rune) rune {
+		if r > unicode.MaxLatin1 && unicode.Is(unicode.Logical_Order_Exception, r) {
+			return -1
+		}
+		return r
+	}, folded), " ")
+}
+
 //go:embed variants.txt
 var variantsFile string
 

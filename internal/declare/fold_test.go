@@ -11,9 +11,9 @@ import (
 	"github.com/assent-tx/assent/internal/test/mysqltest"
 )
 
-// weights lists the weight of each character of a character set, up to U+FFFF.
-const weights = `WITH RECURSIVE d(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM d WHERE i < 255),
-	c(n) AS (SELECT a.i*256 + b.i FROM d a, d b WHERE a.i NOT BETWEEN 0xD8 AND 0xDF AND a.i <= %d)
+// weights lists the weight of each character of a character set, up to U+1FFFF.
+const weights = `WITH RECURSIVE d(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM d WHERE i < 511),
+	c(n) AS (SELECT a.i*256 + b.i FROM d a, d b WHERE b.i < 256 AND a.i NOT BETWEEN 0xD8 AND 0xDF AND a.i <= %d)
 	SELECT n, HEX(WEIGHT_STRING(CONVERT(CHAR(n USING utf32) USING %s) COLLATE %s)) FROM c ORDER BY n`
 
 // Characters that the server's default collations treat as equal must fold to one text. So must a character
@@ -29,6 +29,8 @@ func TestFoldAgreesWithServer(t *testing.T) {
 		lastBlock := 0xFF
 		if charset == "latin1" {
 			lastBlock = 0
+		} else if name == latest { // the others equate all characters beyond U+FFFF
+			lastBlock = 0x1FF
 		}
 		rows, err := server.Query(t.Context(), "mysql", fmt.Sprintf(weights, lastBlock, charset, name))
 		if err != nil {

@@ -52,7 +52,7 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 				return Derived{Locks: []wire.DeclaredLock{wholeService}}, nil
 			}
 		}
-		return Derived{}, nil
+		return Derived{Locks: impliedLocks(all, members, repeated != nil)}, nil
 	}
 	var out Derived
 	var fitting *Set         // the first that the request fits
@@ -94,6 +94,29 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 		out.Locks = append(out.Locks, wholeService)
 	}
 	return out, nil
+}
+
+// impliedLocks returns the additional locks of a payload without "op". A version with a single operation may run that
+// one, so its locks apply if the payload has its parameters.
+func impliedLocks(versions []*Set, members Payload, ambiguous bool) (locks []wire.DeclaredLock) {
+	for _, s := range versions {
+		for _, d := range s.operations { // order does not matter: only a single one counts
+			if len(s.operations) > 1 || len(d.templates) == 0 {
+				break
+			}
+			scope := allParams
+			if slices.Contains(d.locked, true) { // the service may have defaults for the others
+				scope = lockedParams
+			}
+			if ambiguous {
+				return []wire.DeclaredLock{wholeService}
+			}
+			if more, err := d.appendLocks(locks, members, false, scope); err == nil {
+				locks = more
+			}
+		}
+	}
+	return locks
 }
 
 // Accepts reports whether an instance with the declarations s can run a payload that Derive has accepted.
@@ -162,7 +185,7 @@ const (
 func (d *declaration) appendLocks(dst []wire.DeclaredLock, members Payload, isAction bool, scope paramScope) ([]wire.DeclaredLock, error) {
 	values := make([][]spellings, len(d.params))
 	for i, p := range d.params {
-		if scope == lockedParams && !d.locked[i] {
+		if scope == lockedParams && !d.locked[i] || p.Omits(members[p.name]) {
 			continue
 		}
 		value, given := members[p.name]

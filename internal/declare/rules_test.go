@@ -1,6 +1,7 @@
 package declare
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -35,6 +36,52 @@ func TestUnchanged(t *testing.T) {
 	} {
 		if got := strings.Join(c.rules.Unchanged(), " "); got != c.want {
 			t.Errorf("%s: unchanged = %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestPayloadWithoutOpTakesTheLocksOfTheOnlyOperation(t *testing.T) {
+	const debit = "id integer, amount integer | account/{id}"
+	single, several := set(t, "debit", debit), set(t, "debit", debit, "credit", debit)
+	for _, c := range []struct {
+		versions      []*Set
+		payload, want string
+	}{
+		{[]*Set{single}, `{"id":1,"amount":5}`, "account/1 (undeclared)"},
+		{[]*Set{single}, `{"id":1}`, "account/1 (undeclared)"},
+		{[]*Set{single}, `{"id":1,"ID":2,"amount":5}`, "/ (undeclared)"},
+		{[]*Set{single}, `{"statements":[]}`, "(undeclared)"},
+		{[]*Set{several}, `{"id":1,"amount":5}`, "(undeclared)"},
+		{[]*Set{several, single}, `{"id":1,"amount":5}`, "account/1 (undeclared)"},
+		{[]*Set{set(t, "fee", "amount integer | fees")}, `{"statements":[]}`, "(undeclared)"},
+	} {
+		if got := derive(&Rules{Current: c.versions}, "", c.payload); got != c.want {
+			t.Errorf("%s: locks = %q, want %q", c.payload, got, c.want)
+		}
+	}
+}
+
+func TestOptionalParameter(t *testing.T) {
+	old, next := set(t, "debit", "id integer | account/{id}"), set(t, "debit", "id integer, note string? | account/{id}")
+	for note, want := range map[string]string{"": "account/1", `,"note":null`: "account/1", `,"note":"x"`: "account/1", `,"note":1`: "INVALID_PARAMETER"} {
+		if got := derive(&Rules{Current: []*Set{next}}, "", `{"op":"debit","id":1`+note+`}`); got != want {
+			t.Errorf("with %s: got %q, want %q", note, got, want)
+		}
+	}
+	if r := (&Rules{Current: []*Set{old, next}}); r.Knows(old, "", []byte(`{"op":"debit","id":1,"note":"x"}`)) {
+		t.Error("a payload with the optional parameter may go to an instance without it")
+	}
+}
+
+func TestLeadingVowelSharesAKeyInEitherOrder(t *testing.T) {
+	for _, kind := range []string{"string", "json"} {
+		r := &Rules{Current: []*Set{set(t, "add", "name "+kind+" | name/{name}")}}
+		keys := func(name string) []string { return strings.Fields(derive(r, "", `{"op":"add","name":"`+name+`"}`)) }
+		for vowel, consonant := range map[string]string{"\u0e44": "\u0e17", "\u0ec0": "\u0e81", "\u19b5": "\u1980", "\uaab5": "\uaa80"} {
+			before, after := keys(vowel+consonant), keys(consonant+vowel)
+			if !slices.ContainsFunc(before, func(key string) bool { return slices.Contains(after, key) }) {
+				t.Errorf("%s: %q and %q have no key in common", kind, before, after)
+			}
 		}
 	}
 }

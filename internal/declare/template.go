@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxPlaceholders limits the parameters in one template. Each value has up to four spellings, and every
+	// maxPlaceholders limits the parameters in one template. Each value has up to five spellings, and every
 	// combination is locked.
 	maxPlaceholders = 4
 	// maxKeysOfList is the longest list that gets a key for each element. A longer one locks the keys' parent.
@@ -59,6 +59,9 @@ func parseTemplate(l wire.DeclaredLock, params []param) (template, error) {
 			i := slices.IndexFunc(params, func(p param) bool { return p.name == name })
 			if i < 0 {
 				return t, fmt.Errorf(`%.80q is not in "params"`, name)
+			}
+			if params[i].Optional {
+				return t, fmt.Errorf("%q is optional, but a parameter that a lock uses must be required", name)
 			}
 			if placeholders++; params[i].List {
 				lists++

@@ -15,21 +15,32 @@ import (
 
 // Type is the type of a parameter.
 type Type struct {
-	Name string // integer, number, string, uuid, boolean or json
-	List bool
+	Name     string // integer, number, string, uuid, boolean or json
+	List     bool
+	Optional bool // a payload may omit it
 }
 
-// ParseType parses a type such as "integer" or "uuid[]".
+// ParseType parses a type such as "integer", "uuid[]" or "string?".
 func ParseType(text string) (t Type, ok bool) {
+	text, t.Optional = strings.CutSuffix(text, "?")
 	t.Name, t.List = strings.CutSuffix(text, "[]")
 	return t, slices.Contains([]string{"integer", "number", "string", "uuid", "boolean", "json"}, t.Name)
 }
 
 func (t Type) String() string {
+	text := t.Name
 	if t.List {
-		return t.Name + "[]"
+		text += "[]"
 	}
-	return t.Name
+	if t.Optional {
+		text += "?"
+	}
+	return text
+}
+
+// Omits reports whether the parameter is optional, and a payload's member for it is absent (nil) or null.
+func (t Type) Omits(member []byte) bool {
+	return t.Optional && (member == nil || string(member) == "null")
 }
 
 // Canonical checks a JSON value against the type, and returns it in the form that a database should get: an
@@ -127,10 +138,12 @@ func (t Type) spell(value []byte, text string) spellings {
 		list = spellings{d.String(), d.rounded()}
 	case "string":
 		list = spellings{fold(text, uca), fold(text, general), fold(text, swedish)}
+		list = append(list, withoutLeadingVowels(list[0]))
 	case "uuid":
 		list = spellings{canonicalUUID(text)}
 	case "json":
 		list = spellings{foldJSON(value)}
+		list = append(list, withoutLeadingVowels(list[0]))
 	}
 	list = append(list, text)
 	for i := range list {

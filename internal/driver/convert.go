@@ -201,7 +201,7 @@ func (n *Node) service(spec *wire.ServiceSpec) (*txn.Service, error) {
 	if err := spec.Check(); err != nil {
 		return nil, err
 	}
-	if err := checkDeclarations(spec); err != nil {
+	if err := n.checkDeclarations(spec); err != nil {
 		return nil, err
 	}
 	spec.Actions = slices.Clone(spec.Actions) // the caller may share them

@@ -36,13 +36,22 @@ func decodeDeclarations(stored []byte) (d wire.Declarations) {
 }
 
 // checkDeclarations rejects a registration whose declarations are invalid.
-func checkDeclarations(spec *wire.ServiceSpec) error {
+func (n *Node) checkDeclarations(spec *wire.ServiceSpec) error {
 	for _, a := range spec.Actions {
 		if len(a.Declaration.Locks) > 0 && a.UndoURL == "" {
 			return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`, "the action runs after the commit, when the transaction no longer holds locks"), "actions."+a.Name+".locks")
 		}
 	}
-	return declare.Check(spec.Declarations())
+	declared := spec.Declarations()
+	err := declare.Check(declared)
+	// An instance must be able to renew what an earlier release accepted, or its prepared branches could not end.
+	if e := n.registry.Load().byName[spec.Name]; err != nil && e != nil {
+		encoded := encodeDeclarations(declared)
+		if slices.ContainsFunc(e.service.Declarations(), func(stored []byte) bool { return bytes.Equal(stored, encoded) }) {
+			return nil
+		}
+	}
+	return err
 }
 
 // declarations is the compiled form of everything that applies to a service.

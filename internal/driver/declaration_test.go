@@ -67,3 +67,15 @@ func TestHomeIsTheShardOfTheDerivedKey(t *testing.T) {
 		}
 	}
 }
+
+func TestJoinedTemplateIsAcceptedOnlyIfStored(t *testing.T) {
+	joined := wire.Declaration{Params: map[string]string{"id": "integer"}, Locks: []wire.DeclaredLock{{Key: "a/{id} - b/{id}"}}}
+	spec := &wire.ServiceSpec{Name: "bank", Operations: map[string]wire.Declaration{"debit": joined}}
+	for stored, want := range map[string]bool{string(declaring("a/{id}")): false, string(encodeDeclarations(spec.Declarations())): true} {
+		n := &Node{}
+		n.registry.Store(&registry{byName: map[string]*registered{"bank": entryOf(&txn.Service{Name: "bank", Version: 1, Operations: []byte(stored)})}})
+		if err := n.checkDeclarations(spec); (err == nil) != want {
+			t.Errorf("beside %s: error = %v, want accepted = %t", stored, err, want)
+		}
+	}
+}
