@@ -53,8 +53,9 @@ func agentCommands(databases config.Databases) (commands kong.Plugins) {
 // agentDatabaseCmd is `assent agent postgres`, or the equivalent command for another database.
 type agentDatabaseCmd struct {
 	agent.Settings
-	LogFormat string `default:"text" enum:"text,json" help:"Log format: text or json."`
-	LogLevel  string `default:"info" enum:"debug,info,warn,error" help:"Log level: debug, info, warn or error."`
+	CheckOnly checkFlag `name:"check" only:"operations" help:"Check --operations against the database and exit, without changing anything. Warnings count as errors. Needs no --service and no coordinator."`
+	LogFormat string    `default:"text" enum:"text,json" help:"Log format: text or json."`
+	LogLevel  string    `default:"info" enum:"debug,info,warn,error" help:"Log level: debug, info, warn or error."`
 
 	detail string
 }
@@ -67,6 +68,9 @@ func (c *agentDatabaseCmd) Run(ctx context.Context, std *streams) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	log := newLogger(std.err, c.LogFormat, c.LogLevel)
+	if database, ok := c.Database.(agent.OperationsChecker); ok && bool(c.CheckOnly) {
+		return checkOperations(ctx, std, database, log)
+	}
 	guard, err := agentGuard(c.AllowHost, log)
 	if err != nil {
 		return err

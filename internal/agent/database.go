@@ -33,6 +33,19 @@ type Opener interface {
 	Open(ctx context.Context, of *Environment) (Backend, error)
 }
 
+// OperationsChecker is an Opener that has an operations file. Its command has the flag --check.
+type OperationsChecker interface {
+	// CheckOperations validates the file against the database, and changes nothing. An error means that the report
+	// is incomplete.
+	CheckOperations(ctx context.Context, log *slog.Logger) (OperationsReport, error)
+}
+
+// OperationsReport is the result of checking an operations file.
+type OperationsReport struct {
+	File     string
+	Problems []string // errors and warnings
+}
+
 // Environment is what an agent provides to its database.
 type Environment struct {
 	Service     string

@@ -14,7 +14,7 @@ import (
 )
 
 // Settings holds all settings of an agent, from flags or a file: those common to all agents, and those of its
-// backend. A flag with the tag "only" exists only for one of the two sorts of Kind; see Kind.HasFlag.
+// backend. A flag with the tag "only" exists only for some kinds of agent; see Kind.HasFlag.
 type Settings struct {
 	Service string `required:"" placeholder:"NAME" help:"Service name to register under."`
 
@@ -47,6 +47,10 @@ var validInstance = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
 
 // HasFlag reports whether agents of this kind have a flag, given the value of its tag "only".
 func (k *Kind) HasFlag(only string) bool {
+	if only == "operations" {
+		_, has := k.Settings().(OperationsChecker)
+		return has
+	}
 	return only == "" || (only == "actions") == k.ActionsOnly
 }
 

@@ -2,10 +2,15 @@ package mysql
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
+	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
@@ -43,6 +48,27 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 func rejectsStatement(err error) bool {
 	var no interface{ Refused() (retryable bool) }
 	return errors.As(classify(err), &no) && !no.Refused()
+}
+
+// CheckOperations implements agent.OperationsChecker.
+func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (report agent.OperationsReport, err error) {
+	config, err := s.driverConfig("check", log)
+	if err != nil {
+		return report, err
+	}
+	base, err := gomysql.NewConnector(config)
+	if err != nil {
+		return report, agent.Redact(err, config.Passwd)
+	}
+	d := &database{db: sql.OpenDB(connector{base, config.Timeout}), worker: &worker{engines: engineCheck{log: log}}}
+	defer d.db.Close()
+	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(max(s.LockTimeout, time.Second))); err != nil {
+		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
+	}
+	for table := range d.worker.engines.keyless.Range {
+		report.Problems = append(report.Problems, fmt.Sprintf("table %s has no primary key", table))
+	}
+	return report, nil
 }
 
 // DisabledOperations is included in the listing of prepared branches.

@@ -31,6 +31,7 @@ operations:
     statements:
       - sql: UPDATE account SET balance = balance - ? WHERE id IN (?);
         args: [amount, accounts]
+        expect: {rows: 2, message: no such account}
   others:
     params: {accounts: "integer[]"}
     statements:
@@ -51,6 +52,7 @@ operations:
 	a.vote(prepareRest(id, 2, others, debit, others), "yes", "")
 	a.commit(id)
 	f.expect("SELECT balance FROM account", "95\n95\n100\n100")
+	a.refuses("no such account", `{"op":"debit","accounts":[1,99],"amount":5}`)
 	a.refuses("--allow-sql", withdraw(1, 5))
 	if declared := a.Registration("http://agent").Operations; len(declared["debit"].Locks) != 1 {
 		t.Errorf("registered %+v", declared)

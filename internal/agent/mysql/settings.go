@@ -53,7 +53,7 @@ func (s *Settings) Validate() error {
 	case s.LockTimeout < time.Second || s.LockTimeout%time.Second != 0:
 		return fmt.Errorf("--lock-timeout is %s: use whole seconds, 1s or more, because the server supports nothing finer", s.LockTimeout)
 	}
-	if err := s.Check(); err != nil {
+	if err := s.Check(sqlagent.MySQL); err != nil {
 		return err
 	}
 	_, err := s.driverConfig("", slog.New(slog.DiscardHandler))

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
@@ -63,6 +66,27 @@ func countPlaceholders(ctx context.Context, pg *pgconn.PgConn, sql string, lockT
 	}
 	_ = pipeline.Close() // the first error is the cause
 	return 0, err
+}
+
+// CheckOperations implements agent.OperationsChecker.
+func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (report agent.OperationsReport, err error) {
+	conf, err := s.pool(log)
+	if err != nil {
+		return report, err
+	}
+	configureSessions(conf.ConnConfig)
+	d := &database{}
+	if d.pool, err = pgxpool.NewWithConfig(ctx, conf); err != nil {
+		return report, err
+	}
+	defer d.pool.Close()
+	parse := d.statementCheck(s.complete().LockTimeout)
+	return s.CheckFile(ctx, sqlagent.PostgreSQL, func(ctx context.Context, statement *sqlagent.Statement) error {
+		if err := parse(ctx, statement); err != nil {
+			return fmt.Errorf("%w%s", err, poolerHint(err))
+		}
+		return nil
+	})
 }
 
 // DisabledOperations is included in the listing of prepared branches.

@@ -70,7 +70,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		return nil, err
 	}
 	d := &database{stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1), db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
-	if d.catalog, err = s.OpenCatalog(env, d.statementCheck(s.LockTimeout)); err != nil {
+	if d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout)); err != nil {
 		d.Close()
 		return nil, err
 	}

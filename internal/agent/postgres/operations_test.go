@@ -35,7 +35,7 @@ operations:
     params: {account: integer, amount: number}
     locks: ["account/{account}"]
     statements:
-      - {sql: "%s", args: [amount, account], expect: {rows: 1}}
+      - {sql: "%s", args: [amount, account], expect: {rows: 1, message: no such account}}
   total:
     params: {accounts: "integer[]"}
     statements:
@@ -64,6 +64,9 @@ operations:
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 	if n := testutil.ToFloat64(a.metrics.fast); n != 1 {
 		t.Errorf("%v branches took the fast path, want 1", n)
+	}
+	if v := vote(t, a, prepareCall(newID(), `{"op":"debit","account":99,"amount":5}`), "no", ""); v.Reason != "no such account" {
+		t.Errorf("reason = %q, want the expectation's message", v.Reason)
 	}
 	if v := vote(t, a, prepareCall(newID(), total), "read_only", ""); !strings.Contains(string(v.Results[0]), `{"sum":195,"level":"read committed"}`) {
 		t.Errorf("got %s", v.Results)

@@ -51,7 +51,7 @@ type Settings struct {
 
 // Validate implements agent.Opener.
 func (s *Settings) Validate() error {
-	if err := s.Check(); err != nil {
+	if err := s.Check(sqlagent.PostgreSQL); err != nil {
 		return err
 	}
 	_, err := s.pool(nil)

@@ -34,6 +34,7 @@ const (
 // A nil Catalog stands for an agent without a file, which accepts only SQL.
 type Catalog struct {
 	path     string
+	dialect  Dialect
 	allowSQL bool
 	check    CheckFunc
 	register func(context.Context) error // returns once the change is no longer pending
@@ -63,11 +64,11 @@ type versions struct {
 }
 
 // OpenCatalog loads the operations file. It returns nil if there is no file.
-func (s *Sessions) OpenCatalog(env *agent.Environment, check CheckFunc) (*Catalog, error) {
+func (s *Sessions) OpenCatalog(env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	if s.Operations == "" {
 		return nil, nil //nolint:nilnil // a nil Catalog is valid
 	}
-	return loadCatalog(s, env, check)
+	return loadCatalog(s, env, dialect, check)
 }
 
 // Start checks the file against the database that holds branches, and watches it until Close. It fails for a
@@ -100,32 +101,45 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 	return nil
 }
 
-func loadCatalog(s *Sessions, env *agent.Environment, check CheckFunc) (*Catalog, error) {
+func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
-		path: s.Operations, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
+		path: s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
 	}
 	c.valid.Set(1)
-	text, file, err := readFile(c.path)
+	file, err := readFile(c.path, dialect)
 	if err != nil {
 		return nil, err
 	}
-	c.loaded = text
-	c.versions.Store(&versions{current: file})
+	c.logWarnings(file.warnings)
+	c.loaded = file.text
+	c.versions.Store(&versions{current: file.operations})
 	return c, nil
 }
 
-func readFile(path string) (text []byte, file operationsFile, err error) {
-	if text, err = typed.ReadFile(path, maxFileBytes); err != nil {
-		return nil, nil, fmt.Errorf("--operations: %w", err)
+type parsedFile struct {
+	text       []byte
+	operations operationsFile
+	warnings   []string
+}
+
+func readFile(path string, dialect Dialect) (file parsedFile, err error) {
+	if file.text, err = typed.ReadFile(path, maxFileBytes); err != nil {
+		return file, fmt.Errorf("--operations: %w", err)
 	}
-	if file, err = parseFile(text); err != nil {
+	if file.operations, file.warnings, err = parseFile(file.text, dialect); err != nil {
 		err = fmt.Errorf("--operations %s: %w", path, err)
 	}
-	return text, file, err
+	return file, err
+}
+
+func (c *Catalog) logWarnings(warnings []string) {
+	for _, warning := range warnings {
+		c.log.Warn("the operations file may have a mistake", "file", c.path, "warning", warning)
+	}
 }
 
 // poll reloads the file if it has changed.
@@ -152,13 +166,14 @@ func (c *Catalog) poll(ctx context.Context) {
 }
 
 func (c *Catalog) reload(ctx context.Context, text []byte) error {
-	file, err := parseFile(text)
+	file, warnings, err := parseFile(text, c.dialect)
 	if err == nil {
 		err = c.checkFile(ctx, file)
 	}
 	if err != nil {
 		return err
 	}
+	c.logWarnings(warnings)
 	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
 	if err := c.apply(ctx); err != nil {

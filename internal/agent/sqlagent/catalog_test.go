@@ -29,14 +29,14 @@ func TestInvalidFiles(t *testing.T) {
 		"operations:\n  a b:\n" + statement:               "line 2: ",
 		head + statement + "  a: {}":                      `line 6: "a" is already declared in line 2`,
 		head + "    lock: [a]\n":                          `line 4: unknown key "lock"`,
-		head + "    locks: ['a/{other}']\n":               "line 2: ",
+		head + "    locks: ['a/{other}']\n":               "line 4: ",
 		head + "    locks: [{key: a, mode: x}]":           "line 4: the mode of a lock",
 		head + statement + "        args: [di]":           `line 5: args names "di", which is not among the operation's params (did you mean "id"?)`,
-		head + statement + "        expect: {rows: -1}":   "line 5: expect must set rows",
+		head + statement + "        expect: {rows: -1}":   "line 6: expect must set rows",
 		head + statement + "      - args: id":             "statements[1].sql is empty",
 		"operations:\n  a:\n    params:\n      id: int\n": `line 4: the type of "id"`,
 	} {
-		if _, err := parseFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := parseFile([]byte(text), PostgreSQL); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
 	}
@@ -68,7 +68,7 @@ func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
 		UnchangedOperations: func(context.Context) ([]string, error) { return c.unaffected, c.outage },
 	}
 	var err error
-	c.Catalog, err = loadCatalog(s, env, func(_ context.Context, s *Statement) error {
+	c.Catalog, err = loadCatalog(s, env, PostgreSQL, func(_ context.Context, s *Statement) error {
 		if strings.Contains(s.SQL, c.missing) {
 			return errors.New("no such table")
 		}

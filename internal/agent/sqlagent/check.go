@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -39,11 +40,43 @@ func (c *Catalog) checkFile(ctx context.Context, file operationsFile) error {
 
 func (c *Catalog) checkOperation(ctx context.Context, name string, t *template) error {
 	for _, s := range t.statements {
-		if err := c.check(ctx, &s.Statement); err != nil {
-			return fmt.Errorf("line %d: operation %s: %w", s.line, name, err)
+		if err := s.check(ctx, name, c.check); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+func (s *templateStatement) check(ctx context.Context, operation string, check CheckFunc) error {
+	if err := check(ctx, &s.Statement); err != nil {
+		return fmt.Errorf("line %d: operation %s: %w", s.line, operation, err)
+	}
+	return nil
+}
+
+// CheckFile implements --check: it reports the file's warnings, and every statement that the server rejects.
+func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFunc) (agent.OperationsReport, error) {
+	if s.Operations == "" {
+		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
+	}
+	file, err := readFile(s.Operations, dialect)
+	report := agent.OperationsReport{File: s.Operations, Problems: file.warnings}
+	if err != nil {
+		return report, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(file.operations)) {
+		for _, statement := range file.operations[name].statements {
+			checking, cancel := context.WithTimeout(ctx, checkTimeout)
+			err := statement.check(checking, name, check)
+			cancel()
+			if errors.Is(err, ErrUnchecked) {
+				return report, err
+			} else if err != nil {
+				report.Problems = append(report.Problems, err.Error())
+			}
+		}
+	}
+	return report, nil
 }
 
 // checkAtStart checks the file unless branches are prepared, and reports whether it has passed.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode"
 )
 
 // Limits of one operation.
@@ -14,6 +15,7 @@ const (
 	maxStatements     = 64
 	maxStatementBytes = 64 << 10
 	maxArguments      = 1000
+	maxMessageBytes   = 256
 	maxResultRows     = 1000      // per statement
 	maxResultBytes    = 256 << 10 // per operation, as JSON
 )
@@ -35,7 +37,8 @@ type Statement struct {
 
 // Expectation is a condition on a statement's result. If it does not hold, the branch votes no.
 type Expectation struct {
-	Rows *int64 `json:"rows"` // rows changed or returned
+	Rows    *int64 `json:"rows"`    // rows changed or returned
+	Message string `json:"message"` // the reason of the no vote; optional
 }
 
 // Decode parses a payload and checks its limits. Its errors are addressed to the payload's author. The result
@@ -72,6 +75,8 @@ func (op *Operation) checkLimits() error {
 			return fmt.Errorf("statements[%d] has %d args; at most %d are allowed", i, len(s.Args), maxArguments)
 		case s.Expect != nil && (s.Expect.Rows == nil || *s.Expect.Rows < 0):
 			return fmt.Errorf("statements[%d].expect: rows must be set to 0 or more", i)
+		case s.Expect != nil && (len(s.Expect.Message) > maxMessageBytes || strings.ContainsFunc(s.Expect.Message, unicode.IsControl)):
+			return fmt.Errorf("statements[%d].expect: message must be one line of at most %d bytes", i, maxMessageBytes)
 		}
 	}
 	return nil

@@ -34,8 +34,9 @@ func (e *StatementError) Unwrap() error { return e.Err }
 
 // rejectedError is the rejection of a statement by the agent itself rather than by the server.
 type rejectedError struct {
-	class Class
-	text  string
+	class    Class
+	text     string
+	verbatim bool // text is the whole reason, without the statement's position
 }
 
 func (e *rejectedError) Error() string { return e.text }
@@ -43,16 +44,27 @@ func (e *rejectedError) Error() string { return e.text }
 // Reject returns the error with which the agent rejects a statement. It becomes a vote through VoteFor, once the
 // statement's position has been added to it.
 func Reject(class Class, format string, args ...any) error {
-	return &rejectedError{class, fmt.Sprintf(format, args...)}
+	return &rejectedError{class: class, text: fmt.Sprintf(format, args...)}
+}
+
+// unmet returns the rejection of a statement that has changed or returned another number of rows.
+func (e *Expectation) unmet(rows int64) error {
+	if e.Message != "" {
+		return &rejectedError{class: ClassExpectation, text: e.Message, verbatim: true}
+	}
+	return Reject(ClassExpectation, "expected %d rows, got %d", *e.Rows, rows)
 }
 
 // VoteFor returns the no vote for an error that wraps one from Reject, and nil for any other error.
 func VoteFor(err error) error {
 	var rejected *rejectedError
-	if errors.As(err, &rejected) {
-		return No(rejected.class, "%v", err)
+	if !errors.As(err, &rejected) {
+		return nil
 	}
-	return nil
+	if rejected.verbatim {
+		err = rejected
+	}
+	return No(rejected.class, "%v", err)
 }
 
 // voteError is a no vote with its class.

@@ -31,7 +31,7 @@ func (op *Operation) Run(index int, execute func(statement int, r *StatementResu
 		r.bytes = bytes
 		err := execute(i, r)
 		if err == nil && s.Expect != nil && r.RowCount != *s.Expect.Rows {
-			err = Reject(ClassExpectation, "expected %d rows, got %d", *s.Expect.Rows, r.RowCount)
+			err = s.Expect.unmet(r.RowCount)
 		}
 		if err != nil {
 			return Result{}, &StatementError{Operation: index, Statement: i, Err: err}

@@ -26,7 +26,7 @@ type Sessions struct {
 const minOpenIdle = 100 * time.Millisecond
 
 // Check rejects settings that can never work.
-func (s *Sessions) Check() error {
+func (s *Sessions) Check(dialect Dialect) error {
 	switch half := max(s.MaxConnections/2, 1); {
 	case s.MaxConnections < 1:
 		return fmt.Errorf("--max-connections is %d: use 1 or more", s.MaxConnections)
@@ -35,7 +35,7 @@ func (s *Sessions) Check() error {
 	case s.OpenIdle < minOpenIdle:
 		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
 	case s.Operations != "":
-		_, _, err := readFile(s.Operations)
+		_, err := readFile(s.Operations, dialect)
 		return err
 	}
 	return nil

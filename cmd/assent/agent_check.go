@@ -1,0 +1,38 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/assent-tx/assent/internal/agent"
+)
+
+// checkFlag is --check.
+type checkFlag bool
+
+// BeforeApply makes --service optional, since a check registers nothing.
+func (checkFlag) BeforeApply(parsed *kong.Context) error {
+	for _, flag := range parsed.Flags() {
+		flag.Required = flag.Required && flag.Name != "service"
+	}
+	return nil
+}
+
+// checkOperations is `assent agent postgres --check`, or the same for another database.
+func checkOperations(ctx context.Context, std *streams, database agent.OperationsChecker, log *slog.Logger) error {
+	report, err := database.CheckOperations(ctx, log)
+	for _, problem := range report.Problems {
+		fmt.Fprintln(std.out, report.File+": "+problem)
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(report.Problems) > 0:
+		return fmt.Errorf("%s did not pass the check", report.File)
+	}
+	fmt.Fprintf(std.out, "%s is valid\n", report.File)
+	return nil
+}

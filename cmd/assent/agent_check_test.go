@@ -1,0 +1,44 @@
+//go:build integration
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestAgentCheck(t *testing.T) {
+	for _, kind := range []string{"postgres", "mysql"} {
+		t.Run(kind, func(t *testing.T) {
+			d, path := startDatabase(t, kind), filepath.Join(t.TempDir(), "bank.yaml")
+			const valid = "operations:\n  add:\n    statements:\n      - sql: UPDATE counter SET n = n + 1\n"
+			for _, c := range []struct {
+				more string
+				want []string
+			}{
+				{"", []string{"bank.yaml is valid"}},
+				{"      - sql: DELETE FROM first\n      - sql: DELETE FROM second\n", []string{"line 5: operation add", "line 6: operation add"}},
+				{"    params: {amount: number}\n", []string{`line 5: parameter "amount" is a number without a scale`}},
+				{"    locks: [a/{b}]\n", []string{"line 5: a value contains braces"}},
+			} {
+				if err := os.WriteFile(path, []byte(valid+c.more), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				code, out, errText := assent(t, "", "agent", kind, "--check", "--operations", path, "--dsn", d.dsn)
+				for _, want := range c.want {
+					if (code == 0) != (c.more == "") || !strings.Contains(out+errText, want) {
+						t.Errorf("with %q: exit code %d, output %q, want %q", c.more, code, out+errText, want)
+					}
+				}
+			}
+			if code, _, errText := assent(t, "", "agent", kind, "--check", "--dsn", d.dsn); code == 0 || !strings.Contains(errText, "add --operations") {
+				t.Errorf("without a file: exit code %d, output %q", code, errText)
+			}
+			if changes, err := d.query("SELECT n + (SELECT count(*) FROM information_schema.tables WHERE table_name LIKE 'assent%') FROM counter"); changes != "0" {
+				t.Errorf("the checks made %s changes to the database: %v", changes, err)
+			}
+		})
+	}
+}

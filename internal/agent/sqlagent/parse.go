@@ -1,0 +1,208 @@
+package sqlagent
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/assent-tx/assent/internal/declare"
+	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/yamlfile"
+)
+
+const maxWarnings = 100
+
+// parser reads one operations file.
+type parser struct {
+	dialect  Dialect
+	source   *yamlfile.Source
+	warnings []string
+}
+
+// parseFile parses and validates an operations file. The warnings are about what works, but may not be what the author
+// meant. They and the errors name the line.
+func parseFile(text []byte, dialect Dialect) (file operationsFile, warnings []string, err error) {
+	doc, err := yamlfile.Parse(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	var top struct {
+		Operations yaml.Node `yaml:"operations"`
+	}
+	if doc != nil {
+		if err := yamlfile.Decode(doc, &top); err != nil {
+			return nil, nil, err
+		}
+	}
+	entries, err := yamlfile.Entries(&top.Operations, "operations")
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case len(entries) == 0:
+		return nil, nil, errors.New(`it declares no operations: list them under "operations:"`)
+	}
+	p := &parser{dialect: dialect, source: yamlfile.NewSource(text)}
+	file, all := operationsFile{}, map[string]wire.Declaration{}
+	for _, entry := range entries {
+		t, err := p.operation(entry.Key, entry.Value)
+		if err != nil {
+			return nil, nil, err
+		}
+		file[entry.Key.Value], all[entry.Key.Value] = t, t.Declaration
+	}
+	return file, p.warnings, declare.Check(wire.Declarations{Operations: all}) // the limits of the whole file
+}
+
+func (p *parser) warn(line int, format string, args ...any) {
+	text := fmt.Sprintf("line %d: %s", line, fmt.Sprintf(format, args...))
+	if len(p.warnings) < maxWarnings && !slices.Contains(p.warnings, text) { // aliases repeat a line
+		p.warnings = append(p.warnings, text)
+	}
+}
+
+func (p *parser) operation(name, node *yaml.Node) (*template, error) {
+	var fields struct {
+		Params     yaml.Node   `yaml:"params"`
+		Locks      []yaml.Node `yaml:"locks"`
+		Statements []yaml.Node `yaml:"statements"`
+	}
+	if err := yamlfile.DecodePart(node, fmt.Sprintf("operation %.64q", name.Value), &fields); err != nil {
+		return nil, err
+	}
+	t := &template{Declaration: wire.Declaration{Params: map[string]string{}}}
+	checkSoFar := func(line int) error {
+		if err := declare.Check(wire.Declarations{Operations: map[string]wire.Declaration{name.Value: t.Declaration}}); err != nil {
+			return fmt.Errorf("line %d: %w", line, err)
+		}
+		return nil
+	}
+	if err := checkSoFar(name.Line); err != nil {
+		return nil, err
+	}
+	entries, err := yamlfile.Entries(&fields.Params, "params")
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range entries {
+		param, err := p.param(entry)
+		if err != nil {
+			return nil, err
+		}
+		t.params, t.Params[param.name] = append(t.params, param), param.String()
+		if err := checkSoFar(entry.Key.Line); err != nil {
+			return nil, err
+		}
+	}
+	for i := range fields.Locks {
+		lock, err := p.lock(yamlfile.Resolve(&fields.Locks[i]))
+		if err != nil {
+			return nil, err
+		}
+		t.Locks = append(t.Locks, lock)
+		if err := checkSoFar(fields.Locks[i].Line); err != nil {
+			return nil, err
+		}
+	}
+	var op Operation
+	for i := range fields.Statements {
+		s, err := p.statement(&fields.Statements[i], t.Params)
+		if err != nil {
+			return nil, err
+		}
+		t.statements, op.Statements = append(t.statements, s), append(op.Statements, s.Statement)
+		if err := op.checkLimits(); err != nil {
+			return nil, fmt.Errorf("line %d: operation %s: %w", s.line, name.Value, err)
+		}
+	}
+	if len(t.statements) == 0 {
+		return nil, fmt.Errorf("line %d: operation %s: %w", name.Line, name.Value, op.checkLimits())
+	}
+	return t, nil
+}
+
+// lock reads a lock template: a key alone, which is locked exclusively, or a key and a mode.
+func (p *parser) lock(node *yaml.Node) (lock wire.DeclaredLock, err error) {
+	var fields struct {
+		Key  yaml.Node `yaml:"key"`
+		Mode string    `yaml:"mode"`
+	}
+	if node.Kind == yaml.ScalarNode {
+		lock.Key, err = node.Value, p.checkKey(node)
+	} else if err = yamlfile.DecodePart(node, "a lock", &fields); err == nil {
+		lock.Key, err = checkedText(&fields.Key, `"key"`, p.checkKey)
+	}
+	if err != nil {
+		return lock, err
+	}
+	if declare.MayBeTwoKeys(lock.Key) {
+		p.warn(node.Line, "the lock %.100q is a single key: list two keys separately, or write one without spaces, commas and semicolons", lock.Key)
+	}
+	switch strings.ToLower(fields.Mode) {
+	case "", "exclusive":
+		lock.Mode = wire.Exclusive
+	case "shared":
+		lock.Mode = wire.Shared
+	default:
+		err = fmt.Errorf("line %d: the mode of a lock must be exclusive or shared", node.Line)
+	}
+	return lock, err
+}
+
+// checkedText returns the text of a value, which may be absent, once check has compared it with its source.
+func checkedText(node *yaml.Node, what string, check func(*yaml.Node) error) (text string, err error) {
+	value := *yamlfile.Resolve(node) // a copy, because decoding corrects it
+	if err = check(&value); err == nil {
+		err = yamlfile.DecodePart(&value, what, &text)
+	}
+	return text, err
+}
+
+func (p *parser) statement(node *yaml.Node, params map[string]string) (s templateStatement, err error) {
+	var fields struct {
+		SQL    yaml.Node `yaml:"sql"`
+		Args   []string  `yaml:"args"`
+		Expect yaml.Node `yaml:"expect"`
+	}
+	if err := yamlfile.DecodePart(node, "a statement", &fields); err != nil {
+		return s, err
+	}
+	s.params, s.line = fields.Args, node.Line
+	if s.SQL, err = checkedText(&fields.SQL, `"sql"`, p.checkSQL); err != nil {
+		return s, err
+	}
+	for _, name := range fields.Args {
+		kind, declared := declare.ParseType(params[name])
+		if !declared {
+			return s, fmt.Errorf("line %d: args names %.64q, which is not among the operation's params%s; write constants in the SQL", node.Line, name, didYouMean(name, params))
+		}
+		s.Args, s.Lists = append(s.Args, json.RawMessage(null)), append(s.Lists, kind.List)
+	}
+	switch {
+	case fields.Expect.IsZero():
+	case yamlfile.IsNull(&fields.Expect):
+		p.warn(fields.Expect.Line, "expect is empty, so it checks nothing: write expect: {rows: 1}, or remove it")
+	default:
+		s.Expect, err = parseExpectation(&fields.Expect)
+	}
+	return s, err
+}
+
+func parseExpectation(node *yaml.Node) (*Expectation, error) {
+	var fields struct {
+		Rows    string `yaml:"rows"`
+		Message string `yaml:"message"`
+	}
+	if err := yamlfile.DecodePart(node, `"expect"`, &fields); err != nil {
+		return nil, err
+	}
+	rows, err := strconv.ParseInt(fields.Rows, 10, 64)
+	if err != nil || rows < 0 {
+		return nil, fmt.Errorf("line %d: expect must set rows to a number, 0 or more", node.Line)
+	}
+	return &Expectation{Rows: &rows, Message: strings.TrimSpace(fields.Message)}, nil
+}
