@@ -60,9 +60,12 @@ type Declaration struct {
 }
 
 // LockTemplate describes a lock whose key depends on parameters.
+//
+// The mode "commute" lets several transactions hold the key at once, and excludes all other modes. Use it only for
+// operations that reserve, and that give the same state in any order; see docs/guides/reservations.md.
 type LockTemplate struct {
 	Key  string `json:"key"`            // such as "account/{account}"; a list parameter gives one key per element
-	Mode string `json:"mode,omitempty"` // "exclusive" (default) or "shared"
+	Mode string `json:"mode,omitempty"` // "exclusive" (default), "shared" or "commute"
 }
 
 // Endpoints are the URLs the coordinator calls.

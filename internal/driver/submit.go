@@ -362,7 +362,7 @@ func (n *Node) need(service string, l wire.DeclaredLock) lock.Need {
 		if need.Mode = lock.U; n.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
 			need.Mode = lock.UBefore
 		}
-	case wire.Exclusive:
+	case wire.Exclusive, wire.Commute:
 	}
 	return need
 }

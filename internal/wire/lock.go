@@ -10,6 +10,8 @@ const (
 	Exclusive LockMode = iota // the default
 	Shared
 	Update // read now, write later: excludes other updates, and becomes exclusive later
+	// Commute is compatible only with itself on the same key. Only the declaration of an operation may name it.
+	Commute
 )
 
 // WholeService is the key that stands for a service itself.
