@@ -250,6 +250,7 @@ func TestServerCrash(t *testing.T) {
 		f.exec("SET GLOBAL max_allowed_packet = 65536")
 		a, text := f.open(), strings.Repeat("x", 40_000)
 		a.refuses("max_allowed_packet", stmt("SELECT LENGTH(?)", `"\\`+text+`"`)) // sent as hex
+		a.refuses("max_allowed_packet", stmt("SELECT LENGTH(?)", `";`+text+text+`"`))
 
 		// The limit applies to each statement, not to the payload.
 		insert := stmt("INSERT INTO effect (marker) VALUES (LENGTH(?))", `"`+text+`"`)

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	gomysql "github.com/go-sql-driver/mysql"
 )
 
 // driverConn is what database/sql uses of the driver's connection.
@@ -31,11 +33,12 @@ type driverConn interface {
 // access to it.
 type session struct {
 	driverConn
-	id       string // as KILL expects it
-	server   string // distinguishes servers, because id is unique only within one
-	schema   string
-	mariaDB  bool
-	settings string // the value of sessionSettings when the session began
+	id        string // as KILL expects it
+	server    string // distinguishes servers, because id is unique only within one
+	schema    string
+	mariaDB   bool
+	settings  string // the value of sessionSettings when the session began
+	maxPacket int    // max_allowed_packet
 
 	// writesBefore is the result of rowWrites at the start of the current branch. It is "" if that branch
 	// cannot be read-only.
@@ -73,7 +76,10 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, errors.Join(fmt.Errorf("the driver's connection, %T, lacks a required method", conn), conn.Close())
 	}
 	s := &session{driverConn: full}
-	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings)
+	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings+`, @@max_allowed_packet`)
+	if err == nil {
+		s.maxPacket, err = strconv.Atoi(row[5])
+	}
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -159,6 +165,25 @@ func needsEscaping(args []driver.NamedValue) bool {
 	})
 }
 
+// checkSingle fails unless the server reads text as one statement. Every statement with a client's SQL or arguments
+// must pass it just before it runs, because the connection accepts several in one request.
+//
+// parseStatement has rejected separators already, but atomicity must not depend on it reading every quote and comment
+// as the server does. Only a semicolon can separate statements, and the server prepares no more than one.
+func (s *session) checkSingle(ctx context.Context, text string) error {
+	if !strings.Contains(text, ";") {
+		return nil
+	}
+	if 1+len(text) >= s.maxPacket { // PrepareContext would report a broken connection, which is retried
+		return gomysql.ErrPktTooLarge
+	}
+	prepared, err := s.PrepareContext(ctx, text)
+	if err != nil {
+		return err
+	}
+	return prepared.Close()
+}
+
 func (s *session) exec(ctx context.Context, statement string) error {
 	_, err := s.driverConn.ExecContext(ctx, statement, nil)
 	return err
@@ -242,14 +267,7 @@ func (s *session) inspect(ctx context.Context, failed bool) (irreversible bool, 
 			return err == nil, err
 		}
 	}
-	var row []string
-	if s.mariaDB && !strings.Contains(s.settings, "ORACLE") { // one round trip instead of three
-		row, err = s.queryRow(ctx, `BEGIN NOT ATOMIC `+savepoint+`; `+rollback+`; `+state+`; END`)
-	} else if err = s.exec(ctx, savepoint); err == nil {
-		if err = s.exec(ctx, rollback); err == nil {
-			row, err = s.queryRow(ctx, state)
-		}
-	}
+	row, err := s.queryRow(ctx, savepoint+`; `+rollback+`; `+state)
 	if err != nil {
 		return false, err
 	}

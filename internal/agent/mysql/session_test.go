@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
 func smallestPool(_ *agent.Settings, s *Settings) { s.MaxConnections = minConnections }
@@ -48,6 +49,24 @@ func TestSessionsAreReused(t *testing.T) {
 	if len(sessions) > minConnections {
 		t.Errorf("the branches used %d sessions", len(sessions))
 	}
+}
+
+func TestClientSQLStaysOneStatement(t *testing.T) {
+	f := newFixture(t)
+	a := f.open()
+	const two = "UPDATE account SET balance = 0 WHERE id = 1; UPDATE account SET balance = 0"
+	a.refuses("several statements", stmt(two))
+	for _, query := range []bool{false, true} {
+		missed := statement{text: two, query: query} // as if parseStatement had accepted it
+		err := onSession(t.Context(), a.db, func(s *session) error { return missed.run(t.Context(), s, &sqlagent.StatementResult{}) })
+		if !rejectsStatement(err) {
+			t.Errorf("query = %t: got %v, want a syntax error", query, err)
+		}
+	}
+	f.expect("SELECT sum(balance) FROM account", "400")
+
+	a.write(insertEffect("a'; b"))
+	a.expectRow(`{"a;":"a'; b;"}`, "SELECT CONCAT(marker, ';') AS `a;` /* ; */ FROM effect;")
 }
 
 func TestTLS(t *testing.T) {

@@ -85,6 +85,7 @@ func (s *Settings) driverConfig(service string, log *slog.Logger) (*gomysql.Conf
 	c.AllowFallbackToPlaintext, c.AllowCleartextPasswords = mode == tlsPreferred, d.cleartext
 	c.ClientFoundRows = true        // an UPDATE that leaves a row unchanged still meets its expectation
 	c.InterpolateParams = true      // saves a round trip for each of the SDK's statements
+	c.MultiStatements = true        // for the agent's own statements; see session.checkSingle
 	c.MaxAllowedPacket = 0          // use the server's limit; it closes the connection on a larger statement
 	c.Logger = &gomysql.NopLogger{} // everything that it logs is also returned as an error
 	c.ConnectionAttributes = "program_name:assent agent " + strings.ReplaceAll(service, ",", " ")

@@ -164,6 +164,9 @@ func (w *worker) runStatements(ctx context.Context, s *session, operations []*op
 
 // run executes the statement. The driver reports either rows or a count, so the text decides which to request.
 func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementResult) error {
+	if err := s.checkSingle(ctx, st.text); err != nil {
+		return err
+	}
 	if st.query || st.returning && s.mariaDB {
 		rows, err := s.QueryContext(ctx, st.text, nil)
 		if err != nil {
