@@ -23,6 +23,7 @@ import (
 type database struct {
 	service, prefix string
 	client          *goredis.Client
+	pipeline        *pipeline
 	fence           *participant.Fence
 	metrics         *metrics
 	log             *slog.Logger
@@ -49,6 +50,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix),
 		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
 	}
+	d.pipeline = startPipeline(ctx, d.client)
 	err = d.checkRights(ctx)
 	if err == nil {
 		d.fence, err = participant.NewFence(ctx, d, participant.FenceConfig{Logger: log})
@@ -106,7 +108,7 @@ func (d *database) Registration(baseURL string) participant.Registration {
 // Close implements agent.Backend.
 func (d *database) Close() {
 	// Close the client first, which ends a call of Forget that is waiting for the server.
-	if err := d.client.Close(); err != nil {
+	if err := d.pipeline.close(); err != nil {
 		d.log.Warn("failed to close the connections", "error", err)
 	}
 	if d.fence != nil {

@@ -123,7 +123,11 @@ func (d *database) scriptCall(c *participant.Call) scriptCall {
 func (d *database) run(ctx context.Context, script *goredis.Script, call scriptCall, args ...any) *goredis.Cmd {
 	call.Prefix, call.Identity = d.prefix, d.Identity()
 	encoded, _ := json.Marshal(call) //nolint:errchkjson // strings and booleans cannot fail
-	cmd := script.Run(ctx, d.client, []string{d.metaKey()}, append([]any{encoded}, args...)...)
+	var via goredis.Scripter = d.client
+	if script == prepareScript || script == finishScript { // the others are rare, and some are slow
+		via = d.pipeline
+	}
+	cmd := script.Run(ctx, via, []string{d.metaKey()}, append([]any{encoded}, args...)...)
 	cmd.SetErr(d.explain(cmd.Err()))
 	return cmd
 }

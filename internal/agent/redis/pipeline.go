@@ -1,0 +1,114 @@
+package redis
+
+import (
+	"context"
+	"runtime"
+	"sync"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+const (
+	// pipelineSenders is the number of pipelines in flight. The second keeps the server busy while the replies to the
+	// first are on their way. More would only make each one shorter.
+	pipelineSenders = 2
+	// maxPipelineCalls bounds how long a call waits for the replies to others.
+	maxPipelineCalls = 128
+)
+
+// pipeline is a goredis.Scripter that sends the scripts that are waiting in one write, so that they share a round trip
+// and an fsync. It never waits for more. It is not a transaction: each script has its own reply or error.
+type pipeline struct {
+	*goredis.Client // for EVAL, which is needed only until the server has cached a script
+
+	waiting chan *pipelinedCall
+	closed  <-chan struct{}
+	stop    context.CancelFunc
+	senders sync.WaitGroup
+}
+
+type pipelinedCall struct {
+	hash      string
+	keys      []string
+	args      []any
+	abandoned <-chan struct{}
+	reply     chan *goredis.Cmd // buffered, because the caller may have left
+}
+
+// startPipeline returns a pipeline that outlives ctx, until close.
+func startPipeline(ctx context.Context, client *goredis.Client) *pipeline {
+	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	p := &pipeline{Client: client, waiting: make(chan *pipelinedCall, maxPipelineCalls), closed: ctx.Done(), stop: stop}
+	for range pipelineSenders {
+		p.senders.Go(func() {
+			for {
+				select {
+				case first := <-p.waiting:
+					p.send(ctx, p.gather(first))
+				case <-ctx.Done():
+					return
+				}
+			}
+		})
+	}
+	return p
+}
+
+// EvalSha implements goredis.Scripter. If ctx ends first, the script may still run, as after any timeout.
+func (p *pipeline) EvalSha(ctx context.Context, hash string, keys []string, args ...any) *goredis.Cmd {
+	call := &pipelinedCall{hash: hash, keys: keys, args: args, abandoned: ctx.Done(), reply: make(chan *goredis.Cmd, 1)}
+	for queue := p.waiting; ; {
+		select {
+		case queue <- call:
+			queue = nil
+		case cmd := <-call.reply:
+			return cmd
+		case <-ctx.Done():
+			return goredis.NewCmdResult(nil, ctx.Err())
+		case <-p.closed:
+			return goredis.NewCmdResult(nil, goredis.ErrClosed)
+		}
+	}
+}
+
+// gather returns call and those that are waiting behind it, without the abandoned ones.
+func (p *pipeline) gather(call *pipelinedCall) (calls []*pipelinedCall) {
+	runtime.Gosched() // the other calls of the coordinator's batch are about to be queued
+	for {
+		select {
+		case <-call.abandoned:
+		default:
+			if calls = append(calls, call); len(calls) == maxPipelineCalls {
+				return calls
+			}
+		}
+		select {
+		case call = <-p.waiting:
+		default:
+			return calls
+		}
+	}
+}
+
+// send is bounded by the client's timeouts, so that one caller's deadline does not fail the others.
+func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
+	batch := p.Pipeline()
+	cmds := make([]*goredis.Cmd, len(calls))
+	for i, call := range calls {
+		cmds[i] = batch.EvalSha(ctx, call.hash, call.keys, call.args...)
+	}
+	_, err := batch.Exec(ctx)
+	for i, cmd := range cmds {
+		if cmd.Err() == nil && cmd.Val() == nil { // never sent, as when the server rejects the connection
+			cmd.SetErr(err)
+		}
+		calls[i].reply <- cmd
+	}
+}
+
+// close fails the calls that are waiting, and closes the client.
+func (p *pipeline) close() error {
+	p.stop()
+	defer p.senders.Wait()
+	return p.Close()
+}
