@@ -26,6 +26,9 @@ status=0
 mypy || status=1
 ../check-api.sh python python tests/api.py || status=1
 pytest -q || status=1
+uv pip install --quiet --python .venv --no-deps --target .venv/oldest --requirement requirements-oldest.txt || status=1
+PYTHONPATH=$PWD/.venv/oldest pytest -q -k 'not django' \
+	tests/test_client.py tests/test_failures.py tests/test_sqlalchemy.py || status=1
 if wait $suites; then
 	grep -E '^conformance: |passed' "$log"
 else

@@ -55,7 +55,8 @@ def django_database(database):
     url = urlsplit(database)
     address = {"NAME": url.path[1:], "USER": url.username, "PASSWORD": url.password, "HOST": url.hostname}
     options = {"ENGINE": "django.db.backends.postgresql", "PORT": url.port, **address}
-    settings.configure(DATABASES={"default": options, "second": dict(options)})
+    pooled = options | {"OPTIONS": {"pool": {"min_size": 2, "timeout": 180}}}
+    settings.configure(DATABASES={"default": options, "second": dict(options), "pooled": pooled})
     django.setup()
     yield
     connection.close()

@@ -3,14 +3,16 @@
 import os
 import random
 import socket
+import subprocess
 import threading
 import time
 import uuid
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from socketserver import ThreadingMixIn
 from urllib.parse import urlsplit
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
+import httpx2
 import psycopg
 
 
@@ -52,6 +54,41 @@ def eventually(condition):
     while not condition():
         assert time.monotonic() < deadline, "the condition never held"
         time.sleep(0.05)
+
+
+def registered(endpoints, service):
+    return httpx2.get(f"{endpoints[0]}/v1/services/{service}", trust_env=False, timeout=120).is_success
+
+
+@contextmanager
+def running(command, env):
+    with subprocess.Popen(command, env=env) as process:
+        try:
+            yield
+        finally:
+            process.kill()
+
+
+class Agent(ExitStack):
+    """An agent that can be killed, and started again at the same address."""
+
+    def __init__(self, service, dsn, endpoints):
+        super().__init__()
+        self._service, self._dsn, self._endpoints, (self._port,) = service, dsn, endpoints, free_ports(1)
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def start(self):
+        command = [os.environ["ASSENT_BIN"], "agent", "postgres", "--service", self._service]
+        command += ["--coordinator", self._endpoints[0], "--listen", f"127.0.0.1:{self._port}"]
+        with ExitStack() as process:
+            process.enter_context(running(command, {"ASSENT_AGENT_DSN": self._dsn}))
+            eventually(lambda: registered(self._endpoints, self._service))
+            self.push(process.pop_all())
+
+    kill = ExitStack.close
 
 
 class _Server(ThreadingMixIn, WSGIServer):

@@ -79,6 +79,7 @@ def test_wheel_runs_the_guide(tmp_path):
             eventually(lambda: not query(url, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"))
             assert query(url, "SELECT id FROM orders") == [1]
             assert query(url, "SELECT balance FROM account") == [30]
+            run("python", "pay.py", cwd=tmp_path, env=env | {"PROVIDER_URL": env["ASSENT_URL"]})  # only declares
         finally:
             os.killpg(servers.pid, signal.SIGKILL)
             servers.wait()

@@ -52,11 +52,11 @@ def instance(name, engine, endpoints, **options):
         @service.action(locks=["notes/{text}"])
         def book(db, payload: Write):
             insert(db, payload.text)
-            return "receipt"
+            return Write(text="receipt")
 
         @book.undo
-        def cancel(db, payload: Write, result):
-            insert(db, f"undone {payload.text} {result}")
+        def cancel(db, payload: Write, result: Write):
+            insert(db, f"undone {payload.text} {result.text}")
 
         @service.action
         def send(db, payload):
@@ -108,7 +108,7 @@ def test_a_transaction_cannot_begin_inside_a_handler(plain):
 
 def test_an_undo_gets_the_result(plain, notes):
     def work(tx):
-        assert tx.act("notes", "book", {"text": "a"}) == "receipt"
+        assert tx.act("notes", "book", {"text": "a"}) == {"text": "receipt", "price": 0}
         tx.defer("notes", {"op": "refuse"})
 
     with pytest.raises(Aborted, match="not today"):
@@ -148,7 +148,7 @@ def test_instances_renew_and_deregister(engine, endpoints, monkeypatch):
 
 
 def test_waiting_transactions_leave_connections_for_a_participant(database, endpoints, notes):
-    # All of them wait for one key, whose holder needs a connection of the same pool for its operation.
+    # All of them wait for one key, whose holder needs a connection for its operation.
     engine = create_engine(database, pool_size=4, max_overflow=0)
     client = Client(endpoints, own=SQLAlchemy(engine, service="shop-db"))
 

@@ -2,12 +2,15 @@ import pickle
 from dataclasses import dataclass
 from datetime import date, timedelta
 from decimal import Decimal
+from typing import Annotated, Literal, NamedTuple
 from uuid import UUID
 
+import pydantic
 import pytest
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, JsonValue, PlainSerializer, RootModel, SecretStr
 
 from assent_tx import Aborted, Client, OutcomeUnknown, Rejected, UsageError, _json, new_id
+from assent_tx._handlers import Handler
 from assent_tx._settings import Settings
 
 
@@ -29,6 +32,66 @@ def test_decimals_keep_their_digits():
     expected = '{"1":[{"price":{"Amount":DIGITS,"valid":"P1D"},"day":"2026-01-02"},"é\\ud800"]}'
     assert encoded.decode() == expected.replace("DIGITS", digits)
     assert str(_json.loads(encoded)["1"][0]["price"]["Amount"]) == digits
+
+
+EXACT = Decimal("0.10000000000000000000010")
+
+
+class Upload(BaseModel, strict=True, ser_json_bytes="hex", val_json_bytes="hex"):
+    data: bytes
+    day: date
+    fee: Decimal
+    password: Annotated[SecretStr, PlainSerializer(SecretStr.get_secret_value, when_used="json")]
+    extra: JsonValue
+
+
+class Fee(BaseModel):
+    kind: Literal["fee"] = "fee"
+    value: Annotated[Decimal, Field(gt=0)] | None
+    parts: list[Annotated["Fee | Remark", Field(discriminator="kind")]] = []
+
+
+class Remark(BaseModel):
+    kind: Literal["remark"] = "remark"
+    value: str
+
+
+class Pair(NamedTuple):
+    rate: JsonValue
+    amount: Decimal
+
+
+@pydantic.dataclasses.dataclass(config={"ser_json_bytes": "hex", "val_json_bytes": "hex"})
+class Blob:
+    data: bytes
+    fee: Decimal
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [
+        Upload(data=b"\xff", day=date(2026, 1, 2), fee=EXACT, password=SecretStr("example"), extra=[0.1]),
+        Fee(value=EXACT, parts=[Fee(value=EXACT), Remark(value="1.5")]),
+        Line(Price(Amount=EXACT, valid=timedelta(days=1)), date(2026, 1, 2)),
+        RootModel[dict[date, tuple[float, set[Decimal]]]]({date(2026, 1, 2): (0.1, {EXACT})}),
+        Pair(0.1, EXACT),
+        Blob(b"\xff", EXACT),
+        [{"amount": EXACT}],
+    ],
+)
+def test_a_payload_arrives_as_it_was_sent(sent):
+    def handler(payload: type(sent)): ...
+
+    encoded = _json.dumps(sent).decode()
+    assert f'"{EXACT}"' not in encoded
+    assert Handler(handler, ("payload",), False).convert(_json.loads(encoded)) == sent
+
+
+def test_a_result_of_another_type_does_not_block_its_undo(caplog):
+    def undo(payload, result: date): ...
+
+    assert Handler(undo, ("payload", "result"), False).convert_result("soon") == "soon"
+    assert "invalid result" in caplog.text
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), Decimal("NaN"), object()])

@@ -14,7 +14,7 @@ from ._errors import (
     Rejected,
     UsageError,
 )
-from ._handlers import Action, Call, current_call
+from ._handlers import Action, Call, ExternalAction, ExternalCall, current_call
 from ._ids import new_id
 from ._model import Branch, Lock, Operation, Transaction, exclusive, shared, update
 from ._participant import Participant
@@ -30,6 +30,8 @@ __all__ = [
     "Branch",
     "Call",
     "Client",
+    "ExternalAction",
+    "ExternalCall",
     "Lock",
     "NoTransaction",
     "Operation",

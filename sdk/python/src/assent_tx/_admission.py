@@ -1,22 +1,22 @@
-"""Keeps the work of one process from taking every connection of a pool.
+"""Keeps own branches from taking every connection of the application's pool.
 
-A function in `run` may wait for a lock whose holder must first prepare here, and a prepare may wait for the rows of a
-branch that must first commit. So each kind of work leaves connections to the kinds that it may wait for.
+A function in `run` may wait for a key whose holder must first join here, and both may need an ordinary query. So each
+kind of work leaves connections to the kinds that it may wait for.
 """
 
 import threading
 import weakref
-from concurrent.futures import Future, InvalidStateError
-from contextlib import suppress
+from concurrent.futures import Future
 
-from ._io import IO, watch_forks
+from ._checkout import Wait
+from ._io import watch_forks
 
-SPARE_FOR_PREPARE = 1
+SPARE_FOR_JOIN = 1
 SPARE_FOR_RUN = 2
 
 
 class Admission:
-    """Counts the connections that branches hold in one pool. Commits and rollbacks are not counted."""
+    """Counts the connections that own branches hold in one pool."""
 
     def __init__(self, size: int):
         self._size = size
@@ -27,30 +27,21 @@ class Admission:
         self._lock, self._held = threading.RLock(), 0
         self._waiting: dict[Future[None], int] = {}  # the limit of each, in order of arrival
 
-    def _limit(self, spare: int) -> int:
-        return max(self._size - spare, 1)
-
-    def try_enter(self, spare: int) -> bool:
+    async def enter(self, spare: int, wait: Wait) -> None:
+        """Wait for a connection that leaves `spare` others."""
+        limit = max(self._size - spare, 1)
         with self._lock:
-            admitted = self._held < self._limit(spare)
-            self._held += admitted
-            return admitted
-
-    async def enter(self, spare: int, io: IO, seconds: float) -> None:
-        """Wait for a connection that leaves `spare` others, or raise TimeoutError."""
-        with self._lock:
-            if self.try_enter(spare):
+            if self._held < limit:
+                self._held += 1
                 return
             turn: Future[None] = Future()
-            self._waiting[turn] = self._limit(spare)
+            self._waiting[turn] = limit
         try:
-            await io.wait(turn, seconds)
-        except BaseException as error:
+            await wait(turn)
+        except BaseException:
             with self._lock:
                 if self._waiting.pop(turn, None) is None:  # it was admitted at the same moment
                     self.leave()
-            if isinstance(error, TimeoutError):
-                raise TimeoutError("no connection to the own database became available in time") from None
             raise
 
     def leave(self) -> None:
@@ -58,8 +49,7 @@ class Admission:
             for turn, limit in self._waiting.items():
                 if self._held <= limit:  # the waiter takes over the place
                     del self._waiting[turn]
-                    with suppress(InvalidStateError):  # a canceled waiter passes it on
-                        turn.set_result(None)
+                    turn.set_result(None)
                     return
             self._held -= 1
 

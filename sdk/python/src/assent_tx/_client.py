@@ -127,8 +127,14 @@ class Client(_BaseClient[DB]):
     ) -> T:
         """Run a function in an own branch of the transaction that a request's headers name, and prepare its work.
 
-        Respond only after this has returned. If the function fails, the caller's transaction aborts.
+        Respond only after this has returned. If it fails, the caller's transaction aborts.
         """
+        return self.join_tx(headers, lambda tx: function(tx.db), locks=locks, deadline=deadline)
+
+    def join_tx(
+        self, headers: Mapping[str, str], function: Callable[[Tx[DB]], T], *, locks: Locks = (), deadline: Duration = 70
+    ) -> T:
+        """Like `join`, but the function gets a `Tx`, through which it can add operations and messages."""
         result: T = block(self._protocol.join(headers, function, locks, deadline))
         return result
 
@@ -191,6 +197,17 @@ class AsyncClient(_BaseClient[DB]):
         deadline: Duration = 70,
     ) -> T:
         """See `Client.join`."""
+        return await self.join_tx(headers, lambda tx: function(tx.db), locks=locks, deadline=deadline)
+
+    async def join_tx(
+        self,
+        headers: Mapping[str, str],
+        function: Callable[[AsyncTx[DB]], Awaitable[T]],
+        *,
+        locks: Locks = (),
+        deadline: Duration = 70,
+    ) -> T:
+        """See `Client.join_tx`."""
         result: T = await self._protocol.join(headers, function, locks, deadline)
         return result
 

@@ -3,11 +3,12 @@
 import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from ._admission import Admission
+from ._checkout import Wait
 from ._errors import UsageError
 from ._settings import log
 
@@ -51,7 +52,22 @@ class Database(ABC, Generic[DB]):
     admission: Admission | None = None
 
     @abstractmethod
-    async def begin(self) -> Local[DB]: ...
+    def dedicated(self) -> "Database[DB]":
+        """Return an adapter for one participant, with a pool of its own that has the same settings.
+
+        The application's pool can fill with queries that wait for a prepared branch, and so for its commit.
+        """
+
+    async def close(self) -> None:
+        """Close the pool of a dedicated adapter. It reopens on demand."""
+
+    def serving(self) -> AbstractContextManager[None]:
+        """Enclose each synchronous use of a dedicated adapter."""
+        return nullcontext()
+
+    @abstractmethod
+    async def begin(self, wait: Wait | None = None) -> Local[DB]:
+        """Take a connection, with `wait` if the pool has none. The server sees no transaction until the first call."""
 
     @abstractmethod
     async def call(self, function: str, *arguments: str) -> str:

@@ -58,7 +58,7 @@ class NoTransaction(UsageError):
 
 
 class AlreadyJoined(UsageError):
-    """The service has already joined this transaction, and can do so only once."""
+    """The service has already joined this transaction, and can do so only once. The transaction aborts."""
 
 
 class Refusal(Exception):

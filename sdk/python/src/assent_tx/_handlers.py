@@ -10,8 +10,11 @@ from decimal import Decimal
 from typing import Any, Generic, ParamSpec, TypeVar
 from uuid import UUID
 
+from . import _json
 from ._errors import Refusal, UsageError
 from ._model import Locks, lock_list, present, wire_locks
+from ._pydantic import quote_decimals
+from ._settings import log
 
 F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
@@ -32,6 +35,16 @@ class Call:
     tracestate: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class ExternalCall(Call):
+    """A call of an external action, or of its undo."""
+
+    idempotency_key: str
+    """Send it to the provider. It is the same in every attempt, and differs between the action and its undo."""
+    do_key: str
+    """The action's idempotency key, with which its undo can find the effect."""
+
+
 serving: ContextVar[Call] = ContextVar("assent_tx.serving")
 
 
@@ -43,53 +56,90 @@ def current_call() -> Call:
         raise UsageError("no call is in scope: current_call() works only in a handler, and in its own thread") from None
 
 
-class Handler:
-    """A function, and the conversion of its payload to the type of its parameter."""
+def _is_plain(annotation: Any) -> bool:
+    """Whether a type such as `list[dict]` leaves its numbers untyped, so that fractions stay Decimal."""
+    arguments = typing.get_args(annotation)
+    return all(map(_is_plain, arguments)) if arguments else annotation in (Any, object, dict, list, str, type(None))
 
-    def __init__(self, function: Callable[..., Any], parameters: tuple[str, ...], is_async: bool):
-        self.function, self._name = function, getattr(function, "__name__", "the handler")
-        signature = inspect.signature(function)
-        try:
-            signature.bind(*parameters)
-        except TypeError:
-            raise UsageError(f"{self._name} must take ({', '.join(parameters)})") from None
-        if inspect.iscoroutinefunction(function) and not is_async:
-            raise UsageError(f"{self._name} is async, which needs AsyncSQLAlchemy")
+
+class _Parameter:
+    """Converts a JSON value to the annotated type of a function's parameter."""
+
+    def __init__(self, function: Callable[..., Any], position: int, role: str):
+        self._role = role
         self._type: Any = Any
         self._adapter: Any = None
-        declared = list(signature.parameters.values())[parameters.index("payload") :]
+        declared = list(inspect.signature(function).parameters.values())[position:]
         if declared and declared[0].annotation is not inspect.Parameter.empty:
             self._type = declared[0].annotation
         if isinstance(self._type, str):  # only this annotation is resolved: the others may be for type checkers alone
             self._type = eval(self._type, getattr(inspect.unwrap(function), "__globals__", {}))
-        if self._type not in (Any, object, dict, dict[str, Any]):
+        self.is_typed = self._type not in (Any, object, dict, dict[str, Any])
+        if self.is_typed:
             try:
                 from pydantic import TypeAdapter
             except ImportError:
-                raise UsageError(f"validating the payload of {self._name} needs assent-tx[pydantic]") from None
+                raise UsageError(f"validating the {role} of {_name(function)} needs assent-tx[pydantic]") from None
             self._adapter = TypeAdapter(self._type)
-        self._fields = self._field_types()
 
-    def _field_types(self) -> dict[str, Any]:
+    def field_types(self) -> dict[str, Any]:
         if fields := getattr(self._type, "model_fields", None):
             return {field.alias or name: field.annotation for name, field in fields.items()}
         return typing.get_type_hints(self._type) if self._adapter and inspect.isclass(self._type) else {}
 
-    def convert(self, payload: Any, *, routed: bool = False) -> Any:
-        """Validate a payload. If it was `routed` by its member `op`, the type need not declare that."""
+    def convert(self, value: Any) -> Any:
         if self._adapter is None:
-            if self._type in (Any, object) or isinstance(payload, dict):
-                return payload
-            raise Refusal("invalid payload: not an object")
+            if self._type in (Any, object) or isinstance(value, dict):
+                return value
+            raise Refusal(f"invalid {self._role}: not an object")
         from pydantic import ValidationError
 
-        if routed and "op" not in self._fields:
-            payload = {name: value for name, value in payload.items() if name != "op"}
         try:
-            return self._adapter.validate_python(payload)
-        except ValidationError as error:  # its own text would quote the payload
-            problems = (f"{'.'.join(map(str, e['loc'])) or 'payload'}: {e['msg']}" for e in error.errors()[:5])
-            raise Refusal(f"invalid payload: {'; '.join(problems)}") from None
+            if _is_plain(self._type):
+                return self._adapter.validate_python(value)
+            return self._adapter.validate_json(_json.dumps(quote_decimals(value, self._adapter.core_schema)))
+        except ValidationError as error:  # its own text would quote the value
+            problems = (f"{'.'.join(map(str, e['loc'])) or self._role}: {e['msg']}" for e in error.errors()[:5])
+            raise Refusal(f"invalid {self._role}: {'; '.join(problems)}") from None
+
+
+def _name(function: Callable[..., Any]) -> str:
+    return getattr(function, "__name__", "the handler")
+
+
+class Handler:
+    """A function, and the conversion of its arguments to the types of its parameters."""
+
+    def __init__(self, function: Callable[..., Any], parameters: tuple[str, ...], is_async: bool):
+        self.function, self._name = function, _name(function)
+        try:
+            inspect.signature(function).bind(*parameters)
+        except TypeError:
+            raise UsageError(f"{self._name} must take ({', '.join(parameters)})") from None
+        if inspect.iscoroutinefunction(function) and not is_async:
+            raise UsageError(f"{self._name} is async, which needs AsyncSQLAlchemy")
+        self._payload = _Parameter(function, parameters.index("payload"), "payload")
+        self._fields = self._payload.field_types()
+        self._result: _Parameter | None = None
+        if "result" in parameters:
+            try:
+                self._result = _Parameter(function, parameters.index("result"), "result")
+            except Exception as error:  # the annotation may be for type checkers alone
+                log.warning("%s gets its result as plain JSON: %s", self._name, error)
+
+    def convert(self, payload: Any, *, routed: bool = False) -> Any:
+        """Validate a payload. If it was `routed` by its member `op`, a type other than dict need not declare that."""
+        if routed and self._payload.is_typed and "op" not in self._fields:
+            payload = {name: value for name, value in payload.items() if name != "op"}
+        return self._payload.convert(payload)
+
+    def convert_result(self, result: Any) -> Any:
+        """Convert the result that an undo gets. An undo cannot refuse, so it runs even if the result does not fit."""
+        try:
+            return self._result.convert(result) if self._result else result
+        except Refusal as mismatch:
+            log.error("%s gets its result as plain JSON: %s", self._name, mismatch.reason)
+            return result
 
     def declare(self, locks: Locks, params: Mapping[str, str] | None) -> dict[str, Any]:
         """Return the declaration of lock templates, with the types of their parameters."""
@@ -110,9 +160,11 @@ class Handler:
 class Action(Generic[P, T]):
     """An action of a participant. It can still be called as the function that it decorates."""
 
+    _DO, _UNDO = ("db", "payload"), ("db", "payload", "result")
+
     def __init__(self, function: Callable[P, T], is_async: bool, check_unstarted: Callable[[], None]):
         self._function, self._is_async, self._check_unstarted = function, is_async, check_unstarted
-        self._phases = {"do": Handler(function, ("db", "payload"), is_async)}
+        self._phases = {"do": Handler(function, self._DO, is_async)}
         self._phases["validate"] = Handler(lambda payload: None, ("payload",), is_async)
         self._declaration: dict[str, Any] = {}
 
@@ -122,10 +174,10 @@ class Action(Generic[P, T]):
     def undo(self, function: F) -> F:
         """Declare the compensation, `(db, payload, result)`. The action then runs before the commit.
 
-        It runs at most once, and only if the action took effect. It is retried until it succeeds.
+        It runs at most once, and only if the action's database work committed. It is retried until it succeeds.
         """
         self._check_unstarted()
-        self._phases["undo"] = Handler(function, ("db", "payload", "result"), self._is_async)
+        self._phases["undo"] = Handler(function, self._UNDO, self._is_async)
         return function
 
     def validate(self, function: F) -> F:
@@ -136,3 +188,16 @@ class Action(Generic[P, T]):
         self._check_unstarted()
         self._phases["validate"] = Handler(function, ("payload",), self._is_async)
         return function
+
+
+class ExternalAction(Action[P, T]):
+    """An action whose effect is outside the database, such as a payment."""
+
+    _DO, _UNDO = ("payload", "call"), ("payload", "result", "call")
+
+    def undo(self, function: F) -> F:
+        """Declare the compensation, `(payload, result, call)`. The action then runs before the commit.
+
+        It runs once the action has returned, and may run again, with the same `call.idempotency_key`.
+        """
+        return super().undo(function)

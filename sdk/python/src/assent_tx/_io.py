@@ -12,7 +12,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 import httpx2
@@ -70,8 +70,8 @@ class IO(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    async def wait(self, future: Future[None], seconds: float) -> None:
-        """Wait until a future is done, or raise TimeoutError."""
+    async def wait(self, future: Future[Any], seconds: float) -> None:
+        """Wait until a future is done or the time is up, without canceling it."""
 
     async def gather(self, coroutines: Iterable[Coro[None]]) -> None: ...
 
@@ -107,8 +107,8 @@ class BlockingIO:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
-    async def wait(self, future: Future[None], seconds: float) -> None:
-        future.result(seconds)
+    async def wait(self, future: Future[Any], seconds: float) -> None:
+        wait([future], seconds)
 
     async def gather(self, coroutines: Iterable[Coro[None]]) -> None:
         first, *others = coroutines
@@ -194,9 +194,8 @@ class AsyncIO:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def wait(self, future: Future[None], seconds: float) -> None:
-        async with asyncio.timeout(seconds):
-            await asyncio.wrap_future(future)
+    async def wait(self, future: Future[Any], seconds: float) -> None:
+        await asyncio.wait([asyncio.wrap_future(future)], timeout=seconds)
 
     async def gather(self, coroutines: Iterable[Coro[None]]) -> None:
         await asyncio.gather(*coroutines)

@@ -11,6 +11,8 @@ from enum import Enum
 from typing import Any, NoReturn
 from uuid import UUID
 
+from . import _pydantic
+
 
 class _HasDecimal(Exception):
     """The standard encoder cannot write a Decimal as a number."""
@@ -27,11 +29,13 @@ def _simplify(value: Any) -> Any:
         return value.isoformat()
     if isinstance(value, Mapping):
         return dict(value)
+    if hasattr(value, "__pydantic_serializer__"):
+        return _pydantic.dump(value)
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if hasattr(value, "model_dump"):
-        return value.model_dump(by_alias=True)  # the JSON mode would turn decimals into strings
-    if core := sys.modules.get("pydantic_core"):  # for the other types that a model may contain
+        return value.model_dump(by_alias=True)
+    if core := sys.modules.get("pydantic_core"):  # for values that were taken from a model
         try:
             return core.to_jsonable_python(value)
         except core.PydanticSerializationError:

@@ -1,46 +1,55 @@
 """The local transaction of an own branch. sdk/sql/README.md describes the sequence."""
 
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 from . import _json
-from ._database import EARLY_HOOKS, Database, Hook, SwallowedError, WorkEnded, server_error
+from ._admission import SPARE_FOR_JOIN, SPARE_FOR_RUN
+from ._database import EARLY_HOOKS, Database, Hook, SwallowedError, WorkEnded, run_hooks, server_error
 from ._errors import AlreadyJoined, UsageError
-from ._io import IO, Coro
+from ._io import Coro
 from ._model import Locks, present, wire_locks
+from ._schema import TABLES_MISSING, tables_missing
+from ._settings import log
+from ._tx import Attempt
 
 T = TypeVar("T")
 
 
-class Ended(Exception):
+class _Ended(Exception):
     """The distributed transaction ended before the local one began."""
 
 
 class OwnBranch:
-    def __init__(self, database: Database[Any], locks: Locks, io: IO, deadline: float):
-        self._database, self._io, self._deadline = database, io, deadline
-        self.operation = present(service=database.service, when="own", locks=wire_locks(locks))
+    def __init__(self, database: Database[Any], locks: Locks, attempt: Attempt):
+        self._database, self._attempt = database, attempt
+        self._operation = present(service=database.service, when="own", locks=wire_locks(locks))
         self.hooks: list[Hook] = []
-        self.maybe_prepared = False
+        self.entered = self.maybe_prepared = False
 
-    async def run(self, ticket: Any, work: Callable[[Any], Coro[T]], *, spare: int, allow_hooks: bool) -> T:
+    async def run(self, work: Callable[[Any], Coro[T]]) -> T:
         """Run the work and prepare it. The connection is released before the caller waits for a decision."""
-        if not (admission := self._database.admission):
-            return await self._run(ticket, work, allow_hooks)
-        await admission.enter(spare, self._io, self._deadline - time.monotonic())
+        attempt, admission = self._attempt, self._database.admission
+        if admission:
+            await admission.enter(SPARE_FOR_JOIN if attempt.joiner else SPARE_FOR_RUN, attempt.await_connection)
         try:
-            return await self._run(ticket, work, allow_hooks)
+            return await self._run(work)
+        except _Ended as ended:
+            raise await attempt.explain_end(str(ended)) from None
         finally:
-            admission.leave()
+            if admission:
+                admission.leave()
 
-    async def _run(self, ticket: Any, work: Callable[[Any], Coro[T]], allow_hooks: bool) -> T:
-        local = await self._database.begin()
+    async def _run(self, work: Callable[[Any], Coro[T]]) -> T:
+        # The connection comes before the keys, because the coordinator cannot see a key's holder wait for a pool.
+        local = await self._database.begin(self._attempt.await_connection)
         try:
+            ticket = await self._attempt.add_own_branch(self._operation)
             await _explained(local.call("enter_own", _json.dumps(ticket).decode()))
+            self.entered = True
             result = await work(local.start_work())
             self.hooks = await local.end_work()
-            if self.hooks and not allow_hooks:
+            if self.hooks and self._attempt.joiner:
                 raise UsageError(EARLY_HOOKS)
             reply = _json.loads(await _explained(local.call("seal", None)))
             self.maybe_prepared = True
@@ -49,18 +58,34 @@ class OwnBranch:
         finally:
             await local.close()
 
+    async def run_hooks(self, deadline: float | None) -> None:
+        """Run the ORM's commit hooks after a commit, once they can see the branch's rows."""
+        service = self._database.service
+        if await self._attempt.await_committed(service, deadline):
+            await run_hooks(self.hooks, self._database.is_async)
+        else:
+            log.error(
+                "COMMIT_HOOKS_SKIPPED: transaction %s has committed, but %s has not confirmed its branch, so %d commit "
+                "hooks will never run: check its agent, and use tx.after_commit for work that must not be lost",
+                self._attempt.id,
+                service,
+                len(self.hooks),
+            )
+
 
 async def _explained(call: Coro[str]) -> str:
     try:
         return await call
     except Exception as error:
+        if tables_missing(error):
+            raise UsageError(TABLES_MISSING) from error
         match server_error(error):
             case "AS002", _:
                 raise WorkEnded from error
             case "25P02", _:
                 raise SwallowedError from error
             case "AS003", message:
-                raise Ended(message) from error
+                raise _Ended(message) from error
             case "AS004", message:
                 raise AlreadyJoined(message) from error
             case "AS005", message:

@@ -8,7 +8,7 @@ import re
 import ssl
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 from wsgiref.types import WSGIApplication
@@ -16,8 +16,9 @@ from wsgiref.types import WSGIApplication
 from . import _web
 from ._database import DB, Database
 from ._errors import UsageError
-from ._handlers import Action, F, Handler
+from ._handlers import Action, ExternalAction, F, Handler
 from ._io import block, spawn, watch_forks
+from ._listener import Listener
 from ._model import Duration, Locks, View, seconds
 from ._registrar import Registrar, instance_name
 from ._service import Service
@@ -27,6 +28,7 @@ from ._web import ASGIApplication, Request, Response
 
 P = ParamSpec("P")
 T = TypeVar("T")
+A = TypeVar("A", bound=Action[..., Any])
 
 _DEFAULT_CONCURRENCY = 32
 _SPARE_THREADS = 8  # for commits and rollbacks
@@ -41,11 +43,12 @@ def _checked_name(name: str) -> str:
 class Participant(Generic[DB]):
     """A service with prepared operations and actions on PostgreSQL.
 
-    Declare its handlers, serve `asgi()`, `wsgi()` or `urls` at `url`, and register it with `lifespan` or `start`.
+    Declare its handlers. Then serve `asgi()` at `url` with `lifespan`, or call `start(listen=…)`.
 
     Args:
         name: The service's name in transactions.
         database: The adapter. Its handle is each handler's first argument, and only work on that is in the branch.
+            The participant opens a pool of its own, with the settings of the application's.
         url: Where the coordinator reaches this instance's routes.
         keys: The service's signing keys. Default: the lines of the file in `ASSENT_SERVICE_KEY_FILE`.
         unsigned: Accept calls from anyone if there is no key. By default, only loopback is served then.
@@ -72,7 +75,7 @@ class Participant(Generic[DB]):
         tls: ssl.SSLContext | None = None,
     ):
         self.name, self.url = _checked_name(name), check_url(url)
-        self._database, self._keys, self._unsigned = database, keys, unsigned
+        self._database, self._keys, self._unsigned = database.dedicated(), keys, unsigned
         self._instance = instance or instance_name(self.url)
         self._max_concurrency, self._lock_timeout = max_concurrency, seconds(lock_timeout)
         self._settings = functools.partial(Settings, endpoints, token, tls)  # a migration needs no credentials
@@ -81,6 +84,7 @@ class Participant(Generic[DB]):
         self._actions: dict[str, Action[..., Any]] = {}
         self._service: Service | None = None
         self._registrar: Registrar | None = None
+        self._listener: Listener | None = None
         self.after_fork()
         watch_forks(self)
 
@@ -148,18 +152,51 @@ class Participant(Generic[DB]):
         """Declare an action, `(db, payload)`, whose database work commits at once, and exactly once.
 
         It runs after the commit, unless it has an `Action.undo`. Only then may it have `locks`, as for `operation`.
+        A failed action is never undone, so use `external_action` for any effect outside the database.
         """
 
         def declare(function: Callable[P, T]) -> Action[P, T]:
-            self._check_unstarted()
             action = Action(function, self._database.is_async, self._check_unstarted)
-            if (key := _checked_name(name or function.__name__)) in self._actions:
-                raise UsageError(f"{self.name} already has an action {key!r}")
-            action._declaration = action._phases["do"].declare(locks, params)
-            self._actions[key] = action
-            return action
+            return self._add_action(name or function.__name__, action, locks, params)
 
         return declare(function) if function is not None else declare
+
+    @overload
+    def external_action(self, function: Callable[P, T], /) -> ExternalAction[P, T]: ...
+
+    @overload
+    def external_action(
+        self, /, *, name: str | None = None, locks: Locks = (), params: Mapping[str, str] | None = None
+    ) -> Callable[[Callable[P, T]], ExternalAction[P, T]]: ...
+
+    def external_action(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        locks: Locks = (),
+        params: Mapping[str, str] | None = None,
+    ) -> Any:
+        """Declare an action, `(payload, call)`, that calls a provider and has no local transaction.
+
+        It is retried until it returns or raises `Refusal`, even after an abort, and only then undone. Attempts may
+        overlap, so send `call.idempotency_key` to the provider. The options are those of `action`.
+        """
+
+        def declare(function: Callable[P, T]) -> ExternalAction[P, T]:
+            action = ExternalAction(function, self._database.is_async, self._check_unstarted)
+            return self._add_action(name or function.__name__, action, locks, params)
+
+        return declare(function) if function is not None else declare
+
+    def _add_action(self, name: str, action: A, locks: Locks, params: Mapping[str, str] | None) -> A:
+        self._check_unstarted()
+        if _checked_name(name) in self._actions:
+            raise UsageError(f"{self.name} already has an action {name!r}")
+        action._declaration = action._phases["do"].declare(locks, params)
+        self._actions[name] = action
+        return action
 
     def _get_service(self) -> Service:
         with self._lock:
@@ -192,7 +229,7 @@ class Participant(Generic[DB]):
             local_only=not (verifier or self._unsigned),
         )
 
-    def _register(self, setup: View) -> None:
+    def _register(self, setup: View, listen: str | None = None) -> None:
         if self._registrar:
             raise UsageError(f"{self.name} has already started")
         registration: View = {"instance": self._instance, "identity": setup["identity"]}
@@ -204,34 +241,48 @@ class Participant(Generic[DB]):
             registration["operations"] = self._declarations
         for name, action in self._actions.items():
             urls = {phase: f"{self.url}/actions/{name}/{phase}" for phase in action._phases}
-            tombstone = {"tombstone": True} if "undo" in urls else {}
+            tombstone = {"tombstone": True} if "undo" in urls and not isinstance(action, ExternalAction) else {}
             registration.setdefault("actions", {})[name] = {**urls, **tombstone, **action._declaration}
-        self._registrar = Registrar(self._settings(), self.name, self.url, registration, setup["cluster"])
+        settings = self._settings()
+        if listen is not None:
+            self._listener = Listener(listen, lambda request: self._serve_in_thread(request).result())
+        self._registrar = Registrar(settings, self.name, self.url, registration, setup["cluster"])
         atexit.register(self.stop)
 
-    def start(self) -> None:
+    def start(self, *, listen: str | None = None) -> None:
         """Set up the database, and keep this instance registered until `stop` or the end of the process.
 
         The registration follows in the background, once the server listens. Call this where the server starts, such
         as in wsgi.py, so that migrations and other commands do not register.
+
+        With `listen`, such as "127.0.0.1:8001", the participant serves its routes there, in threads of its own. Prefer
+        that to `wsgi()` and `urls`, with which a commit needs a worker that may be waiting for that commit. All
+        processes of a server can listen on the same port.
         """
         self._check_synchronous("start()")
 
         def setup() -> View:
             try:
-                return block(self._get_service().setup())
+                with self._database.serving():
+                    return block(self._get_service().setup())
             finally:
+                block(self._database.close())
                 self._database.release(before_fork=True)
 
         with ThreadPoolExecutor(1) as thread:  # the caller's may have an event loop, or connections of its own
-            self._register(thread.submit(setup).result())
+            self._register(thread.submit(setup).result(), listen)
 
     def stop(self) -> None:
-        """Deregister this instance. The routes keep working, so that open transactions can end."""
+        """Deregister this instance and close its listener. Mounted routes keep working, so that branches can end."""
         registrar, self._registrar = self._registrar, None
         if registrar:
             atexit.unregister(self.stop)
             registrar.stop()
+        listener, self._listener = self._listener, None
+        if listener:
+            listener.stop()
+        if not self._database.is_async:
+            block(self._database.close())
 
     def wait_registered(self, timeout: Duration = 30) -> None:
         """Block until the coordinator has accepted the registration. Raises `Rejected` or TimeoutError otherwise."""
@@ -250,6 +301,7 @@ class Participant(Generic[DB]):
             yield
         finally:
             await asyncio.to_thread(self.stop)
+            await self._database.close()
 
     def asgi(self) -> ASGIApplication:
         """Return the routes as an ASGI application. Synchronous handlers run in threads."""
@@ -273,7 +325,8 @@ class Participant(Generic[DB]):
             raise UsageError(f"{what} needs a synchronous adapter: use asgi() and lifespan with an asynchronous one")
 
     def _serve(self, request: Request) -> Response:
-        return block(self._get_service().serve(request))
+        with self._database.serving():
+            return block(self._get_service().serve(request))
 
     def _serve_and_release(self, request: Request) -> Response:
         try:
@@ -281,11 +334,14 @@ class Participant(Generic[DB]):
         finally:
             self._database.release()
 
+    def _serve_in_thread(self, request: Request) -> Future[Response]:
+        size = self._get_service().max_concurrency + _SPARE_THREADS
+        with self._lock:
+            self._threads = self._threads or ThreadPoolExecutor(size, "assent")
+        return self._threads.submit(contextvars.copy_context().run, self._serve_and_release, request)
+
     async def _serve_async(self, request: Request) -> Response:
-        service = self._get_service()
         if self._database.is_async:  # if the coordinator hangs up, its retry needs the work to have continued
-            return await asyncio.shield(spawn(service.serve(request)))
+            return await asyncio.shield(spawn(self._get_service().serve(request)))
         # The loop's default executor is small, and handlers that fill it would block the commits.
-        self._threads = self._threads or ThreadPoolExecutor(service.max_concurrency + _SPARE_THREADS, "assent")
-        serve = functools.partial(contextvars.copy_context().run, self._serve_and_release, request)
-        return await asyncio.get_running_loop().run_in_executor(self._threads, serve)
+        return await asyncio.wrap_future(self._serve_in_thread(request))

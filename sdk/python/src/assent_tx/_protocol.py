@@ -1,5 +1,6 @@
 """The client's side of the protocol, which `Client` and `AsyncClient` share."""
 
+import functools
 import random
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -7,9 +8,8 @@ from contextlib import suppress
 from typing import Any, Literal, TypeAlias, TypedDict
 
 from . import _json
-from ._admission import SPARE_FOR_PREPARE, SPARE_FOR_RUN
-from ._database import Database, check_outside, inside, invoke, run_hooks
-from ._errors import AlreadyJoined, NoTransaction, OutcomeUnknown, Rejected, UsageError
+from ._database import Database, check_outside, inside, invoke
+from ._errors import NoTransaction, OutcomeUnknown, Rejected, UsageError
 from ._ids import ID, id_at
 from ._model import (
     Duration,
@@ -27,7 +27,7 @@ from ._model import (
     wire_operation,
 )
 from ._nodes import Nodes, Scope, Unanswered
-from ._own import Ended, OwnBranch
+from ._own import OwnBranch
 from ._tx import TRANSACTION_HEADER, AsyncTx, Attempt, Tx
 
 Trace: TypeAlias = Callable[[dict[str, str]], object]
@@ -161,7 +161,7 @@ class Protocol:
                 )
             except Unanswered as error:  # if it has begun, it is empty and will time out
                 raise error.rejection from None
-            own = OwnBranch(self._own, locks, self._io, scope.deadline) if self._own else None
+            own = OwnBranch(self._own, locks, attempt) if self._own else None
             try:
                 result = await self._attempt(attempt, own, function, idle)
             except Exception as error:
@@ -178,34 +178,28 @@ class Protocol:
                 fields["retry_of"] = attempt.id
             else:
                 await attempt.await_completion()
-                await run_hooks(own.hooks if own else (), self._io.is_async)
+                if own and own.hooks:
+                    await own.run_hooks(deadline)
                 return result
+
+    async def _work(self, attempt: Attempt, function: Callable[[Any], Any], db: Any) -> Any:
+        attempt.db = db
+        try:
+            with inside(attempt.id):
+                result = await invoke(self._io.is_async, function, (AsyncTx if self._io.is_async else Tx)(attempt))
+        finally:
+            attempt.open, attempt.db = False, None
+        attempt.check_committable()
+        return result
 
     async def _attempt(
         self, attempt: Attempt, own: OwnBranch | None, function: Callable[[Any], Any], idle: float
     ) -> Any:
         """Run the function and commit. After any failure but an unknown outcome, roll back."""
-
-        async def work(db: Any) -> Any:
-            attempt.db = db
-            try:
-                with inside(attempt.id):
-                    result = await invoke(self._io.is_async, function, (AsyncTx if self._io.is_async else Tx)(attempt))
-            finally:
-                attempt.open, attempt.db = False, None
-            attempt.check_committable()
-            return result
-
+        work = functools.partial(self._work, attempt, function)
         stop_heartbeats = self._io.every(idle / 3, attempt.heartbeat)
         try:
-            if own:
-                (ticket,) = await attempt.step("operations", "operations", [own.operation], list)
-                try:
-                    result = await own.run(ticket, work, spare=SPARE_FOR_RUN, allow_hooks=True)
-                except Ended as ended:
-                    raise await attempt.explain_end(str(ended)) from None
-            else:
-                result = await work(None)
+            result = await (own.run(work) if own else work(None))
         except BaseException:
             stop_heartbeats()
             if not attempt.abort():
@@ -229,33 +223,16 @@ class Protocol:
             raise NoTransaction(
                 f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
             )
-        scope = self._scope(deadline)
-        attempt, own = Attempt(self._nodes, scope, ids[0]), OwnBranch(self._own, locks, self._io, scope.deadline)
-        step = _json.dumps({"step_key": f"own/{self._own.service}", "operations": [own.operation]})
+        attempt = Attempt(self._nodes, self._scope(deadline), ids[0], joiner=self._own.service)
+        own = OwnBranch(self._own, locks, attempt)
         try:
-            response = await attempt.request("operations", step)
-        except Unanswered as error:  # nothing is prepared, so the branch votes no if it exists
-            raise error.rejection from None
-        except Rejected as error:
-            if error.reason == "STEP_CONFLICT":
-                raise AlreadyJoined(f"{self._own.service} has already joined transaction {attempt.id}") from None
-            raise
-        if abort := attempt.abort():
-            raise abort
-
-        async def work(db: Any) -> Any:
-            with inside(attempt.id):
-                return await invoke(self._io.is_async, function, db)
-
-        try:
-            return await own.run(response["results"][0], work, spare=SPARE_FOR_PREPARE, allow_hooks=False)
-        except Ended as ended:
-            raise await attempt.explain_end(str(ended)) from None
+            return await own.run(functools.partial(self._work, attempt, function))
         except BaseException as error:
-            if own.maybe_prepared:  # only after this failure could the caller still commit the work
-                await attempt.rollback()
-                if not attempt.abort() and isinstance(error, Exception):
-                    raise OutcomeUnknown(attempt.id, "the local transaction may have been prepared") from error
+            # If only the local work failed, the branch votes no by itself, and a retry of the request may still join.
+            if not attempt.abort() and (not own.entered or own.maybe_prepared or attempt.sent_step):
+                await attempt.abort_join()
+            if own.maybe_prepared and not attempt.abort() and isinstance(error, Exception):
+                raise OutcomeUnknown(attempt.id, "the local transaction may have been prepared") from error
             raise
 
 

@@ -13,6 +13,7 @@ from ._errors import Rejected, UsageError
 from ._io import BlockingIO, block
 from ._model import View
 from ._nodes import Nodes, Scope, Unanswered
+from ._schema import RECOVERY
 from ._settings import Settings, log
 
 _LISTEN_WAIT = 5.0  # after that, assume that the URL is reachable only from elsewhere
@@ -59,6 +60,11 @@ class Registrar:
             return block(self._nodes.request(scope, method, path, body))
         except Unanswered as error:
             raise error.rejection from None
+        except Rejected as error:
+            if error.reason != "IDENTITY_MISMATCH":
+                raise
+            message = f"{error.message}; if a migration dropped Assent's tables, see {RECOVERY}"
+            raise Rejected(error.reason, message, error.metadata) from None
 
     def _await_listener(self) -> None:
         parts, deadline = urlsplit(self._url), time.monotonic() + _LISTEN_WAIT

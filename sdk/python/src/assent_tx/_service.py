@@ -4,19 +4,20 @@ import hashlib
 import math
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import asdict
 from importlib.resources import files
 from typing import Any
 from urllib.parse import parse_qsl
 
 from . import _json
-from ._admission import SPARE_FOR_PREPARE
 from ._database import EARLY_HOOKS, Database, Hook, inside, invoke, run_hooks, server_error
 from ._errors import Refusal, UsageError
-from ._handlers import Action, Call, Handler, serving
+from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
 from ._io import Coro, watch_forks
 from ._model import View
+from ._schema import TABLES_MISSING, tables_missing
 from ._settings import log
 from ._signature import ACTION_HEADERS, Verifier
 from ._web import MAX_BODY, HTTPError, Request, Response
@@ -85,7 +86,7 @@ class Service:
             except Exception as error:
                 state, message = server_error(error)
                 if state == "42501":
-                    message += ": an administrator must run the output of `assent schema postgres`"
+                    message += ": have an administrator run the output of `assent schema postgres --role ROLE`"
                 if state in ("AS005", "42501"):
                     raise UsageError(message) from error
                 raise
@@ -104,7 +105,10 @@ class Service:
                 self._warned_at = time.monotonic()
                 log.warning("%s rejected a call, and logs at most one a minute: %s", self._name, error)
             return error.response
-        except Exception:
+        except Exception as error:
+            if tables_missing(error):
+                log.error("%s cannot serve a call: %s", self._name, TABLES_MISSING)
+                return HTTPError(503, TABLES_MISSING).response
             log.exception("%s cannot serve a call", self._name)
             return HTTPError(503, "the database is unavailable, see the participant's log").response
 
@@ -185,17 +189,24 @@ class Service:
         if keyed_phase != phase or not branch.partition("/")[2].isdecimal():
             raise HTTPError(400, f"Idempotency-Key: not transaction/branch/{phase}")
         try:
-            payload = _json.loads(_json.members(request.body.decode())["payload"] if phase == "undo" else request.body)
-        except (ValueError, KeyError):
+            body = _json.loads(request.body)
+            payload = body["payload"] if phase == "undo" else body
+        except (ValueError, KeyError, TypeError):
             raise HTTPError(400, "malformed call: the payload is missing, or is not JSON") from None
         context = _context(request, branch, headers.get("assent-token"))
         if phase == "validate":
             return await self._validate(request, context, action, payload)
+        if isinstance(action, ExternalAction):
+            call = ExternalCall(**asdict(context), idempotency_key=f"{branch}/{phase}", do_key=f"{branch}/do")
+            await self._check_recipient(request)
+            with self._slot():
+                return await self._serve_external(call, handler, phase, body)
 
         async def work(db: Any, reply: View) -> list[Any]:
             if phase == "do":
                 return [await self._invoke(context, handler, db, handler.convert(payload))]
-            await self._invoke(context, handler, db, handler.convert(payload), _json.loads(reply["result"]))
+            result = handler.convert_result(_json.loads(reply["result"]))
+            await self._invoke(context, handler, db, handler.convert(payload), result)
             return []
 
         fields = {
@@ -207,10 +218,27 @@ class Service:
         }
         return await self._admit(fields, branch, work)
 
-    async def _validate(self, request: Request, context: Call, action: Action[..., Any], payload: Any) -> Response:
+    async def _serve_external(self, call: ExternalCall, handler: Handler, phase: str, body: Any) -> Response:
+        try:
+            if phase == "do":
+                return Response(200, _json.dumps(await self._invoke(call, handler, handler.convert(body), call)))
+            payload, result = handler.convert(body["payload"]), handler.convert_result(body.get("result"))
+            await self._invoke(call, handler, payload, result, call)
+            return Response(200, b"{}")
+        except Exception as error:
+            # Without "refused":true, because nothing is stored and an earlier attempt may still take effect.
+            if phase == "do" and isinstance(error, Refusal):
+                return Response(422, _json.dumps({"reason": str(error.reason)}))
+            log.exception("%s failed at %s", self._name, call.idempotency_key)
+            raise HTTPError(500, "internal error, see the participant's log") from None
+
+    async def _check_recipient(self, request: Request) -> None:
         for header, ours in ("assent-service", self._name), ("assent-identity", (await self.setup())["identity"]):
             if request.headers.get(header, "") not in ("", ours):
                 raise HTTPError(421, "the call is meant for another service, or for other data")
+
+    async def _validate(self, request: Request, context: Call, action: Action[..., Any], payload: Any) -> Response:
+        await self._check_recipient(request)
         handler = action._phases["validate"]
         try:
             action._phases["do"].convert(payload)
@@ -247,16 +275,18 @@ class Service:
                 return Response(reply["status"], body.encode())
         raise HTTPError(503, "the call did not reach a definite state")
 
+    @contextmanager
+    def _slot(self) -> Iterator[None]:
+        # Work may be waiting for the rows of a prepared branch, whose commit then needs a free connection and thread.
+        if not self._slots.acquire(blocking=False):
+            raise HTTPError(503, "the participant is busy")
+        try:
+            yield
+        finally:
+            self._slots.release()
+
     async def _admit(self, fields: View, branch: str, work: Callable[[Any, View], Coro[list[Any]]]) -> Response:
-        # Work may be waiting for the rows of a prepared branch, whose commit then needs a free connection.
-        with ExitStack() as held:
-            if not self._slots.acquire(blocking=False):
-                raise HTTPError(503, "the participant is busy")
-            held.callback(self._slots.release)
-            if admission := self._database.admission:  # others may share the pool
-                if not admission.try_enter(SPARE_FOR_PREPARE):
-                    raise HTTPError(503, "the participant's pool is busy")
-                held.callback(admission.leave)
+        with self._slot():
             request = _text(fields | {"lock_timeout_ms": round(self._lock_timeout * 1000)})
             return await self._respond(lambda: self._transact(request, fields["phase"], branch, work), branch)
 

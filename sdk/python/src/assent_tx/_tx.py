@@ -2,12 +2,13 @@
 
 import itertools
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from . import _json
 from ._database import DB
-from ._errors import Aborted, OutcomeUnknown, Rejected, UsageError
+from ._errors import Aborted, AlreadyJoined, OutcomeUnknown, Rejected, UsageError
 from ._io import Coro, block
 from ._model import (
     Duration,
@@ -32,18 +33,23 @@ _ROLLBACK_WAIT = 5.0  # after that, the coordinator times the transaction out
 _COMPLETION_WAIT = 1.0  # a participant that is down must not block the callers
 _COMPLETED = b'{"wait":"completed"}'
 _UNDO_WAIT = 90.0
+_CHECK_INTERVAL = 1.0  # how often a transaction that waits for a connection is looked up
+_HOOK_WAIT = 60.0
+_FORGOTTEN = ("NOT_FOUND", "ID_EXPIRED")
 _UNDONE = ("undone", "refused", "not_contacted", "dropped")
 
 
 class Attempt:
-    def __init__(self, nodes: Nodes, scope: Scope, id: str):
+    def __init__(self, nodes: Nodes, scope: Scope, id: str, joiner: str | None = None):
         self.id, self._nodes, self._scope = id, nodes, scope
+        self.joiner = joiner  # the service of the own branch, if the transaction is a caller's
+        self.sent_step = False
         self.db: Any = None
         self.open = True  # the function has not returned
         self.view: View | None = None  # the latest that reported a decision
         self._numbers = itertools.count(1)
         self._pending: set[int] = set()
-        self._failure: Aborted | None = None  # why the transaction can no longer commit
+        self._failure: Aborted | Rejected | None = None  # why the transaction can no longer commit
 
     async def request(
         self,
@@ -79,7 +85,9 @@ class Attempt:
         """Return a step. It counts as pending from now on, so that a forgotten await cannot go unnoticed."""
         self.check_open()
         number = next(self._numbers)
-        body = _json.dumps({"step": number, name: items})
+        # A join cannot know which numbers its caller uses. Its retry repeats the keys, and so adds nothing twice.
+        key = {"step_key": f"own/{self.joiner}/{number}"} if self.joiner else {"step": number}
+        body = _json.dumps({**key, name: items})
         self._pending.add(number)
 
         async def take() -> T:
@@ -94,12 +102,15 @@ class Attempt:
     async def _take(self, verb: str, body: bytes, count: int) -> list[Any]:
         if failure := self.abort() or self._failure:
             raise failure
+        self.sent_step = True
         try:
             response = await self.request(verb, body)
             results: list[Any] = response.get("results") or []
             if not self.abort() and (response.get("results_omitted") or len(results) != count):
                 raise Unanswered("the coordinator could not return the step's results")
-        except Rejected:
+        except Rejected as error:
+            if self.joiner and error.reason == "STEP_CONFLICT":  # an earlier join added other work, which would commit
+                self._failure = error
             raise
         except BaseException as error:  # the step may take effect although the function sees an error
             self._failure = Aborted(self.id, "STEP_UNANSWERED", str(error) or "the step was canceled")
@@ -109,6 +120,41 @@ class Attempt:
         if abort := self.abort():
             raise abort
         return results
+
+    async def add_own_branch(self, operation: View) -> Any:
+        """Lock the keys of an own branch, and return its ticket."""
+        if not self.joiner:
+            return await self.step("operations", "operations", [operation], _first)
+        step = _json.dumps({"step_key": f"own/{self.joiner}", "operations": [operation]})
+        try:
+            response = await self.request("operations", step)
+        except Unanswered as error:  # nothing is prepared, so the branch votes no if it exists
+            raise error.rejection from None
+        except Rejected as error:
+            if error.reason == "STEP_CONFLICT":
+                raise AlreadyJoined(f"{self.joiner} has already joined transaction {self.id}") from None
+            raise
+        if abort := self.abort():
+            raise abort
+        return response["results"][0]
+
+    async def await_connection(self, arrived: Future[Any]) -> None:
+        """Wait for a connection while the transaction is active. Only the coordinator knows how long that is."""
+        while (remaining := self._scope.remaining()) > 0:
+            await self._nodes.io.wait(arrived, min(_CHECK_INTERVAL, remaining))
+            if arrived.done():
+                return
+            try:
+                view = await self.request("", scope=self._scope.within(min(_ROLLBACK_WAIT, self._scope.remaining())))
+            except (Rejected, Unanswered) as error:
+                if isinstance(error, Rejected) and error.reason in _FORGOTTEN:
+                    raise
+                continue
+            if view["state"] != "active":
+                ended = self.abort() or Rejected("ALREADY_DECIDED", f"transaction {self.id} is {view['state']}")
+                ended.add_note("it was waiting for a connection to the own database: the pool may be too small")
+                raise ended
+        raise TimeoutError("no connection to the own database became available in time: the pool may be too small")
 
     async def heartbeat(self) -> None:
         with suppress(Rejected, Unanswered):
@@ -135,6 +181,47 @@ class Attempt:
             with suppress(Exception):
                 await self.request("commit", _COMPLETED, self._scope.within(_COMPLETION_WAIT))
 
+    async def await_committed(self, service: str | None, deadline: float | None) -> bool:
+        """Wait until the own branch has applied the commit, and return whether it is known to have."""
+        scope = self._scope.within(_HOOK_WAIT)
+        scope.deadline = deadline or scope.deadline
+
+        def state(view: View) -> str | None:
+            return next((b["state"] for b in branches(view) if b["service"] == service and not b.get("action")), None)
+
+        def settled(view: View) -> bool:
+            return state(view) in ("committed", "hazard") or view["state"] == "committed"
+
+        assert self.view
+        try:
+            view = self.view if settled(self.view) else await self.request("", scope=scope, until=settled)
+        except (Rejected, Unanswered) as error:  # only transactions that have ended without a hazard are forgotten
+            return (error if isinstance(error, Rejected) else error.rejection).reason in _FORGOTTEN
+        except Exception:  # such as a time limit that a signal handler raises, which must not pass for an abort
+            return False
+        return state(view) == "committed"
+
+    async def abort_join(self) -> None:
+        """Keep the caller from committing without this join, even if it ignores the error."""
+        scope = self._scope.within(_ROLLBACK_WAIT)
+
+        async def abort() -> None:
+            try:
+                await self.request("rollback", scope=scope)
+            except Rejected as error:
+                if error.reason != "NOT_OWNER":
+                    raise
+                # A second own branch aborts the transaction, and a first one that is never prepared votes no.
+                lock = {"key": f"assent-abort/{self.id}", "mode": "shared"}
+                operation = {"service": self.joiner, "when": "own", "locks": [lock]}
+                step = {"step_key": f"own/{self.joiner}/abort", "operations": [operation]}
+                await self.request("operations", _json.dumps(step), scope)
+
+        try:
+            await self._nodes.io.shield(abort())
+        except (Rejected, Unanswered) as error:
+            log.warning("cannot abort transaction %s, which %s failed to join: %s", self.id, self.joiner, error)
+
     async def rollback(self) -> None:
         try:
             await self._nodes.io.shield(self.request("rollback", scope=self._scope.within(_ROLLBACK_WAIT)))
@@ -160,7 +247,7 @@ class Attempt:
         try:
             view = self.view if settled(self.view) else await self.request("", scope=scope, until=settled)
         except (Rejected, Unanswered) as error:  # only transactions that have ended without a hazard are forgotten
-            return (error if isinstance(error, Rejected) else error.rejection).reason in ("NOT_FOUND", "ID_EXPIRED")
+            return (error if isinstance(error, Rejected) else error.rejection).reason in _FORGOTTEN
         return not is_hazard(view)
 
 

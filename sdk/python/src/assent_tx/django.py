@@ -1,7 +1,9 @@
 """The adapter for Django's ORM, and the participant's routes as Django views."""
 
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+import threading
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from django.contrib.auth.decorators import login_not_required
@@ -11,8 +13,10 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.views.decorators.csrf import csrf_exempt
 
+from ._checkout import Wait, in_thread
 from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
 from ._errors import UsageError
+from ._io import watch_forks
 from ._web import MAX_BODY, Request, Response
 
 __all__ = ["Django"]
@@ -33,6 +37,23 @@ def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None
 
 def _address(connection: BaseDatabaseWrapper) -> list[str]:
     return [str(connection.settings_dict[key]) for key in ("HOST", "PORT", "NAME")]
+
+
+async def _connect(connection: Any, wait: Wait) -> None:
+    """Give the thread's wrapper a connection from its pool. The wrapper is left untouched if the wait fails."""
+    pool = getattr(connection, "pool", None)
+    if connection.connection is not None or not pool:
+        return
+    connect, parameters = connection.get_new_connection, connection.get_connection_params()
+    with connection.wrap_database_errors:
+        driver = await in_thread(lambda: connect(parameters), pool.putconn, wait)
+    connection.get_new_connection = lambda _: driver  # connect() cannot be given a connection in any other way
+    try:
+        connection.ensure_connection()
+    finally:
+        del connection.get_new_connection
+        if connection.connection is None:
+            pool.putconn(driver)
 
 
 class Django(Database[BaseDatabaseWrapper]):
@@ -62,7 +83,12 @@ class Django(Database[BaseDatabaseWrapper]):
             )
         return connection
 
-    async def begin(self) -> Local[BaseDatabaseWrapper]:
+    def dedicated(self) -> "Django":
+        return _Dedicated(self._using)
+
+    async def begin(self, wait: Wait | None = None) -> Local[BaseDatabaseWrapper]:
+        if wait:
+            await _connect(connections[self._using], wait)
         return _Local(self._connection())
 
     async def call(self, function: str, *arguments: str) -> str:
@@ -80,6 +106,51 @@ class Django(Database[BaseDatabaseWrapper]):
             connection.close()
             if close_pool := getattr(connection, "close_pool", None):
                 close_pool()  # it reopens on demand
+
+
+class _Dedicated(Django):
+    """Points the alias at the participant's pool during a call. Without pooling, each thread has its own connection."""
+
+    def __init__(self, using: str):
+        super().__init__(using)
+        self.after_fork()
+        watch_forks(self)
+
+    def after_fork(self) -> None:
+        self._lock = threading.Lock()
+        self._owner: Any = None  # never connects, but Django keeps one pool for each alias
+        self._wrapper_class: Any = None
+
+    def _new_wrapper(self, original: Any) -> Any:
+        settings = original.settings_dict
+        with self._lock:
+            if self._owner is None:
+                pool = settings["OPTIONS"]["pool"]
+                pool = (pool if isinstance(pool, dict) else {}) | {"min_size": 1, "max_size": self.pool_size}
+                options = settings["OPTIONS"] | {"pool": pool}
+                self._owner = type(original)(settings | {"OPTIONS": options}, f"assent-{uuid.uuid4()}")
+                self._wrapper_class = type("DatabaseWrapper", (type(original),), {"pool": self._owner.pool})
+            return self._wrapper_class(settings, self._using)
+
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        original = connections[self._using]
+        if not self.pool_size or original.connection is not None:  # a middleware may have set that connection up
+            yield
+            return
+        wrapper = connections[self._using] = self._new_wrapper(original)
+        wrapper.execute_wrappers = list(original.execute_wrappers)
+        try:
+            yield
+        finally:
+            connections[self._using] = original
+            wrapper.close()
+
+    async def close(self) -> None:
+        with self._lock:
+            owner, self._owner = self._owner, None
+        if owner:
+            owner.close_pool()
 
 
 class _Local(Local[BaseDatabaseWrapper]):

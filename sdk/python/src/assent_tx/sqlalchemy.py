@@ -1,28 +1,35 @@
-"""Adapters for SQLAlchemy. They are tested with the drivers psycopg and asyncpg."""
+"""Adapters for SQLAlchemy. They are tested with the drivers psycopg, psycopg2 and asyncpg."""
 
 import asyncio
+import copy
 import functools
 from collections.abc import Callable
 from contextlib import suppress
-from inspect import iscoroutinefunction
-from typing import Any, TypeVar
+from inspect import getmembers_static, iscoroutinefunction
+from typing import Any, Self, TypeVar
 
 from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, inspect, text
 from sqlalchemy.engine.interfaces import IsolationLevel
-from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
-from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_sessionmaker
+from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin, sessionmaker
 from sqlalchemy.util import greenlet_spawn
 
 from ._admission import admission_for
+from ._checkout import Wait, in_task, in_thread
 from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, WorkEnded, check_open, is_standby
 from ._errors import UsageError
 from ._io import spawn, watch_forks
+from ._sqlalchemy_pool import DedicatedPool
 
 __all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
 
 T = TypeVar("T")
 
 _MAX_FLUSHES = 100
+_OTHER_BIND = (
+    "the session routes this statement to another bind, which is outside the branch: "
+    "make that database a participant, or read it through a session of its own"
+)
 
 
 @functools.cache
@@ -55,6 +62,21 @@ def _check_attach(session: "_BranchSession", instance: object) -> None:
         )
 
 
+def _check_connection(session: Session, _: SessionTransaction, connection: Connection) -> None:
+    if connection is not session.bind:  # Session.connection() can bypass get_bind
+        raise UsageError(_OTHER_BIND)
+
+
+def _same_target(bind: object, engine: Engine) -> bool:
+    """Whether a bind is the engine, or a copy without options such as schema_translate_map that redirect statements."""
+    if bind is engine:
+        return True
+    if not isinstance(bind, Engine) or bind.pool is not engine.pool:
+        return False
+    ignored = dict.fromkeys(("isolation_level", "logging_token"))
+    return {**bind.get_execution_options(), **ignored} == {**engine.get_execution_options(), **ignored}
+
+
 def _note_rollback(session: "_BranchSession", transaction: SessionTransaction) -> None:
     # A block that the user began may roll back, because it holds only its own work.
     session.discarded |= transaction.origin is SessionTransactionOrigin.AUTOBEGIN
@@ -66,15 +88,29 @@ class _BranchSession(Session):
     discarded = False
     flushed = False  # for the last time, so later work would be lost
     coroutines: list[Any]  # those that its AsyncSession has returned
+    branch_engine: Engine
 
     def check_usable(self) -> None:
         if self.flushed:
             raise UsageError("the session was used after its function had returned")
 
-    def get_bind(self, *_: Any, **__: Any) -> Engine | Connection:
+    def get_bind(self, *args: Any, **kwargs: Any) -> Engine | Connection:
         self.check_usable()
         assert self.bind
-        return self.bind  # work that is routed to another connection would never commit
+        if not self._routes_to_branch(args, kwargs):
+            # A read for a replica must see the branch's writes, so route it again as a write. This flag is how
+            # SQLAlchemy's manual has get_bind recognize one.
+            flushing, self._flushing = self._flushing, True
+            try:
+                if not self._routes_to_branch(args, kwargs):
+                    raise UsageError(_OTHER_BIND)
+            finally:
+                self._flushing = flushing
+        return self.bind
+
+    def _routes_to_branch(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        bind = super().get_bind(*args, **kwargs)
+        return bind is self.bind or _same_target(bind, self.branch_engine)
 
     def rollback(self) -> None:
         self.discarded |= self.in_transaction()
@@ -93,43 +129,61 @@ class _BranchSession(Session):
         super().invalidate()
 
 
-def _tracked(name: str) -> Callable[..., Any]:
-    def method(self: Any, *args: Any, **kwargs: Any) -> Any:
-        coroutine = getattr(AsyncSession, name)(self, *args, **kwargs)
-        self.sync_session.coroutines.append(coroutine)
-        return coroutine
+def _tracking(session_class: type[AsyncSession]) -> type[AsyncSession]:
+    """Return a subclass that records its coroutines, so that no branch commits without a statement's await."""
 
-    return method
+    def tracked(name: str) -> Callable[..., Any]:
+        def method(self: Any, *args: Any, **kwargs: Any) -> Any:
+            coroutine = getattr(session_class, name)(self, *args, **kwargs)
+            self.sync_session.coroutines.append(coroutine)
+            return coroutine
+
+        return method
+
+    members = getmembers_static(session_class, iscoroutinefunction)
+    return type(session_class.__name__, (session_class,), {name: tracked(name) for name, _ in members})
 
 
-# Records its coroutines, because a branch would otherwise commit without a statement that lacks its await.
-_AsyncBranchSession: type[AsyncSession] = type(
-    "AsyncSession",
-    (AsyncSession,),
-    {name: _tracked(name) for name, member in vars(AsyncSession).items() if iscoroutinefunction(member)},
-)
+def _unpack(factory: Any, options: dict[str, Any]) -> tuple[type[Session], dict[str, Any]]:
+    """Return the class and the arguments of a branch's session. A sessionmaker's listeners are on its class."""
+    if isinstance(factory, sessionmaker):
+        factory, options = factory.class_, factory.kw | options
+    if options.get("twophase"):
+        raise UsageError("the SDK prepares each branch itself: remove twophase=True from the sessionmaker")
+    # With a savepoint, the user's commit() does not end the local transaction.
+    options = options | {"join_transaction_mode": "create_savepoint", "expire_on_commit": False, "autobegin": True}
+    if hasattr(Session, "reset"):  # both were added in SQLAlchemy 2.0.22
+        options["close_resets_only"] = False
+    options.pop("bind", None)
+    return factory, options
 
 
 class _Adapter(Database[DB]):
     """Both adapters use SQLAlchemy's synchronous API. The asynchronous one calls it in a greenlet."""
 
-    def __init__(self, engine: Engine, service: str | None, isolation: IsolationLevel, session_class: type[Session]):
+    def __init__(
+        self, engine: Engine, service: str | None, isolation: IsolationLevel, factory: Any, options: dict[str, Any]
+    ):
         if engine.dialect.name != "postgresql":
             raise UsageError(f"the database must be PostgreSQL, not {engine.dialect.name}")
         if isolation == "AUTOCOMMIT":
             raise UsageError("a branch needs a local transaction, so its isolation level cannot be AUTOCOMMIT")
-        self.service, self._engine = service, engine
+        self.service, self._engine, self._isolation = service, engine, isolation
+        self._pool: DedicatedPool | None = None
+        session_class, self._session_options = _unpack(factory, options)
         overflow = getattr(engine.pool, "_max_overflow", 0)
         limited = isinstance(engine.pool, QueuePool) and engine.pool.size() > 0 and overflow >= 0
         self.pool_size = engine.pool.size() + overflow if limited and isinstance(engine.pool, QueuePool) else None
         self.admission = admission_for(engine.pool, self.pool_size) if self.pool_size else None
         # These share the engine's pool. Their listeners, and those of the subclass, affect no other code.
         self._autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
-        self._transactional = engine.execution_options(isolation_level=isolation)
+        self._transactional = engine.execution_options()
         self._session_class: type[_BranchSession] = type(session_class.__name__, (_BranchSession, session_class), {})
+        self._session_class.branch_engine = engine
         self._working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
         event.listen(self._session_class, "before_commit", _reject_early_hooks)
         event.listen(self._session_class, "before_attach", _check_attach)
+        event.listen(self._session_class, "after_begin", _check_connection)
         event.listen(self._session_class, "after_soft_rollback", _note_rollback)
         event.listen(self._transactional, "before_cursor_execute", self._guard)
         watch_forks(self)
@@ -147,19 +201,45 @@ class _Adapter(Database[DB]):
     def _handle(self, session: Session) -> DB:
         raise NotImplementedError
 
-    async def begin(self) -> Local[DB]:
-        return _Local(self, await self._run(self._transactional.connect))
+    def dedicated(self) -> Self:
+        adapter = copy.copy(self)
+        adapter._pool = DedicatedPool(self._engine)
+        return adapter
+
+    async def close(self) -> None:
+        if self._pool:
+            await self._run(self._pool.close)
+
+    def _connect(self, engine: Engine) -> Connection:
+        return Connection(engine, self._pool.connect()) if self._pool else engine.connect()
+
+    def _connect_branch(self) -> Connection:
+        connection = self._connect(self._transactional)
+        usual = connection.get_execution_options().get("isolation_level") or connection.default_isolation_level or ""
+        stricter = usual.upper().replace("_", " ") in ("REPEATABLE READ", "SERIALIZABLE")
+        level: Any = usual if stricter and self._isolation == "READ COMMITTED" else self._isolation
+        return connection.execution_options(isolation_level=level)
+
+    async def begin(self, wait: Wait | None = None) -> Local[DB]:
+        pool: Any = self._engine.pool
+        if wait and self.pool_size and self.is_async:  # other tasks may run between a check and the checkout
+            connection = await in_task(self._run(self._connect_branch), lambda late: self._run(late.close), wait)
+        elif wait and self.pool_size and pool.checkedout() >= self.pool_size:
+            connection = await in_thread(self._connect_branch, Connection.close, wait)
+        else:
+            connection = await self._run(self._connect_branch)
+        return _Local(self, connection)
 
     async def call(self, function: str, *arguments: str) -> str:
         def run() -> str:
-            with self._autocommit.connect() as connection:
+            with self._connect(self._autocommit) as connection:
                 return _call(connection, function, *arguments)
 
         return await self._run(run)
 
     async def execute(self, statement: str) -> None:
         def run() -> None:
-            with self._autocommit.connect() as connection:
+            with self._connect(self._autocommit) as connection:
                 connection.exec_driver_sql(statement).close()
 
         await self._run(run)
@@ -168,10 +248,7 @@ class _Adapter(Database[DB]):
 class _Local(Local[DB]):
     def __init__(self, adapter: _Adapter[DB], connection: Connection):
         self._adapter, self._connection, self._run = adapter, connection, adapter._run
-        # With a savepoint, the user's commit() does not end the local transaction.
-        self._session = adapter._session_class(
-            connection, join_transaction_mode="create_savepoint", expire_on_commit=False, close_resets_only=False
-        )
+        self._session = adapter._session_class(connection, **adapter._session_options)
         self._session.coroutines = []
 
     async def call(self, function: str, argument: str | None) -> str:
@@ -228,6 +305,7 @@ class _Local(Local[DB]):
                     self._connection.invalidate()
                     self._connection.close()
             self._session.close()  # leaves the objects readable, which a rollback would not
+            self._session.flushed = True
 
         if self._adapter.is_async:
             await asyncio.shield(spawn(self._run(run)))
@@ -238,21 +316,29 @@ class _Local(Local[DB]):
 class SQLAlchemy(_Adapter[Session]):
     """Gives each branch a `Session` on a connection from the engine's pool.
 
-    `service` is needed for own branches: it is the name of the agent that serves this database. Pass your own
-    `session_class` if it has methods or event listeners that the work needs.
+    Pass your `sessionmaker` in place of the engine, so that its class, options and event listeners apply. `service` is
+    needed for own branches: it is the name of the agent that serves this database. The default `isolation_level`
+    yields to a stricter one of the engine or the server.
     """
 
     def __init__(
         self,
-        engine: Engine,
+        engine: Engine | sessionmaker[Any],
         *,
         service: str | None = None,
         isolation_level: IsolationLevel = "READ COMMITTED",
-        session_class: type[Session] = Session,
+        session_class: type[Session] | sessionmaker[Any] = Session,
     ):
-        if not isinstance(engine, Engine):
-            raise UsageError("SQLAlchemy needs an Engine: use AsyncSQLAlchemy for an AsyncEngine")
-        super().__init__(engine, service, isolation_level, session_class)
+        bind: object = engine
+        if isinstance(engine, sessionmaker):
+            if session_class is not Session:
+                raise UsageError("a sessionmaker has its own class: omit session_class=")
+            bind, session_class = engine.kw.get("bind"), engine
+        if not isinstance(bind, Engine):
+            raise UsageError(
+                "SQLAlchemy needs an Engine, or a sessionmaker bound to one: for asyncio, use AsyncSQLAlchemy"
+            )
+        super().__init__(bind, service, isolation_level, session_class, {})
 
     def _handle(self, session: Session) -> Session:
         return session
@@ -265,16 +351,28 @@ class AsyncSQLAlchemy(_Adapter[AsyncSession]):
 
     def __init__(
         self,
-        engine: AsyncEngine,
+        engine: AsyncEngine | async_sessionmaker[Any],
         *,
         service: str | None = None,
         isolation_level: IsolationLevel = "READ COMMITTED",
-        sync_session_class: type[Session] = Session,
+        sync_session_class: type[Session] | sessionmaker[Any] = Session,
     ):
-        if not isinstance(engine, AsyncEngine):
-            raise UsageError("AsyncSQLAlchemy needs an AsyncEngine: use SQLAlchemy for an Engine")
-        super().__init__(engine.sync_engine, service, isolation_level, sync_session_class)
+        bind: object = engine
+        handle_class, options = AsyncSession, {}
+        if isinstance(engine, async_sessionmaker):
+            if sync_session_class is not Session:
+                raise UsageError("a sessionmaker has its own class: omit sync_session_class=")
+            bind, handle_class, options = engine.kw.get("bind"), engine.class_, dict(engine.kw)
+            sync_session_class = options.pop("sync_session_class", None) or handle_class.sync_session_class
+            if options.get("binds"):
+                options["binds"] = {key: each.sync_engine for key, each in options["binds"].items()}
+        if not isinstance(bind, AsyncEngine):
+            raise UsageError(
+                "AsyncSQLAlchemy needs an AsyncEngine, or a sessionmaker bound to one: otherwise, use SQLAlchemy"
+            )
+        self._handle_class = _tracking(handle_class)
+        super().__init__(bind.sync_engine, service, isolation_level, sync_session_class, options)
 
     def _handle(self, session: Session) -> AsyncSession:
         existing: Any = lambda **_: session  # noqa: E731
-        return _AsyncBranchSession(sync_session_class=existing)
+        return self._handle_class(sync_session_class=existing)

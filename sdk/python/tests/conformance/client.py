@@ -11,7 +11,7 @@ from effects import ADAPTERS
 
 from assent_tx import Aborted, AsyncClient, Client, Lock, Operation, OutcomeUnknown, Rejected
 
-effects = ADAPTERS[sys.argv[1]](pool_size=16)
+effects = ADAPTERS[sys.argv[1]](pool_size=10)
 output = threading.Lock()
 
 
@@ -28,7 +28,7 @@ class Request:
         own = effects.adapter if "own" in self.fields else None
         self.client = client_class(self.fields["endpoints"], token=self.fields["token"], own=own)
 
-    def call(self, function, joined):
+    def call(self, function):
         fields, client = self.fields, self.client
         options = {
             name: fields[f"{name}_ms"] / 1000
@@ -44,7 +44,7 @@ class Request:
         self.response["outcome"] = "ok"
         if "join" in fields:
             headers = {"assent-transaction": fields["join"]} if fields["join"] else {}
-            return client.join(headers, joined, locks=locks(fields["own"]), **options)
+            return client.join_tx(headers, function, locks=locks(fields["own"]), **options)
         return (
             client.get(fields["get"], **options) if "get" in fields else client.rollback(fields["rollback"], **options)
         )
@@ -52,7 +52,7 @@ class Request:
     def begin(self, tx):
         self.response |= {"id": tx.id, "tries": self.response.get("tries", 0) + 1, "results": []}
 
-    def take(self, step, tx, db=None):
+    def take(self, step, tx):
         match step:
             case {"now": op}:
                 return tx.now(op["service"], op["payload"], locks=locks(op))
@@ -65,7 +65,7 @@ class Request:
             case {"lock": [lock]}:
                 return tx.lock(lock["service"], Lock(lock["key"], lock["mode"]))
             case {"own": payload}:
-                return effects.perform(db or tx.db, payload)
+                return effects.perform(tx.db, payload)
             case {"sleep_ms": ms}:
                 return self.sleep(ms / 1000)
         raise RuntimeError(step["throw"])
@@ -107,12 +107,8 @@ def serve(line):
             with request.taking(step):
                 request.record(step, request.take(step, tx))
 
-    def joined(db):
-        for step in request.fields["run"]:
-            request.take(step, None, db)
-
     with request.responding(), request.client:
-        request.returned(request.call(function, joined))
+        request.returned(request.call(function))
     effects.adapter.release()
 
 
@@ -125,13 +121,9 @@ async def serve_async(line):
             with request.taking(step):
                 request.record(step, await request.take(step, tx))
 
-    async def joined(db):
-        for step in request.fields["run"]:
-            await request.take(step, None, db)
-
     with request.responding():
         async with request.client:
-            request.returned(await request.call(function, joined))
+            request.returned(await request.call(function))
 
 
 async def main_async():
@@ -140,7 +132,8 @@ async def main_async():
             tasks.create_task(serve_async(line))
 
 
-print(json.dumps({"features": ["submit", "run", "get", "labels", "order", "big_integers", "own", "join"]}), flush=True)
+features = ["submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool"]
+print(json.dumps({"features": features}), flush=True)
 if effects.adapter.is_async:
     asyncio.run(main_async())
 else:

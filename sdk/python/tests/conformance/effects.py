@@ -10,6 +10,7 @@ from assent_tx import Refusal
 
 DSN = os.environ["DATABASE_URL"]
 SQL = {"conflict": "DO $$ BEGIN RAISE lock_not_available; END $$", "swallow": "SELECT 1/0", "commit": "COMMIT"}
+BLOCK = "DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$"
 SUM = "SELECT coalesce(sum(amount), 0) FROM conformance_effect WHERE marker = "
 
 
@@ -76,6 +77,10 @@ class SQLAlchemyEffects(Synchronous):
         with self.engine.connect() as connection:
             return connection.scalar(self.text(SUM + ":marker"), {"marker": marker})
 
+    def block(self):
+        with self.engine.connect() as connection:
+            self.execute(connection, BLOCK)
+
 
 class AsyncSQLAlchemyEffects(SQLAlchemyEffects):
     def connect(self, url, **pool):
@@ -101,6 +106,10 @@ class AsyncSQLAlchemyEffects(SQLAlchemyEffects):
     async def count(self, marker):
         async with self.engine.connect() as connection:
             return await connection.scalar(self.text(SUM + ":marker"), {"marker": marker})
+
+    async def block(self):
+        async with self.engine.connect() as connection:
+            await self.execute(connection, BLOCK)
 
 
 class DjangoEffects(Synchronous):
@@ -147,6 +156,11 @@ class DjangoEffects(Synchronous):
 
     def count(self, marker):
         return sum(self.model.objects.filter(marker=marker).values_list("amount", flat=True))
+
+    def block(self):
+        from django.db import connection
+
+        self.execute(connection, BLOCK)
 
 
 ADAPTERS = {"sqlalchemy": SQLAlchemyEffects, "sqlalchemy-async": AsyncSQLAlchemyEffects, "django": DjangoEffects}

@@ -6,12 +6,12 @@ import os
 import sys
 
 import uvicorn
-from effects import ADAPTERS, check
+from effects import ADAPTERS, check, finish
 
 from assent_tx import Participant
 
 PORT = int(os.environ["PORT"])
-FEATURES = json.dumps({"features": ["forget", "incarnations", "one_cluster"]})
+FEATURES = json.dumps({"features": ["forget", "incarnations", "one_cluster", "external", "shared_pool"]})
 
 effects = ADAPTERS[sys.argv[1]](pool_size=10)
 service = Participant("ledger", effects.adapter, url=f"http://127.0.0.1:{PORT}/assent")
@@ -21,6 +21,18 @@ add = service.action(name="add")(effects.perform)
 add.undo(lambda db, payload, result: effects.add(db, payload["marker"], -1))
 add.validate(check)
 
+
+@service.external_action
+def charge(payload, call):
+    return {"key": call.idempotency_key, "marker": finish(payload)["marker"]}
+
+
+@charge.undo
+def refund(payload, result, call):
+    assert result == {"key": call.do_key, "marker": payload["marker"]}
+    assert call.idempotency_key != call.do_key
+
+
 if sys.argv[1] == "django":
     from django.core.asgi import get_asgi_application
     from django.http import HttpResponse
@@ -29,12 +41,14 @@ if sys.argv[1] == "django":
     urlpatterns = [
         path("assent/", include(service.urls)),
         path("features", lambda request: HttpResponse(FEATURES)),
+        path("block", lambda request: HttpResponse(effects.block())),
         path("effects/<marker>", lambda request, marker: HttpResponse(str(effects.count(marker)))),
     ]
     app = get_asgi_application()
     service.start()
 else:
     from starlette.applications import Starlette
+    from starlette.concurrency import run_in_threadpool
     from starlette.responses import Response
     from starlette.routing import Mount, Route
 
@@ -43,9 +57,13 @@ else:
         counting = effects.count(marker) if effects.adapter.is_async else asyncio.to_thread(effects.count, marker)
         return Response(str(await counting))
 
+    async def block(request):
+        return Response(await (effects.block() if effects.adapter.is_async else run_in_threadpool(effects.block)))
+
     routes = [
         Mount("/assent", service.asgi()),
         Route("/features", Response(FEATURES)),
+        Route("/block", block),
         Route("/effects/{marker}", count),
     ]
     app = Starlette(routes=routes, lifespan=service.lifespan)
