@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
-from sqlalchemy import MetaData, create_engine, event, insert, select, text
+from sqlalchemy import MetaData, __version__, create_engine, event, insert, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 from test_client import Note
@@ -75,14 +75,29 @@ def test_a_read_for_a_replica_sees_the_branch(run, engine, database, notes):
     assert notes() == ["a"]
 
 
-@pytest.mark.parametrize(
-    ("level", "expected"), [("REPEATABLE READ", "repeatable read"), ("AUTOCOMMIT", "read committed")]
-)
-def test_the_isolation_level_of_the_engine_is_not_lowered(run, engine, database, level, expected):
-    separate = create_engine(database, isolation_level=level)
-    for bind in separate, engine.execution_options(isolation_level=level):
-        assert run(bind, lambda db: db.scalar(text("SHOW transaction_isolation"))) == expected
+def isolation(db):
+    return db.scalar(text("SHOW transaction_isolation"))
+
+
+def test_the_isolation_level_of_the_engine_is_not_lowered(run, engine, database):
+    separate = create_engine(database, isolation_level="REPEATABLE READ")
+    for bind in separate, engine.execution_options(isolation_level="REPEATABLE READ"):
+        assert run(bind, isolation) == "repeatable read"
+        asyncio.run(SQLAlchemy(bind).execute("VACUUM note"))  # needs autocommit, as COMMIT PREPARED does
     separate.dispose()
+
+
+def test_an_autocommit_engine_stays_one(run, database, notes):
+    engine = create_engine(database, isolation_level="AUTOCOMMIT")
+    if __version__ == "2.0.0":
+        with pytest.raises(UsageError, match="AUTOCOMMIT"):
+            run(engine, isolation)
+    else:
+        assert run(engine, isolation) == "read committed"
+    with engine.connect() as connection:
+        connection.execute(insert(Note).values(text="a"))
+    engine.dispose()
+    assert notes() == ["a"]
 
 
 @pytest.mark.usefixtures("endpoints")

@@ -8,7 +8,7 @@ from contextlib import suppress
 from inspect import getmembers_static, iscoroutinefunction
 from typing import Any, Self, TypeVar
 
-from sqlalchemy import Connection, Engine, QueuePool, TextClause, event, inspect, text
+from sqlalchemy import Connection, Engine, QueuePool, TextClause, __version__, event, inspect, text
 from sqlalchemy.engine.interfaces import IsolationLevel
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_sessionmaker
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin, sessionmaker
@@ -26,6 +26,8 @@ __all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
 T = TypeVar("T")
 
 _MAX_FLUSHES = 100
+# These versions return a branch's connection to the pool without autocommit, so later writes would be lost.
+_FORGETS_AUTOCOMMIT = __version__ in {f"2.0.{patch}" for patch in range(30)}
 _OTHER_BIND = (
     "the session routes this statement to another bind, which is outside the branch: "
     "make that database a participant, or read it through a session of its own"
@@ -45,6 +47,14 @@ def _call(connection: Connection, function: str, *arguments: str | None) -> str:
             connection.invalidate()
         raise
     return reply
+
+
+_working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
+
+
+def _guard(connection: Connection, *_: Any) -> None:
+    if driver := _working.get(connection):
+        check_open(driver)
 
 
 def _reject_early_hooks(session: Session) -> None:
@@ -175,25 +185,18 @@ class _Adapter(Database[DB]):
         limited = isinstance(engine.pool, QueuePool) and engine.pool.size() > 0 and overflow >= 0
         self.pool_size = engine.pool.size() + overflow if limited and isinstance(engine.pool, QueuePool) else None
         self.admission = admission_for(engine.pool, self.pool_size) if self.pool_size else None
-        # These share the engine's pool. Their listeners, and those of the subclass, affect no other code.
-        self._autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
-        self._transactional = engine.execution_options()
+        # The listeners of this subclass affect no other code.
         self._session_class: type[_BranchSession] = type(session_class.__name__, (_BranchSession, session_class), {})
         self._session_class.branch_engine = engine
-        self._working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
         event.listen(self._session_class, "before_commit", _reject_early_hooks)
         event.listen(self._session_class, "before_attach", _check_attach)
         event.listen(self._session_class, "after_begin", _check_connection)
         event.listen(self._session_class, "after_soft_rollback", _note_rollback)
-        event.listen(self._transactional, "before_cursor_execute", self._guard)
+        event.listen(engine, "before_cursor_execute", _guard)
         watch_forks(self)
 
     def after_fork(self) -> None:
         self._engine.dispose(close=False)
-
-    def _guard(self, connection: Connection, *_: Any) -> None:
-        if driver := self._working.get(connection):
-            check_open(driver)
 
     async def _run(self, function: Callable[[], T]) -> T:
         return await greenlet_spawn(function) if self.is_async else function()
@@ -204,17 +207,21 @@ class _Adapter(Database[DB]):
     def dedicated(self) -> Self:
         adapter = copy.copy(self)
         adapter._pool = DedicatedPool(self._engine)
+        watch_forks(adapter)
         return adapter
 
     async def close(self) -> None:
         if self._pool:
             await self._run(self._pool.close)
 
-    def _connect(self, engine: Engine) -> Connection:
-        return Connection(engine, self._pool.connect()) if self._pool else engine.connect()
+    def _connect(self) -> Connection:
+        return Connection(self._engine, self._pool.connect()) if self._pool else self._engine.connect()
 
     def _connect_branch(self) -> Connection:
-        connection = self._connect(self._transactional)
+        connection = self._connect()
+        if _FORGETS_AUTOCOMMIT and not self._pool and connection.connection.autocommit:
+            connection.close()
+            raise UsageError("own branches on an engine with AUTOCOMMIT need SQLAlchemy 2.0.30 or later")
         usual = connection.get_execution_options().get("isolation_level") or connection.default_isolation_level or ""
         stricter = usual.upper().replace("_", " ") in ("REPEATABLE READ", "SERIALIZABLE")
         level: Any = usual if stricter and self._isolation == "READ COMMITTED" else self._isolation
@@ -232,14 +239,14 @@ class _Adapter(Database[DB]):
 
     async def call(self, function: str, *arguments: str) -> str:
         def run() -> str:
-            with self._connect(self._autocommit) as connection:
+            with self._connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
                 return _call(connection, function, *arguments)
 
         return await self._run(run)
 
     async def execute(self, statement: str) -> None:
         def run() -> None:
-            with self._connect(self._autocommit) as connection:
+            with self._connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
                 connection.exec_driver_sql(statement).close()
 
         await self._run(run)
@@ -255,7 +262,7 @@ class _Local(Local[DB]):
         return await self._run(lambda: _call(self._connection, function, argument))
 
     def start_work(self) -> DB:
-        self._adapter._working[self._connection] = self._connection.connection.driver_connection
+        _working[self._connection] = self._connection.connection.driver_connection
         return self._adapter._handle(self._session)
 
     async def end_work(self) -> list[Hook]:
@@ -280,7 +287,7 @@ class _Local(Local[DB]):
             raise UsageError(f"a flush hook still changes the session after {_MAX_FLUSHES} flushes")
 
         await self._run(flush)
-        del self._adapter._working[self._connection]
+        del _working[self._connection]
         hooks = [functools.partial(listener, session) for listener in session.dispatch.after_commit]
         return [functools.partial(self._run, hook) if self._adapter.is_async else hook for hook in hooks]
 
@@ -297,7 +304,7 @@ class _Local(Local[DB]):
 
     async def close(self) -> None:
         def run() -> None:
-            self._adapter._working.pop(self._connection, None)
+            _working.pop(self._connection, None)
             try:
                 self._connection.close()  # first, because the session's savepoint may no longer exist
             except Exception:
