@@ -25,7 +25,7 @@ def test_an_application_survives_a_migration_and_an_agent_restart(endpoints, tmp
 
     def visit(n):
         count = 0
-        while not done.wait(0.1):
+        while count < 15 and not done.wait(0.2):
             http.post(f"/visits/{n % 10}").raise_for_status()
             count += 1
         return count

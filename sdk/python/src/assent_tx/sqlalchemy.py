@@ -26,8 +26,8 @@ __all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
 T = TypeVar("T")
 
 _MAX_FLUSHES = 100
-# These versions return a branch's connection to the pool without autocommit, so later writes would be lost.
-_FORGETS_AUTOCOMMIT = __version__ in {f"2.0.{patch}" for patch in range(30)}
+# These versions may return a branch's connection to the pool without autocommit, so later writes would be lost.
+_FORGETS_AUTOCOMMIT = __version__ in {f"2.0.{patch}" for patch in range(22)}
 _OTHER_BIND = (
     "the session routes this statement to another bind, which is outside the branch: "
     "make that database a participant, or read it through a session of its own"
@@ -221,7 +221,7 @@ class _Adapter(Database[DB]):
         connection = self._connect()
         if _FORGETS_AUTOCOMMIT and not self._pool and connection.connection.autocommit:
             connection.close()
-            raise UsageError("own branches on an engine with AUTOCOMMIT need SQLAlchemy 2.0.30 or later")
+            raise UsageError("own branches on an engine with AUTOCOMMIT need SQLAlchemy 2.0.22 or later")
         usual = connection.get_execution_options().get("isolation_level") or connection.default_isolation_level or ""
         stricter = usual.upper().replace("_", " ") in ("REPEATABLE READ", "SERIALIZABLE")
         level: Any = usual if stricter and self._isolation == "READ COMMITTED" else self._isolation
