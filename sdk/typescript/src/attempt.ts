@@ -7,12 +7,13 @@ import { isAborted, isDecided, type Transaction } from "./transaction.js";
 import type { Steps } from "./tx.js";
 
 /** If a rollback takes longer, the coordinator's idle timeout ends the transaction instead. */
-const ROLLBACK_MS = 5000;
+export const ROLLBACK_MS = 5000;
 const CANCELED_ROLLBACK_MS = 1000;
 /** An unavailable participant must not block the callers of `run`. */
 const COMPLETION_MS = 1000;
 /** Longer than the minute after which the coordinator reports an undo as stuck. */
 const UNDO_MS = 90_000;
+const POLL_MS = 1000;
 
 /** One interactive transaction, from its first step to its end. */
 export class Attempt implements Steps {
@@ -37,13 +38,43 @@ export class Attempt implements Steps {
     return this.#scope.trace;
   }
 
+  get deadline(): Deadline {
+    return this.#scope.deadline;
+  }
+
+  /** Whether the coordinator has reported the abort. */
+  get aborted(): boolean {
+    return this.#aborted !== undefined;
+  }
+
+  /** Adds the operation of an own branch, and returns its ticket. */
+  enlist(operation: object): Promise<unknown> {
+    return this.step("operations", { operations: [operation] }, ([ticket]) => ticket);
+  }
+
+  /** Returns the value of `promise`, or throws if the transaction ends first. A short wait sends no request. */
+  async whileActive<T>(promise: Promise<T>): Promise<T> {
+    const boxed = promise.then((value) => ({ value }));
+    for (;;) {
+      const settled = await new Deadline(POLL_MS).race(boxed);
+      if (settled) return settled.value;
+      const t =
+        this.#aborted ??
+        (await this.#api.get(this.#within(POLL_MS), this.id).catch((error: unknown) => {
+          if (isForgotten(error)) throw error;
+        }));
+      if (t && isAborted(t)) throw this.#noteAbort(t);
+      if (t && t.state !== "active") throw new Rejected("COMMIT_ASKED", `transaction ${this.id} is already ${t.state}`);
+    }
+  }
+
   step<T>(
     route: "operations" | "locks",
     body: { operations?: object[]; locks?: readonly object[] },
     pick: (results: unknown[]) => T,
   ): Promise<T> {
     if (this.#closed) throw new UsageError(`tx was used after the function of transaction ${this.id} returned`);
-    const results = this.send(route, { step: ++this.#steps, ...body }, body.operations?.length ?? 0);
+    const results = this.sendStep(++this.#steps, route, body, body.operations?.length ?? 0);
     return this.#calls.track(
       results.then(pick, (error: unknown) => {
         if (!(error instanceof OutcomeUnknown)) throw error;
@@ -57,8 +88,12 @@ export class Attempt implements Steps {
     );
   }
 
+  protected sendStep(step: number, route: "operations" | "locks", body: object, count: number): Promise<unknown[]> {
+    return this.send(route, { step, ...body }, count);
+  }
+
   /** Sends a step, and returns its `count` results. */
-  async send(route: "operations" | "locks", body: object, count: number): Promise<unknown[]> {
+  protected async send(route: "operations" | "locks", body: object, count: number): Promise<unknown[]> {
     if (this.#doomed) throw this.#doomed;
     const { id } = this;
     const { t, results } = await this.#api.call(this.#scope, {
@@ -144,7 +179,7 @@ export class Attempt implements Steps {
       try {
         t = await this.#api.get(scope, this.id);
       } catch (error) {
-        return error instanceof Rejected && ["NOT_FOUND", "ID_EXPIRED"].includes(error.reason); // only ended transactions are forgotten
+        return isForgotten(error);
       }
     }
   }
@@ -158,3 +193,6 @@ export class Attempt implements Steps {
     return (this.#doomed = new Aborted(this.id, t.abort));
   }
 }
+
+/** Only transactions that have ended are forgotten. */
+const isForgotten = (error: unknown): boolean => error instanceof Rejected && ["NOT_FOUND", "ID_EXPIRED"].includes(error.reason);

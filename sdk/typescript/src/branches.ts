@@ -1,13 +1,10 @@
-import { type Connection, type Database, install, serverError, SPARE } from "./database.js";
-import { Deadline } from "./deadline.js";
-import { messageOf, Refusal, UsageError } from "./errors.js";
+import { type Connection, type Database, explain, install, serverError } from "./database.js";
+import { messageOf, Refusal } from "./errors.js";
 import { stringify } from "./json.js";
+import { Lanes } from "./lanes.js";
 import { type Answer, HttpError } from "./routes.js";
 
 const MAX_ROUNDS = 5;
-/** How long new work, and any other call, waits for a connection before it gets a 503. */
-const WORK_QUEUE_MS = 1000;
-const FINISH_QUEUE_MS = 10_000;
 const MAX_CACHED_VOTES = 10_000;
 const MAX_CACHED_CHARACTERS = 16 << 20;
 
@@ -31,34 +28,40 @@ export type Work<Db> = (db: Db, stored: string | undefined) => Promise<unknown[]
 
 /** Serves calls with the functions of sdk/sql, which contain the participant's rules. */
 export class Branches<Db> {
-  readonly #database: Database<Db>;
+  readonly #lanes: Lanes<Db>;
   readonly #report: (message: string, error: unknown) => void;
   /** The yes votes of prepared branches, whose stored results are invisible until the commit. */
   readonly #votes = new Map<string, string>();
   #cachedCharacters = 0;
+  #hadTables = false;
 
   constructor(database: Database<Db>, report: (message: string, error: unknown) => void) {
-    if (database.size < 2)
-      throw new UsageError("a participant needs a pool of at least 2 connections, because it keeps one free for commits");
-    this.#database = database;
+    this.#lanes = new Lanes(database);
     this.#report = report;
   }
 
-  setup(request: object): Promise<Setup> {
-    return this.#connected(SPARE.finish, FINISH_QUEUE_MS, async (connection) => {
+  setup(request: { service: string; prepared: boolean; actions: boolean }): Promise<Setup> {
+    return this.#connected("finish", async (connection) => {
       await install(connection);
-      const found = await connection.query("SELECT assent_v1.setup($1)", [stringify(request)]).catch((error: unknown) => {
-        const cause = serverError(error);
-        throw cause?.sqlstate === "AS005" ? new UsageError(cause.message, { cause: error }) : error;
-      });
+      // Each registration repeats the setup, which must not replace dropped tables with empty ones.
+      if (this.#hadTables)
+        await connection.query(
+          `SELECT FROM assent_outcome, assent_watermark, assent_cluster${request.actions ? ", assent_action" : ""} LIMIT 0`,
+        );
+      const found = await connection.query("SELECT assent_v1.setup($1)", [stringify(request)]).catch(explain);
+      this.#hadTables = true;
       return JSON.parse(found) as Setup;
     });
+  }
+
+  close(): Promise<void> {
+    return this.#lanes.close();
   }
 
   /** Serves a call that runs no user code. */
   async call(name: "finish" | "status" | "in_doubt", request: object, branch = ""): Promise<Answer> {
     const text = stringify(request);
-    const answer = await this.#serve(SPARE.finish, FINISH_QUEUE_MS, async (connection) =>
+    const answer = await this.#serve("finish", async (connection) =>
       reply(await connection.query(`SELECT assent_v1.${name}($1)`, [text])),
     );
     if (name === "finish" && answer.status === 200) this.#forget(branch);
@@ -68,7 +71,7 @@ export class Branches<Db> {
   /** Serves a prepare, a do or an undo. */
   work(request: object, branch: string, work: Work<Db>): Promise<Answer> {
     const text = stringify(request);
-    return this.#serve(SPARE.prepare, WORK_QUEUE_MS, async (connection) => {
+    return this.#serve("work", async (connection) => {
       const next = await this.#transact(connection, text, branch, work);
       return next.cached ? { ...next, body: this.#votes.get(branch) ?? next.body } : next;
     });
@@ -103,8 +106,8 @@ export class Branches<Db> {
     }
   }
 
-  #serve(spare: number, queueMs: number, step: (connection: Connection<Db>) => Promise<Reply>): Promise<Answer> {
-    return this.#connected(spare, queueMs, async (connection) => {
+  #serve(lane: "finish" | "work", step: (connection: Connection<Db>) => Promise<Reply>): Promise<Answer> {
+    return this.#connected(lane, async (connection) => {
       let problem = "the branch keeps changing";
       for (let round = 0; round < MAX_ROUNDS; round++) {
         const { after, status, body = "" } = await step(connection);
@@ -119,8 +122,8 @@ export class Branches<Db> {
     });
   }
 
-  async #connected<T>(spare: number, queueMs: number, use: (connection: Connection<Db>) => Promise<T>): Promise<T> {
-    const connection = await this.#database.connect(spare, new Deadline(queueMs));
+  async #connected<T>(lane: "finish" | "work", use: (connection: Connection<Db>) => Promise<T>): Promise<T> {
+    const connection = await this.#lanes[lane]();
     if (!connection) throw new HttpError(503, "no database connection is available");
     try {
       return await use(connection);

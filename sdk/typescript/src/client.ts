@@ -4,6 +4,7 @@ import { type Database, serverError, SPARE } from "./database.js";
 import { backoffMs, Deadline } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import { Ids } from "./ids.js";
+import { Joined } from "./joined.js";
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
@@ -138,8 +139,7 @@ export class Assent<Db = never> {
       let commitRequested = false;
       try {
         const perform = (db?: Db): Promise<T> => attempt.perform(() => inside(attempt.id, () => work(new Tx(attempt, db))));
-        const ticket = own && (await attempt.step("operations", { operations: [own.operation(locks)] }, ([result]) => result));
-        const value = await (own ? own.prepare(ticket, SPARE.run, scope.deadline, perform) : perform()).finally(stopHeartbeats);
+        const value = await (own ? own.prepare(attempt, locks, SPARE.run, perform) : perform()).finally(stopHeartbeats);
         commitRequested = true;
         await attempt.commit(options.wait);
         return value;
@@ -165,25 +165,27 @@ export class Assent<Db = never> {
    * Calls `work` in an own branch of the caller's transaction, and prepares that. `headers` are those of the request,
    * to which the caller has added `tx.headers()`. Respond only after this returns, because the caller then commits.
    *
-   * If `work` throws, the transaction aborts even if the caller ignores the response, unless a retry joins first.
+   * `work` can add operations and messages through `tx`. A service can join a transaction only once.
+   *
+   * If this throws, the transaction aborts even if the caller ignores the response. A retry can still join if
+   * `work` itself failed, and had sent no step.
    */
-  async join<T>(headers: IncomingHeaders, options: OwnOptions, work: Work<Db, T>): Promise<T> {
+  async join<T>(headers: IncomingHeaders, options: OwnOptions, work: (db: Db, tx: Tx<Db>) => T | PromiseLike<T>): Promise<T> {
     const own = this.#ownBranches();
     const id = transactionIn(headers);
-    if (!Array.isArray(options.locks))
-      throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
-    const scope = this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options);
-    const attempt = new Attempt(this.#api, scope, id);
-    const step = { step_key: `own/${own.service}`, operations: [own.operation(options.locks)] };
-    const [ticket] = await attempt.send("operations", step, 1).catch((error: unknown) => {
-      if (!(error instanceof Rejected) || error.reason !== "STEP_CONFLICT") throw error;
-      throw new UsageError(`${own.service} has already joined transaction ${id}, and can do so only once`, { cause: error });
-    });
+    const joined = new Joined(this.#api, this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options), id, own.service);
     try {
-      return await own.prepare(ticket, SPARE.prepare, scope.deadline, (db) => inside(id, () => work(db)));
+      if (!Array.isArray(options.locks))
+        throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
+      return await own.prepare(joined, options.locks, SPARE.join, (db) =>
+        joined.perform(() => inside(id, () => work(db, new Tx(joined, db)))),
+      );
     } catch (error) {
-      // A branch that is not prepared votes no, so only this failure could end in a commit.
-      if (error instanceof MaybePrepared && !(await attempt.rollback())) throw new OutcomeUnknown(id, error.message);
+      if (error instanceof MaybePrepared) {
+        if (!(await joined.abort())) throw new OutcomeUnknown(id, error.message);
+      } else if (!joined.retryable) {
+        await joined.abort();
+      }
       throw error;
     }
   }

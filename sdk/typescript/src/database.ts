@@ -1,4 +1,4 @@
-import type { Deadline } from "./deadline.js";
+import { type Deadline, ignore } from "./deadline.js";
 import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
 import { SCHEMA } from "./schema.js";
@@ -17,6 +17,15 @@ export interface Database<Db> {
   readonly size: number;
   /** Waits for a connection that leaves `spare` others for more urgent work. It returns undefined at the deadline. */
   connect(spare: number, deadline: Deadline): Promise<Connection<Db> | undefined>;
+  /** Returns up to `max` additional connections, which open on demand. `min` of them stay open while idle. */
+  reserve(limits: { min: number; max: number }): Reserve<Db>;
+}
+
+/** Connections outside the application's pool. */
+export interface Reserve<Db> {
+  connect(deadline: Deadline): Promise<Connection<Db> | undefined>;
+  /** Closes the connections. Calls may still arrive, so `connect` keeps working, with a new connection for each use. */
+  close(): Promise<void>;
 }
 
 /** `begin` and `query` return the first column of the first row, or "" if there is none. */
@@ -31,10 +40,15 @@ export interface Connection<Db> {
 }
 
 /**
- * How many connections each kind of work leaves to the kinds above it. A function in `run` may wait for a lock
- * whose holder must first prepare here, and a prepare may wait for the rows of a branch that must first commit.
+ * How many of the pool's connections each kind of work leaves free. A function in `run` may wait for a key whose
+ * holder must first join or prepare here, and any function may run a query on the pool.
  */
-export const SPARE = { finish: 0, prepare: 1, run: 2 } as const;
+export const SPARE = { prepare: 1, join: 1, run: 2 } as const;
+
+/** Gives up waiting for a connection, and releases it if it arrives later. */
+export function abandon(connecting: Promise<Connection<unknown> | undefined>): undefined {
+  connecting.then((late) => late?.release(), ignore);
+}
 
 /** Returns the error that the server sent. ORMs wrap it, and their messages contain the statement's parameters. */
 export function serverError(error: unknown): { sqlstate: string; message: string } | undefined {
@@ -50,17 +64,29 @@ export function isStatementError(error: unknown): boolean {
   return !/^(08|25|57|58|F0|XX)/.test(serverError(error)?.sqlstate ?? "08");
 }
 
+export function lacksTables(error: unknown): boolean {
+  const { sqlstate = "", message = "" } = serverError(error) ?? {};
+  return ["42P01", "AS005"].includes(sqlstate) && /assent_(outcome|action|watermark|cluster)/.test(message);
+}
+
+/** Rethrows an error of one of the SDK's own statements, with advice if the application has caused it. */
+export function explain(error: unknown): never {
+  if (error instanceof UsageError) throw error;
+  const { sqlstate = "", message = "" } = serverError(error) ?? {};
+  const options = { cause: error };
+  if (sqlstate === "25P02")
+    throw new UsageError(
+      "the function ignored an SQL error, which aborted its local transaction: rethrow it, or use a savepoint",
+      options,
+    );
+  if (sqlstate === "42501")
+    throw new UsageError(`${message}: have an administrator run the output of "assent schema postgres --role ROLE"`, options);
+  throw ["AS002", "AS004", "AS005"].includes(sqlstate) ? new UsageError(message, options) : error;
+}
+
 /** Installs the functions of sdk/sql, unless they exist. */
 export async function install(connection: Connection<unknown>): Promise<void> {
-  try {
-    await connection.query(SCHEMA);
-  } catch (error) {
-    if (serverError(error)?.sqlstate !== "42501") throw error;
-    throw new UsageError(
-      'this role may not create the schema assent_v1: run the output of "assent schema postgres" as an administrator',
-      { cause: error },
-    );
-  }
+  await connection.query(SCHEMA).catch(explain);
 }
 
 /** Returns a function that calls `load` until it succeeds once, and then repeats its value. */

@@ -7,6 +7,9 @@ import type { Database, DatabaseOptions } from "./database.js";
 import { UsageError } from "./errors.js";
 import { fromPool } from "./pool.js";
 
+/** A `tablesFilter` for drizzle-kit, whose `push` otherwise drops Assent's tables because your schema does not declare them. */
+export const excludeAssentTables = "!assent_*";
+
 /** The handle: what Drizzle's own `db.transaction` passes to its function. */
 export type DrizzleTransaction<Schema extends Record<string, unknown>> = NodePgTransaction<
   Schema,

@@ -67,6 +67,23 @@ export class UsageError extends Error {
   override readonly name = "UsageError";
 }
 
+export const RECOVERY_GUIDE = "docs/guides/migrations.md#if-the-tables-are-gone";
+
+/** The tables in which Assent records outcomes are gone. */
+export class TablesMissing extends UsageError {
+  readonly reason = "TABLES_MISSING";
+  readonly hint: string;
+
+  constructor(cause: unknown) {
+    const hint = `restore them, and exclude assent_* from your migrations: see ${RECOVERY_GUIDE}`;
+    super(
+      `TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them: ${hint}`,
+      { cause },
+    );
+    this.hint = hint;
+  }
+}
+
 export function messageOf(error: unknown): string {
   if (error instanceof AggregateError && !error.message) return error.errors.map(messageOf).join("; ");
   return error instanceof Error ? error.message : String(error);

@@ -1,5 +1,5 @@
 import { Refusal, UsageError } from "./errors.js";
-import { isObject } from "./json.js";
+import { type AsJson, isObject } from "./json.js";
 import { encodeLocks } from "./transaction.js";
 
 /** A validator that follows Standard Schema, such as one from Zod, Valibot or ArkType. */
@@ -43,22 +43,48 @@ export interface Declaration {
 
 export interface ActionOptions<Db, Payload, Result> extends Declaration {
   /** The compensation. With it, the action runs before the decision, and may declare locks. It gets the result as JSON. */
-  undo?: (db: Db, payload: Payload, result: Result, call: Call) => unknown;
+  undo?: (db: Db, payload: Payload, result: AsJson<Result>, call: Call) => unknown;
   /** Checks the payload of an after-commit action before the decision, in addition to the schema. It throws `Refusal`. */
   validate?: (payload: Payload) => unknown;
 }
 
 export interface Definition<Db> extends ActionOptions<Db, unknown, unknown> {
+  external?: false;
   schema: Schema<unknown>;
   handler: Handler<Db, unknown>;
 }
 
+/** The call that an external action serves. */
+export interface ExternalCall extends Call {
+  /** Pass this to the provider. It is the same for every retry, and differs between an action and its undo. */
+  idempotencyKey: string;
+}
+
+/** Calls another system, and returns a JSON result or nothing. It throws `Refusal` only if the call certainly had no effect. */
+export type ExternalHandler<Payload, Result = unknown> = (payload: Payload, call: ExternalCall) => Result | PromiseLike<Result>;
+
+export interface ExternalActionOptions<Payload, Result> extends Omit<ActionOptions<never, Payload, Result>, "undo"> {
+  /**
+   * The compensation, which runs only after the action has succeeded. `call.doKey` is the action's idempotency key.
+   * Keep the result small: if the coordinator cannot store it, the transaction aborts and the undo gets null.
+   */
+  undo?: (payload: Payload, result: AsJson<Result>, call: ExternalCall & { doKey: string }) => unknown;
+}
+
+export interface ExternalDefinition extends ExternalActionOptions<unknown, unknown> {
+  external: true;
+  schema: Schema<unknown>;
+  handler: ExternalHandler<unknown>;
+}
+
+export type Action<Db> = Definition<Db> | ExternalDefinition;
+
 /** A service's operations and actions. */
 export class Handlers<Db> {
   readonly operations = new Map<string, Definition<Db>>();
-  readonly actions = new Map<string, Definition<Db>>();
+  readonly actions = new Map<string, Action<Db>>();
 
-  add(kind: "operations" | "actions", name: string, definition: Definition<Db>): void {
+  add(kind: "operations" | "actions", name: string, definition: Action<Db>): void {
     const { schema, handler, params = {}, locks, undo } = definition;
     if (this[kind].has(name)) throw new UsageError(`${name} is defined twice`);
     if (kind === "actions") checkName("an action", name);
@@ -73,7 +99,8 @@ export class Handlers<Db> {
           throw new UsageError(`a lock of ${name} uses {${param}}: declare its type, as in params: { ${param}: "integer" }`);
       }
     }
-    this[kind].set(name, definition);
+    if (definition.external) this.actions.set(name, definition);
+    else this[kind].set(name, definition);
   }
 
   /** Returns the operation that the payload's `op` names. A service with one operation needs no `op`. */
@@ -95,7 +122,9 @@ export class Handlers<Db> {
         {
           do: `${url}/do`,
           validate: `${url}/validate`,
-          ...(action.undo && { undo: `${url}/undo`, tombstone: true, ...declare(action) }),
+          ...(action.undo && { undo: `${url}/undo`, ...declare(action) }),
+          // An undo cannot stop a call that is on its way to a provider, so it must not overtake an external action.
+          ...(action.undo && !action.external && { tombstone: true }),
         },
       ];
     });

@@ -8,9 +8,19 @@ export {
   type SubmitOptions,
 } from "./client.js";
 export type { Database, DatabaseOptions } from "./database.js";
-export { Aborted, OutcomeUnknown, Refusal, Rejected, UsageError } from "./errors.js";
-export type { ActionOptions, Call, Declaration, Handler, Schema } from "./handlers.js";
+export { Aborted, OutcomeUnknown, Refusal, Rejected, TablesMissing, UsageError } from "./errors.js";
+export type {
+  ActionOptions,
+  Call,
+  Declaration,
+  ExternalActionOptions,
+  ExternalCall,
+  ExternalHandler,
+  Handler,
+  Schema,
+} from "./handlers.js";
 export { newId } from "./ids.js";
+export type { AsJson } from "./json.js";
 export { participant, type Participant, type ParticipantOptions } from "./participant.js";
 export type { ConnectionOptions } from "./settings.js";
 export {

@@ -5,6 +5,25 @@ const LONG_NUMBER = /(?:^|[\s:,[])-?\d{16}/;
 const BIGINT_TAG = randomUUID();
 const TAGGED_BIGINT = new RegExp(`"${BIGINT_TAG}(-?\\d+)"`, "g");
 
+type JsonValue = string | number | boolean | null | readonly JsonValue[] | { readonly [name: string]: JsonValue | undefined };
+type Unwritten = void | symbol | ((...args: never[]) => unknown);
+type Member<T> = unknown extends T ? T : T extends Unwritten ? undefined : AsJson<T>;
+
+/** What a value of type `T` is after a round trip through JSON. For example, a `Date` is a string, and a small `bigint` a number. */
+export type AsJson<T> = unknown extends T
+  ? T
+  : T extends JsonValue
+    ? T
+    : T extends { toJSON(...args: never[]): infer Written }
+      ? AsJson<Written>
+      : T extends bigint
+        ? number | bigint
+        : T extends Unwritten
+          ? null
+          : T extends readonly unknown[]
+            ? { [Index in keyof T]: AsJson<T[Index]> }
+            : { [Name in keyof T]: Member<T[Name]> };
+
 /** Like `JSON.parse`, but returns a `bigint` for an integer that a `number` would round. */
 export function parse(text: string): unknown {
   const value: unknown = JSON.parse(text);

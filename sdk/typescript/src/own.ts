@@ -1,5 +1,6 @@
-import { type Database, install, isStatementError, once, serverError } from "./database.js";
-import { type Deadline, ignore } from "./deadline.js";
+import type { Attempt } from "./attempt.js";
+import { abandon, type Connection, type Database, explain, install, isStatementError, once } from "./database.js";
+import { ignore } from "./deadline.js";
 import { messageOf, UsageError } from "./errors.js";
 import { stringify } from "./json.js";
 import { encodeLocks, type Lock } from "./transaction.js";
@@ -22,17 +23,29 @@ export class OwnBranches<Db> {
     this.#database = database;
   }
 
-  /** The operation whose result is the ticket. */
-  operation(locks: readonly Lock[]): object {
-    return { service: this.service, when: "own", locks: encodeLocks(locks) };
-  }
-
-  /** Calls `work` in a local transaction, and prepares that. The local transaction has ended when this returns or throws. */
-  async prepare<T>(ticket: unknown, spare: number, deadline: Deadline, work: (db: Db) => T | PromiseLike<T>): Promise<T> {
-    const connection = await this.#database.connect(spare, deadline);
+  /**
+   * Adds a branch to the transaction, calls `work` in a local transaction, and prepares that. The local transaction has
+   * ended when this returns or throws.
+   */
+  async prepare<T>(attempt: Attempt, locks: readonly Lock[], spare: number, work: (db: Db) => Promise<T>): Promise<T> {
+    // The connection comes before the keys: the coordinator cannot see a deadlock in which a key's holder waits for the pool.
+    const connecting = this.#database.connect(spare, attempt.deadline);
+    const connection = await attempt.whileActive(connecting).catch((error: unknown) => {
+      abandon(connecting);
+      throw error;
+    });
     if (!connection) throw new Error(`no connection to the database of ${this.service} became available in time`);
     try {
       await this.#install(connection);
+      const ticket = await attempt.enlist({ service: this.service, when: "own", locks: encodeLocks(locks) });
+      return await this.#transact(connection, ticket, work);
+    } finally {
+      connection.release();
+    }
+  }
+
+  async #transact<T>(connection: Connection<Db>, ticket: unknown, work: (db: Db) => Promise<T>): Promise<T> {
+    try {
       await connection.begin("enter_own", stringify(ticket)).catch(explain);
       const value = await connection.lend(work);
       const { prepare } = JSON.parse(await connection.query("SELECT assent_v1.seal()").catch(explain)) as { prepare: string };
@@ -45,18 +58,6 @@ export class OwnBranches<Db> {
     } catch (error) {
       await connection.query("ROLLBACK").catch(ignore); // after a failure, release closes the connection instead
       throw error;
-    } finally {
-      connection.release();
     }
   }
-}
-
-function explain(error: unknown): never {
-  const { sqlstate = "", message = "" } = serverError(error) ?? {};
-  if (sqlstate === "25P02")
-    throw new UsageError(
-      "the function ignored an SQL error, which aborted its local transaction: rethrow it, or use a savepoint",
-      { cause: error },
-    );
-  throw ["AS002", "AS004", "AS005"].includes(sqlstate) ? new UsageError(message, { cause: error }) : error;
 }

@@ -2,26 +2,39 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { Api } from "./api.js";
 import { Branches, type Setup } from "./branches.js";
 import { type Database, once } from "./database.js";
-import { UsageError } from "./errors.js";
+import { TablesMissing, UsageError } from "./errors.js";
 import {
+  type Action,
   type ActionOptions,
   checkName,
   type Declaration,
   type Definition,
+  type ExternalActionOptions,
+  type ExternalDefinition,
+  type ExternalHandler,
   type Handler,
   Handlers,
   type Schema,
 } from "./handlers.js";
 import { dispatch, type Service } from "./protocol.js";
 import { instanceName, Registrar } from "./registrar.js";
-import { type Answer, HttpError, type IncomingCall, type Serve, serveFetch, serveNode } from "./routes.js";
+import {
+  type Answer,
+  type FastifyScope,
+  HttpError,
+  type IncomingCall,
+  mountFastify,
+  type Serve,
+  serveFetch,
+  serveNode,
+} from "./routes.js";
 import { type ConnectionOptions, env, isLoopback, lines, parseUrl, readSecret, reloading } from "./settings.js";
 import { parseKeys } from "./signature.js";
 
 const DENIAL_LOG_INTERVAL_MS = 60_000;
 
 export interface ParticipantOptions {
-  /** The URL under which the coordinator reaches this process's `node` or `fetch` handler. */
+  /** The URL under which the coordinator reaches this process's routes. */
   url: string;
   /** The keys that verify the coordinator's calls, from `assent service key`. */
   signingKeys?: readonly string[];
@@ -44,11 +57,10 @@ export function participant<Db>(name: string, database: Database<Db>, options: P
   return new Participant(name, database, options);
 }
 
-/** A service that takes part in transactions. Define its handlers, mount `node` or `fetch`, listen, and then `register`. */
+/** A service that takes part in transactions. Define its handlers, mount its routes, listen, and then `register`. */
 export class Participant<Db> {
   readonly #service: Service<Db>;
   readonly #registrar: Registrar;
-  readonly #report: (message: string, error: unknown) => void;
   readonly #localOnly: boolean;
   #started = false;
   #headers: Record<string, string> = { "content-type": "application/json" };
@@ -66,7 +78,7 @@ export class Participant<Db> {
       );
     }
     const { onError = console.error } = options;
-    const report = (this.#report = (message, error) => onError(`assent: ${name}: ${message}`, error));
+    const report = (message: string, error: unknown): void => onError(`assent: ${name}: ${message}`, error);
     const handlers = new Handlers<Db>();
     const branches = new Branches(database, report);
     const setup = async (): Promise<Setup> => {
@@ -80,7 +92,7 @@ export class Participant<Db> {
       this.#headers = { ...this.#headers, "assent-identity": data.identity };
       return data;
     };
-    this.#service = { name, handlers, branches, keys, lockTimeoutMs: options.lockTimeoutMs, setup: once(setup) };
+    this.#service = { name, handlers, branches, keys, lockTimeoutMs: options.lockTimeoutMs, setup: once(setup), report };
     this.#registrar = new Registrar(new Api(options.coordinator ?? {}), {
       service: name,
       instance: options.instance ?? instanceName(url),
@@ -100,7 +112,7 @@ export class Participant<Db> {
 
   /**
    * Defines an action, which commits at once and takes effect exactly once. Without an undo, it runs after the commit
-   * and is retried until it succeeds.
+   * and is retried until it succeeds. This covers only work through `db`: for anything else, use `externalAction`.
    */
   action<Payload, Result>(
     name: string,
@@ -110,6 +122,23 @@ export class Participant<Db> {
   ): this {
     return this.#add("actions", name, { ...options, schema, handler } as Definition<Db>);
   }
+
+  /**
+   * Defines an action whose effect is outside the database, such as a payment. The handler is retried until it returns or
+   * throws `Refusal`, even after an abort, and only then undone. Calls may repeat and overlap, so the provider must
+   * deduplicate them by `call.idempotencyKey`.
+   */
+  externalAction<Payload, Result>(
+    name: string,
+    schema: Schema<Payload>,
+    handler: ExternalHandler<Payload, Result>,
+    options: ExternalActionOptions<Payload, Result> = {},
+  ): this {
+    return this.#add("actions", name, { ...options, schema, handler, external: true } as ExternalDefinition);
+  }
+
+  /** The routes, as a Fastify plugin: `app.register(bank.fastify, { prefix: "/assent" })`. */
+  readonly fastify = async (scope: FastifyScope): Promise<void> => mountFastify(this.#serve, scope);
 
   /** The routes, for `node:http`, Express and Connect. Mount them before any body parser. */
   readonly node = (request: IncomingMessage, response: ServerResponse): void => void serveNode(this.#serve, request, response);
@@ -131,16 +160,17 @@ export class Participant<Db> {
     await this.#registrar.start();
   }
 
-  /** Deregisters this instance. Call it before the server stops. The database stays open. */
-  close(): Promise<void> {
-    return this.#registrar.stop();
+  /** Deregisters this instance, and closes its extra connections. Call it before the server stops. The pool stays open. */
+  async close(): Promise<void> {
+    await this.#registrar.stop();
+    await this.#service.branches.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  #add(kind: "operations" | "actions", name: string, definition: Definition<Db>): this {
+  #add(kind: "operations" | "actions", name: string, definition: Action<Db>): this {
     if (this.#started)
       throw new UsageError(`${name} is defined too late: define all handlers before the participant registers or serves a call`);
     this.#service.handlers.add(kind, name, definition);
@@ -156,14 +186,14 @@ export class Participant<Db> {
       return await dispatch(this.#service, call);
     } catch (error) {
       if (!(error instanceof HttpError)) {
-        this.#report("cannot serve a call", error);
+        this.#service.report("cannot serve a call", error);
         return error instanceof UsageError
-          ? failure(500, error.message)
+          ? failure(error instanceof TablesMissing ? 503 : 500, error.message)
           : failure(503, "the call failed: see the participant's log");
       }
       if (error.status === 401 && performance.now() - this.#deniedAt >= DENIAL_LOG_INTERVAL_MS) {
         this.#deniedAt = performance.now();
-        this.#report("rejected an unauthenticated call, which is logged at most once a minute", error.message);
+        this.#service.report("rejected an unauthenticated call, which is logged at most once a minute", error.message);
       }
       return failure(error.status, error.message);
     }

@@ -1,6 +1,7 @@
 import type { Pool } from "pg";
+import type { Queryable } from "./connection.js";
 import type { Database, DatabaseOptions } from "./database.js";
-import { fromPool, type Queryable } from "./pool.js";
+import { fromPool } from "./pool.js";
 
 export type { Queryable };
 

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import type { Branches, Setup } from "./branches.js";
 import { Refusal } from "./errors.js";
-import { type Call, type Definition, type Handlers, validate } from "./handlers.js";
+import { type Action, type Call, type ExternalDefinition, type Handlers, validate } from "./handlers.js";
 import { isObject, members, parse, split, stringify } from "./json.js";
 import { inside } from "./nesting.js";
 import { type Answer, HttpError, type IncomingCall } from "./routes.js";
@@ -9,6 +9,7 @@ import { verifyBody, verifyHeaders, verifySubject } from "./signature.js";
 
 /** Matches the end of the path, because some frameworks remove the prefix under which a handler is mounted. */
 const ROUTE = /\/(?:(prepare|commit|rollback|status|in-doubt)|actions\/([^/]+)\/(do|undo|validate))$/;
+const IDEMPOTENCY_KEY = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\/[1-9]\d*\/(do|undo)$/;
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 export interface Service<Db> {
@@ -19,6 +20,7 @@ export interface Service<Db> {
   /** The signing keys, or undefined if calls need no signature. */
   keys: (() => Buffer[]) | undefined;
   setup(): Promise<Setup>;
+  report(message: string, error: unknown): void;
 }
 
 /** Checks a call's signature and form, and passes it to the database. */
@@ -82,7 +84,7 @@ async function serveAction<Db>(
   service: Service<Db>,
   call: IncomingCall,
   name: string,
-  action: Definition<Db>,
+  action: Action<Db>,
   phase: string,
 ): Promise<Answer> {
   const { headers } = call;
@@ -101,11 +103,20 @@ async function serveAction<Db>(
   const payload = phase !== "undo" ? value : isObject(value) ? value.payload : undefined;
   if (payload === undefined) throw new HttpError(400, "the body has no payload");
   const { identity } = await service.setup();
-  if (phase === "validate") {
+  // The database checks the calls that reach it.
+  if (phase === "validate" || action.external) {
     if ((headers["assent-identity"] || identity) !== identity || (headers["assent-service"] || service.name) !== service.name) {
       throw new HttpError(421, "the call is meant for another service or other data");
     }
-    return validateAction(action, payload);
+  }
+  if (phase === "validate") return validateAction(action, payload);
+  const context: Call = { transaction, branch: Number(branch), token: headers["assent-token"] ?? "", headers };
+  if (action.external) {
+    if (!IDEMPOTENCY_KEY.test(key)) throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
+    return callExternal(action, phase, payload, isObject(value) ? value.result : null, context).catch((error: unknown) => {
+      service.report(`the external action ${name} failed in ${key}`, error);
+      throw new HttpError(500, "the call failed: see the participant's log");
+    });
   }
 
   const request = {
@@ -118,7 +129,6 @@ async function serveAction<Db>(
     digest: digestOf([call.body]),
     lock_timeout_ms: service.lockTimeoutMs,
   };
-  const context: Call = { transaction, branch: Number(branch), token: headers["assent-token"] ?? "", headers };
   return service.branches.work(request, `${transaction}/${branch}`, async (db, stored) => {
     const input = await validate(action.schema, payload);
     if (phase === "do") return [await inside(transaction, () => action.handler(db, input, context))];
@@ -127,7 +137,28 @@ async function serveAction<Db>(
   });
 }
 
-async function validateAction<Db>(action: Definition<Db>, payload: unknown): Promise<Answer> {
+async function callExternal(
+  action: ExternalDefinition,
+  phase: string,
+  payload: unknown,
+  result: unknown,
+  context: Call,
+): Promise<Answer> {
+  const { transaction, branch } = context;
+  const call = { ...context, idempotencyKey: `${transaction}/${branch}/${phase}` };
+  try {
+    const input = await validate(action.schema, payload);
+    if (phase === "do") return { status: 200, body: stringify(await inside(transaction, () => action.handler(input, call))) };
+    await inside(transaction, () => action.undo?.(input, result ?? null, { ...call, doKey: `${transaction}/${branch}/do` }));
+    return { status: 200, body: "{}" };
+  } catch (error) {
+    if (phase !== "do" || !(error instanceof Refusal)) throw error;
+    // Without `refused`, which would promise that no earlier attempt can still take effect.
+    return { status: 422, body: stringify({ reason: error.message.toWellFormed() }) };
+  }
+}
+
+async function validateAction<Db>(action: Action<Db>, payload: unknown): Promise<Answer> {
   try {
     const input = await validate(action.schema, payload);
     await action.validate?.(input);

@@ -4,7 +4,7 @@ import type { Api } from "./api.js";
 import type { Setup } from "./branches.js";
 import { serverError } from "./database.js";
 import { backoffMs, Deadline, ignore } from "./deadline.js";
-import { messageOf, Rejected, UsageError } from "./errors.js";
+import { messageOf, RECOVERY_GUIDE, Rejected, UsageError } from "./errors.js";
 
 const ATTEMPT_MS = 5000;
 const DEREGISTER_MS = 2000;
@@ -65,6 +65,8 @@ export class Registrar {
         return await this.#put();
       } catch (error) {
         if (signal.aborted) return;
+        if (error instanceof Rejected && error.reason === "IDENTITY_MISMATCH")
+          error.message += `; if a migration dropped Assent's tables, see ${RECOVERY_GUIDE}`;
         if (isPermanent(error)) throw error;
         if (attempt % 10 === 1) this.#registration.report("cannot register yet, and will retry", messageOf(error));
       }

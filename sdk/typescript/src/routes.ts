@@ -1,4 +1,4 @@
-// Connects a participant to node:http and to the Fetch API.
+// Connects a participant to node:http, Fastify and the Fetch API.
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { UsageError } from "./errors.js";
 
@@ -32,24 +32,39 @@ export class HttpError extends Error {
 /** Serves the call that `read` returns. It turns every error into an answer. */
 export type Serve = (read: () => Promise<IncomingCall>) => Promise<Answer & { headers: Record<string, string> }>;
 
+type NodeRequest = IncomingMessage & { body?: unknown; rawBody?: unknown };
+
+/** The part of a Fastify instance that the plugin uses, so that the package's types do not depend on Fastify. */
+export interface FastifyScope {
+  removeAllContentTypeParsers(): unknown;
+  addContentTypeParser(type: string, parser: () => Promise<undefined>): unknown;
+  all(path: string, handler: (request: { raw: IncomingMessage }, reply: FastifyReply) => Promise<unknown>): unknown;
+}
+
+interface FastifyReply {
+  code(status: number): unknown;
+  headers(values: Record<string, string>): unknown;
+}
+
 /** Work is not canceled when the coordinator disconnects: its retry gets the recorded vote. */
-export async function serveNode(
-  serve: Serve,
-  request: IncomingMessage & { body?: unknown; rawBody?: unknown },
-  response: ServerResponse,
-): Promise<void> {
-  const { status, headers, body } = await serve(async () => ({
-    method: request.method ?? "",
-    url: request.url ?? "",
-    headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
-    address: request.socket.remoteAddress,
-    body: await (request.readableDidRead
-      ? keptBody(request.rawBody ?? request.body)
-      : readBody(request.iterator({ destroyOnReturn: false }))),
-  }));
+export async function serveNode(serve: Serve, request: NodeRequest, response: ServerResponse): Promise<void> {
+  const { status, headers, body } = await serve(() => readNode(request));
   if (response.headersSent) return; // a framework's timeout has responded
   response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) }).end(body);
   request.resume();
+}
+
+export function mountFastify(serve: Serve, scope: FastifyScope): void {
+  // Signatures and digests need the raw body. Fastify confines these changes to the plugin's routes.
+  scope.removeAllContentTypeParsers();
+  scope.addContentTypeParser("*", async () => undefined);
+  scope.all("/*", async ({ raw }, reply) => {
+    const { status, headers, body } = await serve(() => readNode(raw));
+    raw.resume();
+    reply.code(status);
+    reply.headers(headers);
+    return body;
+  });
 }
 
 export async function serveFetch(serve: Serve, request: Request): Promise<Response> {
@@ -60,6 +75,18 @@ export async function serveFetch(serve: Serve, request: Request): Promise<Respon
     body: await (request.bodyUsed ? keptBody(undefined) : readBody(request.body ?? [])),
   }));
   return new Response(body, { status, headers });
+}
+
+async function readNode(request: NodeRequest): Promise<IncomingCall> {
+  return {
+    method: request.method ?? "",
+    url: request.url ?? "",
+    headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
+    address: request.socket.remoteAddress,
+    body: await (request.readableDidRead
+      ? keptBody(request.rawBody ?? request.body)
+      : readBody(request.iterator({ destroyOnReturn: false }))),
+  };
 }
 
 function keptBody(body: unknown): Uint8Array {

@@ -19,7 +19,7 @@ export interface StepOptions {
 }
 
 /**
- * The transaction inside `run`. Await every step before the function returns.
+ * The transaction inside `run` or `join`. Await every step before the function returns.
  *
  * A step throws `Rejected` if it changed nothing, and the function may then continue. It throws `Aborted` if the
  * transaction can no longer commit, and catching that changes nothing.

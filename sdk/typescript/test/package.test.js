@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { startCoordinator } from "@assent-tx/sdk/testing";
-import { createDatabase, listen, until } from "./support.js";
+import { cleanupsOf, createDatabase, listen, until } from "./support.js";
 
 const at = (path) => fileURLToPath(new URL(path, import.meta.url));
 const guide = readFileSync(at("../../../docs/guides/typescript.md"), "utf8");
@@ -21,12 +21,9 @@ const commands = blocks("sh")
   .map((line) => line.split(" "));
 
 test("the guide's example works with the tarball", async (t) => {
-  const cleanups = [];
-  t.after(async () => {
-    for (const cleanup of cleanups.toReversed()) await cleanup();
-  });
+  const defer = cleanupsOf(t);
   const cwd = mkdtempSync(join(tmpdir(), "assent-guide-"));
-  cleanups.push(() => rmSync(cwd, { recursive: true }));
+  defer(() => rmSync(cwd, { recursive: true }));
   const run = ([command, ...args], env) =>
     promisify(execFile)(command, args, { cwd, env }).catch((error) => assert.fail(`${error.message}${error.stdout}`));
 
@@ -51,22 +48,22 @@ test("the guide's example works with the tarball", async (t) => {
   ]);
   assert.ok(existsSync(join(cwd, "node_modules/@assent-tx/sdk/LICENSE")));
   for (const code of blocks("ts")) writeFileSync(join(cwd, /^\/\/ (\S+)/.exec(code)[1]), code);
-  await run(commands.find(([command]) => command === "npx"));
+  await run([...commands.find(([command]) => command === "npx"), "payments.ts", "drizzle.config.ts"]);
 
   const [bank, shop] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
-  cleanups.push(bank.drop, shop.drop);
+  defer(bank.drop, shop.drop);
   const coordinator = await startCoordinator();
-  cleanups.push(coordinator.stop);
+  defer(coordinator.stop);
   await coordinator.startAgent("shop-db", shop.dsn);
   const other = await listen();
-  cleanups.push(other.close);
+  defer(other.close);
   const env = { ASSENT_URL: coordinator.url, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, PORT: other.port };
   // While another server has the port, the bank must fail instead of registering that address.
   await assert.rejects(run([process.execPath, "bank.js"], env), /EADDRINUSE/);
   other.close();
   const service = spawn(process.execPath, ["bank.js"], { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
   const exited = once(service, "exit");
-  cleanups.push(() => service.kill("SIGKILL") && exited);
+  defer(() => service.kill("SIGKILL") && exited);
   await until(async () => (await fetch(`${coordinator.url}/v1/services/bank`)).ok);
 
   assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);

@@ -14,17 +14,22 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import { integer, pgTable, text } from "drizzle-orm/pg-core";
 import express from "express";
 import { Client, Pool } from "pg";
+import oldest from "pg-oldest";
 import { z } from "zod";
 import { Api } from "../dist/api.js";
 import { Registrar } from "../dist/registrar.js";
-import { createDatabase, listen, until } from "./support.js";
+import { cleanupsOf, createDatabase, gate, listen, until } from "./support.js";
 
 const orders = pgTable("orders", { id: text(), unitPrice: integer() });
 const services = [];
 let coordinator, shop, bank, db, assent, plain, app, server;
 
-function define(name, path = `/${name}`) {
-  const service = participant(name, fromPg(bank.pool), { url: server.url + path, coordinator: { endpoints: coordinator.url } });
+function define(name, path = `/${name}`, pool = bank.pool, onError) {
+  const service = participant(name, fromPg(pool), {
+    url: server.url + path,
+    onError,
+    coordinator: { endpoints: coordinator.url },
+  });
   app.use(path, service.node);
   services.push(service);
   return service;
@@ -228,14 +233,144 @@ test("more transactions than connections queue, and leave the pool usable", asyn
   assert.equal(await shop.value("SELECT count(*)::int FROM orders WHERE id = ANY ($1)", ids), ids.length);
 });
 
-test("a service joins once, through the caller's headers", async () => {
+test("joined work commits with its messages, in order", async () => {
   await assent.run(async (tx) => {
-    await plain.join(new Headers(tx.headers()), { locks: ["orders/joined"] }, (handle) => insert(handle, "joined"));
-    for (const key of ["orders/joined", "orders/other"])
-      await assert.rejects(plain.join(tx.headers(), { locks: [key] }, assert.fail), misuse(/already joined/));
+    await plain.join(new Headers(tx.headers()), { locks: ["orders/joined"] }, async (handle, joined) => {
+      await insert(handle, "joined");
+      const reused = {};
+      await Promise.all(
+        [1, 2, 3].map((n) => joined.afterCommit("mail", "receipt", Object.assign(reused, { to: `joined:${n}` }), { order: "a" })),
+      );
+    });
     assert.equal(await exists("joined"), false);
   });
-  await until(() => exists("joined"));
+  await until(() => logged("joined:3"));
+  assert.equal(await logged("joined:"), "joined:1,joined:2,joined:3");
+  assert.equal(await exists("joined"), true);
+});
+
+for (const key of ["orders/twice", "orders/other"]) {
+  test(`a second join with ${key} aborts the transaction, even if its error is caught`, async () => {
+    const run = assent.run(async (tx) => {
+      await plain.join(tx.headers(), { locks: ["orders/twice"] }, (handle) => insert(handle, "twice"));
+      await assert.rejects(plain.join(tx.headers(), { locks: [key] }, assert.fail), misuse(/already joined/));
+    });
+    await assert.rejects(run, { name: "Aborted" });
+    await settled();
+    assert.equal(await exists("twice"), false);
+  });
+}
+
+test("a charge that lands after the abort is refunded", async () => {
+  const [reachable, refunded] = [gate(), gate()];
+  const keys = new Set();
+  async function charge(_cents, call) {
+    const first = keys.size === 0;
+    keys.add(call.idempotencyKey);
+    if (first) throw new Error("the provider timed out");
+    await reachable;
+    return { at: new Date(0) };
+  }
+  await define("cards")
+    .externalAction("charge", z.int(), charge, { undo: (...args) => refunded.open(args) })
+    .register();
+  const id = newId();
+  await assert.rejects(assent.submit([{ service: "cards", action: "charge", payload: 250, attempts: 1 }], { id }), {
+    name: "Aborted",
+  });
+  assert.equal((await assent.get(id)).branches[0].state, "undoing");
+  reachable.open();
+  await until(async () => (await assent.get(id)).branches[0].state === "undone");
+  const [cents, result, call] = await refunded;
+  assert.deepEqual([cents, result], [250, { at: "1970-01-01T00:00:00.000Z" }]);
+  assert.deepEqual([...keys], [call.doKey]);
+  assert.notEqual(call.idempotencyKey, call.doKey);
+});
+
+for (const [version, Base] of [
+  ["current", Pool],
+  ["oldest", oldest.Pool],
+]) {
+  test(`with the ${version} pg, a participant prepares and commits while the application holds its whole pool`, async (t) => {
+    const defer = cleanupsOf(t);
+    const database = await createDatabase("CREATE SCHEMA app; CREATE TABLE app.orders (id text)");
+    const { hostname: host, port, username: user, password, pathname } = new URL(database.dsn);
+    const settings = { host, port, user, password: decodeURIComponent(password) || "unused", database: pathname.slice(1) };
+    class AppPool extends Base {
+      constructor(config) {
+        super({ ...config.postgres, max: 2, application_name: "app" });
+      }
+    }
+    const passwords = new Set();
+    const pool = new AppPool({ postgres: settings }).on("connect", (client) => {
+      passwords.add(client.password);
+      void client.query("SET search_path = app");
+    });
+    const held = [await pool.connect(), await pool.connect()];
+    const service = define(version, `/${version}`, pool).operation(
+      "add",
+      z.string(),
+      async (handle, id) => void (await insert(handle, id)),
+    );
+    defer(
+      database.drop,
+      () => pool.end(),
+      () => held.forEach((client) => client.release()),
+      () => service.close(),
+    );
+    await service.register();
+    async function commit(id) {
+      await plain.run({ locks: ["orders/full"] }, (tx) => tx.defer(version, id));
+      await until(() => database.value("SELECT true FROM app.orders WHERE id = $1", id));
+    }
+    const extra = `FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'app' AND pid NOT IN (${held.map((client) => client.processID)})`;
+    await commit("first");
+    await database.value(`SELECT pg_terminate_backend(pid) ${extra}`);
+    await commit("after reconnecting");
+    assert.deepEqual([...passwords], [settings.password]);
+
+    await service.close();
+    assert.equal((await fetch(`${server.url}/${version}/in-doubt`)).status, 200);
+    await until(async () => (await database.value(`SELECT count(*)::int ${extra}`)) === 0);
+  });
+}
+
+test("the oldest pg reuses its connections, and sends nothing after a ROLLBACK", async (t) => {
+  const pool = new oldest.Pool({ connectionString: shop.dsn });
+  t.after(() => pool.end());
+  const client = new Assent({ endpoints: coordinator.url, own: fromDrizzle(drizzle(pool), { service: "shop-db" }) });
+  const run = (...statements) =>
+    client.run({ locks: ["orders"] }, async (tx) => {
+      for (const statement of statements) await tx.db.execute(statement);
+    });
+  await run("INSERT INTO orders VALUES ('oldest')");
+  await assert.rejects(run("ROLLBACK", "INSERT INTO orders VALUES ('escaped')"), ({ cause }) =>
+    /would commit by itself/.test(cause),
+  );
+  await settled();
+  assert.deepEqual([await exists("oldest"), await exists("escaped"), pool.idleCount], [true, false, 1]);
+});
+
+test("dropped tables are reported, and not recreated", async (t) => {
+  const database = await createDatabase("SELECT");
+  const service = define("migrated", "/migrated", database.pool, () => {}).operation("a", z.any(), assert.fail);
+  cleanupsOf(t)(database.drop, () => service.close());
+  assert.equal((await fetch(`${server.url}/migrated/in-doubt`)).status, 200);
+  await database.pool.query("DROP TABLE assent_outcome, assent_watermark, assent_cluster");
+  const missing = { reason: "TABLES_MISSING", hint: /migrations\.md/ };
+  await assert.rejects(service.register(), missing);
+  const response = await fetch(`${server.url}/migrated/in-doubt`);
+  assert.equal(response.status, 503);
+  assert.match(await response.text(), /TABLES_MISSING/);
+  const client = new Assent({ endpoints: coordinator.url, own: fromPg(database.pool, { service: "shop-db" }) });
+  await assert.rejects(client.run({ locks: ["a"] }, assert.fail), missing);
+});
+
+test("a restricted role is pointed to the command that prints its grants", async (t) => {
+  const database = await createDatabase("SELECT", { options: "-c role=pg_monitor" });
+  const service = define("restricted", "/restricted", database.pool).operation("a", z.any(), assert.fail);
+  cleanupsOf(t)(database.drop, () => service.close());
+  await assert.rejects(service.register(), misuse(/assent schema postgres --role/));
 });
 
 test("a transaction cannot begin inside another, but can after its function has returned", async () => {
@@ -307,6 +442,7 @@ test("a misconfigured participant names the cause", async () => {
   await assert.rejects(participant("x", database, options).register(), misuse(/no operations/));
   await assert.rejects(participant("shop-db", database, options).operation("a", z.any(), assert.fail).register(), {
     reason: "IDENTITY_MISMATCH",
+    message: /if-the-tables-are-gone/,
   });
 });
 

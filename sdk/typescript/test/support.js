@@ -1,7 +1,10 @@
+import { execFile } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { Pool } from "pg";
 
 /** Creates a database on the server in ASSENT_TEST_DSN. Stop its other users before `drop`. */
@@ -37,6 +40,31 @@ export async function listen(handler, server = createServer()) {
   }
   const { port } = server.address();
   return { server, port, url: `http://127.0.0.1:${port}`, close: () => server.close().closeAllConnections() };
+}
+
+/** Returns a function that registers a cleanup. Unlike the hooks of `t.after`, these run in reverse order. */
+export function cleanupsOf(t) {
+  const cleanups = [];
+  t.after(async () => {
+    for (const cleanup of cleanups.toReversed()) await cleanup();
+  });
+  return (...added) => cleanups.push(...added);
+}
+
+/** Runs a development dependency's command in a subdirectory of the tests. */
+export async function tool(directory, [name, ...args], variables) {
+  const at = (path) => fileURLToPath(new URL(path, import.meta.url));
+  const options = { cwd: at(directory), env: { ...process.env, ...variables }, timeout: 300_000 };
+  await promisify(execFile)(at(`../node_modules/.bin/${name}`), args, options).catch((error) => {
+    throw new Error(error.message + error.stdout);
+  });
+}
+
+/** Returns a promise, with a method that resolves it. */
+export function gate() {
+  let open;
+  const opened = new Promise((resolve) => (open = resolve));
+  return Object.assign(opened, { open });
 }
 
 export async function until(condition) {

@@ -42,8 +42,8 @@ async function call(assent, request, progress) {
       id: (await assent.submit(request.submit.operations, { ...options, id: request.submit.id })).id,
     };
   if (request.join !== undefined) {
-    await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (db) =>
-      take({ db }, request.run),
+    await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (_db, tx) =>
+      take(tx, request.run),
     );
     return { outcome: "ok" };
   }
@@ -60,7 +60,11 @@ function describe(error) {
   return error instanceof OutcomeUnknown ? { outcome: "unknown", id, message } : { outcome: "thrown", message };
 }
 
-console.log(stringify({ features: ["submit", "run", "get", "labels", "order", "big_integers", "own", "join"] }));
+console.log(
+  stringify({
+    features: ["submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool"],
+  }),
+);
 createInterface({ input: process.stdin }).on("line", async (line) => {
   const request = parse(line);
   const assent = new Assent({ endpoints: request.endpoints, token: request.token, own: database });

@@ -1,4 +1,5 @@
 // The program for `assent conformance participant`.
+import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { participant, Refusal } from "@assent-tx/sdk";
 import { z } from "zod";
@@ -14,10 +15,29 @@ service.action("add", schema, perform, {
     if (op === "refuse") throw new Refusal("refused");
   },
 });
+service.externalAction(
+  "charge",
+  schema,
+  async (payload, call) => {
+    await operations[payload.op](undefined, payload);
+    return { key: call.idempotencyKey, marker: payload.marker };
+  },
+  {
+    undo({ marker }, result, call) {
+      assert.deepEqual(result, { key: call.doKey, marker });
+      assert.notEqual(call.idempotencyKey, call.doKey);
+    },
+  },
+);
 
 createServer(async (request, response) => {
   if (request.url.startsWith("/assent/")) return service.node(request, response);
-  if (request.url === "/features") return response.end(JSON.stringify({ features: ["forget", "incarnations", "one_cluster"] }));
+  if (request.url === "/features")
+    return response.end(JSON.stringify({ features: ["forget", "incarnations", "one_cluster", "external", "shared_pool"] }));
+  if (request.url === "/block") {
+    await pool.query("DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$");
+    return response.end();
+  }
   const marker = decodeURIComponent(request.url.slice("/effects/".length));
   const { rows } = await pool.query("SELECT coalesce(sum(amount), 0) AS sum FROM conformance_effect WHERE marker = $1", [marker]);
   return response.end(rows[0].sum);

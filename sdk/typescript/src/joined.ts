@@ -1,0 +1,89 @@
+import { type Api, pathOf } from "./api.js";
+import { Attempt, ROLLBACK_MS } from "./attempt.js";
+import { Deadline } from "./deadline.js";
+import { messageOf, Rejected, UsageError } from "./errors.js";
+import { parse, stringify } from "./json.js";
+import type { Scope } from "./nodes.js";
+
+/** A called service's part in a transaction. Its steps have keys instead of numbers, so a retried join adds no duplicates. */
+export class Joined extends Attempt {
+  readonly #api: Api;
+  readonly #scope: Scope;
+  readonly #service: string;
+  #entered = false;
+  #lastStep: Promise<unknown> | undefined;
+  #conflict: unknown;
+
+  constructor(api: Api, scope: Scope, id: string, service: string) {
+    super(api, scope, id);
+    this.#api = api;
+    this.#scope = scope;
+    this.#service = service;
+  }
+
+  /** Whether the function ran and sent no step. Unless it is prepared, its branch then votes no, and a retry may take it over. */
+  get retryable(): boolean {
+    return this.#entered && !this.#lastStep;
+  }
+
+  override async enlist(operation: object): Promise<unknown> {
+    try {
+      return (await this.send("operations", { step_key: `own/${this.#service}`, operations: [operation] }, 1))[0];
+    } catch (error) {
+      if (!hasReason(error, "STEP_CONFLICT")) throw error;
+      throw new UsageError(`${this.#service} has already joined transaction ${this.id}, and can do so only once`, {
+        cause: error,
+      });
+    }
+  }
+
+  override async perform<T>(work: () => T | PromiseLike<T>): Promise<T> {
+    this.#entered = true;
+    const value = await super.perform(work);
+    if (this.#conflict) throw this.#conflict; // an earlier join sent a different step, which would commit with this work
+    return value;
+  }
+
+  /** The coordinator does not order steps that have keys, so they are sent one at a time. */
+  protected override async sendStep(
+    step: number,
+    route: "operations" | "locks",
+    body: object,
+    count: number,
+  ): Promise<unknown[]> {
+    // The caller may reuse its payload object while the step is queued.
+    const keyed = parse(stringify({ step_key: `own/${this.#service}/${step}`, ...body })) as object;
+    const send = (): Promise<unknown[]> => this.send(route, keyed, count);
+    const results = this.#lastStep?.then(send) ?? send();
+    this.#lastStep = results.catch((error: unknown) => {
+      if (hasReason(error, "STEP_CONFLICT")) this.#conflict = error;
+    });
+    return results;
+  }
+
+  /** Prevents the commit, even if the caller ignores this service's response. It returns whether that is confirmed. */
+  async abort(): Promise<boolean> {
+    if (this.aborted) return true;
+    const { id } = this;
+    const service = this.#service;
+    const scope = { ...this.#scope, deadline: new Deadline(ROLLBACK_MS) };
+    try {
+      await this.#api.rollback(scope, id).catch((error: unknown) => {
+        if (!hasReason(error, "NOT_OWNER")) throw error;
+        // Only the owner may roll back. A second own branch aborts the transaction, and a first one votes no.
+        const operations = [{ service, when: "own", locks: [{ key: `assent-abort/${id}`, mode: "shared" }] }];
+        const body = { step_key: `own/${service}/abort`, operations };
+        return this.#api.call(scope, { path: `${pathOf(id)}/operations`, body, accept: () => true });
+      });
+      return true;
+    } catch (error) {
+      process.emitWarning(
+        `${service} could not abort transaction ${id} after a failed join: ${messageOf(error)}`,
+        "AssentWarning",
+      );
+      return false;
+    }
+  }
+}
+
+const hasReason = (error: unknown, reason: string): boolean => error instanceof Rejected && error.reason === reason;
