@@ -193,6 +193,7 @@ func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	c.Digest = digests[0]
 	token := shard.Token(n.tokens.Add(1))
 	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
+	ev.Joins = ev.Keyed && s.HasOwn()
 	rep := n.home(id).do(ctx, token, ev, &shard.Cancel{ID: id})
 	t, err := n.computed(&rep)
 	if err == nil && rep.View != nil {

@@ -225,7 +225,7 @@ func TestHowFarCallersReach(t *testing.T) {
 	s := newWithLogins(t, f, Logins{})
 	const get, post = "GET " + someTransaction, "POST " + someTransaction
 	for want, request := range map[wire.Caller]string{
-		{Name: "shop"}:                    get,
+		{Name: "shop", Others: true}:      get,
 		{Name: "read", Others: true}:      get,
 		{Name: "submit"}:                  post + "/rollback",
 		{Name: "register", Orphans: true}: post + "/rollback",
@@ -243,8 +243,14 @@ func TestHowFarCallersReach(t *testing.T) {
 	if got := s.expect(t, 200, "payments", get, ""); !strings.Contains(got, "aborted") || strings.Contains(got, "ledger") {
 		t.Errorf("a service without a branch is told %s", got)
 	}
-	f.t.State = "committed"
-	s.expect(t, 403, "payments", get, "")
+	if got := s.expect(t, 200, "submit", get, ""); !strings.Contains(got, string(f.t.Abort.Reason)) || strings.Contains(got, "ledger") || strings.Contains(got, f.t.Abort.Message) {
+		t.Errorf("another identity got %s, want only the state and the reason", got)
+	}
+	f.t.Abort = nil
+	for _, f.t.State = range []string{"active", "committed"} {
+		s.expect(t, 403, "payments", get, "")
+		s.expect(t, 403, "submit", get, "")
+	}
 	f.t.Owner = ""
 	s.expect(t, 200, "submit", get, "")
 	f.t.Branches[1].Service = "hotel"

@@ -197,7 +197,7 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	t, err := g.next.Transaction(c.as(ctx, wire.Caller{Others: c.Has(access.Read | access.Register)}), id)
+	t, err := g.next.Transaction(c.as(ctx, wire.Caller{Others: c.Has(access.Read | access.Register | access.Submit)}), id)
 	switch {
 	case err != nil, c.Has(access.Read), c.owns(&t):
 	case slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return c.Covers(access.Register, b.Service) }):
@@ -206,6 +206,8 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 		t.WaitsFor, t.Labels, t.Keys, t.KeysOmitted = nil, nil, nil, false
 	case c.Has(access.Register) && (t.State == "aborted" || t.State == "aborting" && t.Restored): // an orphan's branch may be missing from the record
 		t = wire.Transaction{ID: t.ID, State: t.State, Archived: t.Archived, Restored: t.Restored}
+	case c.Has(access.Submit) && t.Abort != nil: // a service that waits to join can give up; any keyed step would show it as much
+		t = wire.Transaction{ID: t.ID, State: t.State, Abort: &wire.Abort{Reason: t.Abort.Reason, Retry: t.Abort.Retry}}
 	default:
 		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
 	}

@@ -56,6 +56,7 @@ type Enlist struct {
 	Enlist []byte
 	Locks  []lock.Need // the locks in Enlist
 	Keyed  bool        // the step has a step_key, so callers other than the owner may send it
+	Joins  bool        // the step is keyed and has an own branch: a called service joins with it
 
 	// LocksOf lists the services at which the step has locks but no operation. The record does not name their
 	// registrations, so the leader checks them before proposing it.

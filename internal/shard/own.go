@@ -35,6 +35,19 @@ func (s *Shard) clientMayBlock(r *run, i int) bool {
 	return r.t.Branches[i].Own && r.branches[i].phase == PhaseRollback && s.now.MonoUs < r.deadlineUs
 }
 
+// abortRefusedJoin aborts the transaction if a called service cannot join because it already has a branch, and reports
+// whether it does. The owner might commit without that service's work, and another identity may not roll back.
+func (s *Shard) abortRefusedJoin(e *txn.Effect) bool {
+	r := s.runs[e.ID]
+	if e.Reason != reason.OwnBranchExists || r == nil || r.t.Status != txn.Active {
+		return false
+	}
+	if !r.deciding {
+		s.proposeAbort(r, txn.AbortCmd{Reason: reason.ClientRollback, Service: e.Name, Message: "a called service failed to join the transaction"})
+	}
+	return true
+}
+
 // OwnBranchExists returns the error for a step that would give a service both an own branch and other work.
 func OwnBranchExists(service string) *reason.Error {
 	err := reason.New(reason.OwnBranchExists, "do all work at that service in its one own branch, or all of it as operations",

@@ -70,6 +70,21 @@ func TestBlockedRollbackIsNotAFailureOfTheService(t *testing.T) {
 	}
 }
 
+func TestRefusedJoinAborts(t *testing.T) {
+	for _, joins := range []bool{false, true} {
+		d, id := withOwnBranch(t)
+		step := &txn.Enlist{ID: id, Step: 2, Branches: []txn.EnlistBranch{{Service: "db", Generation: 1, Own: true}}, Ops: []txn.EnlistOp{{}}}
+		d.step(&Enlist{Token: 3, ID: id, Step: step.Step, Enlist: txn.AppendEnlist(nil, step), Keyed: joins, Joins: joins})
+		d.all()
+		if aborted := d.s.st.Get(id).Abort != nil; aborted != joins {
+			t.Errorf("joins = %t: aborted = %t", joins, aborted)
+		}
+		if r := d.answered(3); r == nil || (r.Err == nil) != joins {
+			t.Errorf("joins = %t: reply = %+v, want the abort for a join and otherwise a rejection", joins, r)
+		}
+	}
+}
+
 func TestLabelsWaitForTheirLevel(t *testing.T) {
 	d, id := newDrive(t), homedID(0, 1, 1)
 	d.step(&Lead{Term: 1, Level: txn.LevelOrder})

@@ -74,7 +74,7 @@ func (s *Shard) enlist(ev *Enlist) {
 }
 
 func (s *Shard) proposeStep(ev *Enlist) {
-	s.requests.steps[ev.ID] = append(s.requests.steps[ev.ID], waiter{token: ev.Token, kind: waitStep, step: ev.Step, digest: ev.Digest})
+	s.requests.steps[ev.ID] = append(s.requests.steps[ev.ID], waiter{token: ev.Token, kind: waitStep, step: ev.Step, digest: ev.Digest, joins: ev.Joins})
 	s.requests.waiting++
 	s.command(append(s.openEntry(), ev.Enlist...))
 }
@@ -156,10 +156,11 @@ func (s *Shard) stepGranted(t *txn.Txn) {
 
 func (s *Shard) stepRejected(e *txn.Effect) {
 	w, ok := s.takeStep(e.ID)
+	aborts := ok && w.joins && s.abortRefusedJoin(e)
 	if ok && w.token != 0 {
 		// A step that arrives after an abort gets the abort as its response. A repeated commit request gets
 		// the outcome of the first.
-		if e.Reason == reason.AlreadyDecided && (w.kind == waitSeal || e.Txn.Status.Decided()) {
+		if aborts || e.Reason == reason.AlreadyDecided && (w.kind == waitSeal || e.Txn.Status.Decided()) {
 			s.attach(e.Txn, w)
 		} else {
 			s.reject(w.token, stepRejection(e.Reason, e.ID, w.step, e.Name))

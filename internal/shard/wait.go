@@ -61,6 +61,8 @@ type waiter struct {
 	repeated bool
 	// recorded is true for a step whose record has been seen, so that a commit includes it.
 	recorded bool
+	// joins is Enlist.Joins.
+	joins bool
 	// settles is the operator's request if kind is waitSettle, and otherwise nil.
 	settles *Settle
 }
