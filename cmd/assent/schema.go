@@ -2,28 +2,35 @@ package main
 
 import (
 	"io"
+	"strings"
 
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
 type schemaCmd struct {
-	Postgres schemaPostgresCmd `cmd:"" aliases:"postgresql" help:"Print the statement that creates the schema assent_v1."`
+	Postgres schemaPostgresCmd `cmd:"" aliases:"postgresql" help:"Print the statements that create Assent's functions and tables."`
 }
 
-type schemaPostgresCmd struct{}
+type schemaPostgresCmd struct {
+	Role []string `placeholder:"ROLE" sep:"none" help:"Also grant this role the use of the tables. May be repeated."`
+}
 
 // Help implements kong.HelpProvider.
 func (*schemaPostgresCmd) Help() string {
-	return `Own branches and the SDKs for other languages call the functions in this schema. The
-agent and the SDKs install it when they start. If their role may not create a schema, run
-this statement as an administrator, or add it to your migrations:
+	return `The agent and the SDKs create the schema assent_v1 and their tables when they start. If
+their role may not, run these statements as an administrator, or add them to your migrations:
 
-  assent schema postgres | psql -v ON_ERROR_STOP=1 DATABASE
+  assent schema postgres --role app | psql -v ON_ERROR_STOP=1 DATABASE
 
-It changes nothing if the functions exist.`
+The tables go into the first schema on the search path. Existing objects are kept.`
 }
 
-func (*schemaPostgresCmd) Run(std *streams) error {
-	_, err := io.WriteString(std.out, sdksql.PostgreSQL)
+func (c *schemaPostgresCmd) Run(std *streams) error {
+	script := sdksql.PostgreSQL + "\nSELECT assent_v1.create_tables();\n"
+	for _, role := range c.Role {
+		script += "GRANT SELECT, INSERT, UPDATE, DELETE ON assent_outcome, assent_action, assent_watermark, assent_cluster TO " +
+			`"` + strings.ReplaceAll(role, `"`, `""`) + "\";\n"
+	}
+	_, err := io.WriteString(std.out, script)
 	return err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	sdksql "github.com/assent-tx/assent/sdk/sql"
@@ -8,7 +9,7 @@ import (
 
 func TestSchemaPrintsTheStatementUnchanged(t *testing.T) {
 	for _, name := range []string{"postgres", "postgresql"} {
-		if code, out, errText := assent(t, "", "schema", name); code != exitOK || out != sdksql.PostgreSQL || errText != "" {
+		if code, out, errText := assent(t, "", "schema", name); code != exitOK || !strings.HasPrefix(out, sdksql.PostgreSQL) || errText != "" {
 			t.Errorf("%s: exit code %d, %d of %d bytes, %q", name, code, len(out), len(sdksql.PostgreSQL), errText)
 		}
 	}

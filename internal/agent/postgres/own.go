@@ -14,7 +14,7 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 		if sqlState(err) == "" || unreachable(err) {
 			return err
 		}
-		d.log.Warn("cannot install the schema assent_v1, which only own branches need: have an administrator run the output of `assent schema postgres`", "error", err)
+		d.log.Warn("cannot install the schema assent_v1, which only own branches need: have an administrator run the output of `assent schema postgres --role ROLE`", "error", err)
 	}
 	return d.AllowOwnBranches(ctx)
 }
