@@ -13,7 +13,8 @@ import (
 // Action is work that a service performs directly, without preparing it first. Its functions run in
 // a local transaction that this package begins and ends. They must do all their work through tx and
 // must not end it. They may be run again in a new transaction if the database requires a retry. Each
-// takes effect at most once, however often the coordinator calls it.
+// takes effect at most once, however often the coordinator calls it. For an effect outside the
+// database, use an ExternalAction.
 //
 //	(no row) ── do ──► committed ── undo ──► rolled_back
 //	   │ │                                        ▲
@@ -45,8 +46,11 @@ type Action struct {
 	Params map[string]string
 	Locks  []LockTemplate
 
-	marked bool // the action is the check for Mark; see Marked
+	marked   bool            // the action is the check for Mark; see Marked
+	external *ExternalAction // takes the place of Do and Undo
 }
+
+func (a *Action) hasUndo() bool { return a.Undo != nil || a.external != nil && a.external.Undo != nil }
 
 const (
 	outcomeTable = "assent_outcome"
@@ -64,9 +68,9 @@ func checkActions(actions map[string]Action) error {
 		switch {
 		case !actionName.MatchString(name):
 			return fmt.Errorf("Config.Actions: %q is not a valid action name: use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or digit", clip(name, 64))
-		case a.Do == nil && !a.marked:
+		case a.Do == nil && !a.marked && a.external == nil:
 			return fmt.Errorf("Config.Actions: %s has no Do", name)
-		case a.Undo == nil && len(a.Params)+len(a.Locks) > 0:
+		case !a.hasUndo() && len(a.Params)+len(a.Locks) > 0:
 			return fmt.Errorf("Config.Actions: %s has Params or Locks but no Undo: it runs after the commit, when no locks are held", name)
 		}
 	}

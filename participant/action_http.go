@@ -111,11 +111,11 @@ func parseAction(h http.Header, phase Phase, body []byte) (*Call, error) {
 	}
 	payload := json.RawMessage(body)
 	if phase == PhaseUndo {
-		var undo struct{ Payload json.RawMessage }
+		var undo struct{ Payload, Result json.RawMessage }
 		if err := json.Unmarshal(body, &undo); err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}
-		payload = undo.Payload
+		payload, c.result = undo.Payload, undo.Result
 	}
 	if !json.Valid(payload) {
 		return nil, errors.New("the payload is missing or is not valid JSON")

@@ -33,7 +33,8 @@ type ActionInfo struct {
 	Undo     bool // the action can be undone; otherwise it always runs after the commit
 	Validate bool // the action's payload can be validated
 
-	check bool // the action is the check for Mark, whose refusal is always stored
+	check    bool // the action is the check for Mark, whose refusal is always stored
+	external bool // the action stores nothing, so it has neither a tombstone nor a final refusal
 }
 
 // Supports reports whether the action accepts calls of the given phase.
@@ -44,7 +45,7 @@ func (a ActionInfo) Supports(phase Phase) bool {
 // RefusalIsFinal reports whether a refusal of c promises that the action has not taken effect and never
 // will. An action that runs after the commit is retried even if it refuses.
 func (a ActionInfo) RefusalIsFinal(c *Call) bool {
-	return c.Phase == PhaseDo && (a.check || a.Undo && !c.AfterCommit)
+	return c.Phase == PhaseDo && !a.external && (a.check || a.Undo && !c.AfterCommit)
 }
 
 // ActionsOf returns the actions that r serves, or nil if it has none.
@@ -97,7 +98,7 @@ func (p *Participant) actionResource() ActionResource {
 	}
 	infos := make(map[string]ActionInfo, len(p.cfg.Actions))
 	for name, a := range p.cfg.Actions { // in any order: the result is a map
-		infos[name] = ActionInfo{Undo: a.Undo != nil, Validate: a.Validate != nil, check: a.marked}
+		infos[name] = ActionInfo{Undo: a.hasUndo(), Validate: a.Validate != nil, check: a.marked, external: a.external != nil}
 	}
 	return &sqlActions{p: p, infos: infos}
 }
@@ -124,6 +125,9 @@ func (s *sqlActions) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.action.external != nil {
+		return s.p.callExternal(ctx, c)
+	}
 	switch v, err := s.p.do(ctx, c); {
 	case err != nil:
 		return nil, notRefusal(err)
@@ -146,6 +150,10 @@ func notRefusal(err error) error {
 func (s *sqlActions) Undo(ctx context.Context, c *Call) error {
 	c, err := s.resolve(c)
 	if err != nil {
+		return err
+	}
+	if c.action.external != nil {
+		_, err := s.p.callExternal(ctx, c)
 		return err
 	}
 	return s.p.undo(ctx, c)

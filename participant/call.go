@@ -64,7 +64,8 @@ type Call struct {
 	// succeeds.
 	AfterCommit bool
 
-	action *Action // the Participant's definition of Action
+	action *Action         // the Participant's definition of Action
+	result json.RawMessage // undo: the result of the do, if the coordinator has seen it
 }
 
 // Mismatch returns why the call's operations do not match its count and digest, or "" if they do.

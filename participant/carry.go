@@ -75,6 +75,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 		return work(ctx)
 	}
 	var zero T
+	ctx = p.mayOverflow(ctx, c.Phase)
 	t, err := p.jobs.enter(ctx, c)
 	if err != nil {
 		return zero, err

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 )
@@ -56,6 +57,8 @@ func Diagnose(err error) error {
 		return Unavailable(errMySQLReadOnly)
 	case errors.Is(err, ErrOverloaded), errors.Is(err, ErrStale), errors.Is(err, ErrCluster), errors.Is(err, ErrIdentity):
 		return nil // these have their own responses
+	case err != nil && lacksAssentTable(err):
+		return known(errTablesMissing)
 	}
 	for _, misuse := range [...]error{errTxEndedEarly, errNothingPrepared, errNoOwnBranches} {
 		if errors.Is(err, misuse) {
@@ -69,6 +72,19 @@ func Diagnose(err error) error {
 		return Unavailable(errors.New("the connection to its server failed: " + cause))
 	}
 	return nil
+}
+
+var errTablesMissing = errors.New("TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them: " +
+	"restore them, and exclude assent_* from your migrations: see " + missingTablesDoc)
+
+const missingTablesDoc = "docs/guides/migrations.md#if-the-tables-are-gone"
+
+var assentTable = regexp.MustCompile(`\bassent_(outcome|action|watermark|cluster)\b`)
+
+// lacksAssentTable reports whether the database has failed to find one of this package's tables.
+func lacksAssentTable(err error) bool {
+	undefined := sqlState(err) == "42P01" || isMySQLError(err, 1146) || strings.Contains(err.Error(), "no such table") // SQLite has no code for it
+	return undefined && assentTable.MatchString(err.Error())
 }
 
 // knownCause describes an error of a database server, whose own message may quote data.

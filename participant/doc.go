@@ -67,7 +67,7 @@
 // Work that cannot be prepared is an Action. It either runs immediately and is undone (compensated) if
 // the transaction aborts, or runs after the commit. Mark ties a local transaction to actions of the
 // second kind, as in a transactional outbox. Actions keep their outcome rows in a separate table, with
-// a separate forgotten_below.
+// a separate forgotten_below. An ExternalAction calls another system, and has no rows.
 //
 // An Inbox lets the consumer of a queue handle each message once.
 //

@@ -145,6 +145,7 @@ func (p *Participant) finishOther(ctx context.Context, tx *sql.Tx, c *Call) (o O
 // reported as "committed" if it was one-phase, and otherwise as "prepared", which is compatible with
 // either decision. See Resource.
 func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
+	ctx = p.mayOverflow(ctx, PhaseStatus)
 	if err := p.checkIdentity(c); err != nil {
 		return "", err
 	}
@@ -183,6 +184,7 @@ func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
 
 // InDoubt lists prepared branches. See Resource.
 func (p *Participant) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]InDoubt, error) {
+	ctx = p.mayOverflow(ctx, PhaseStatus)
 	if p.prepared != nil {
 		return p.prepared.inDoubt(ctx, transaction, branch, limit)
 	}

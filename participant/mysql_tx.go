@@ -22,6 +22,7 @@ import (
 type mysqlTx struct {
 	tx      *sql.Tx
 	conn    *sql.Conn
+	done    func() // from acquireConn
 	server  *mysqlServer
 	lock    string // the name of the user-level lock
 	restore string // the statement that restores the session
@@ -51,11 +52,11 @@ type bareBeginner interface {
 // begin begins a local transaction, which is an XA transaction if xid is not empty. The transaction
 // outlives ctx. Unless begin fails, the caller must call end.
 func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string) (*mysqlTx, error) {
-	conn, err := m.db.Conn(ctx)
+	conn, done, err := acquireConn(ctx, m.db)
 	if err != nil {
 		return nil, err
 	}
-	t := &mysqlTx{conn: conn, server: m, lock: "assent:" + rand.Text(), binlog: m.binlog.Load()}
+	t := &mysqlTx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), binlog: m.binlog.Load()}
 	var set string
 	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.binlog)
 	if _, err = conn.ExecContext(ctx, set); err == nil {
@@ -76,6 +77,7 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, idle 
 			err = m.recheck(ctx, conn)
 		}
 		discard(conn)
+		done()
 		return nil, err
 	}
 	if xid == "" {
@@ -162,6 +164,7 @@ func (t *mysqlTx) end(ctx context.Context, cause error) {
 	default:
 		t.release(ctx)
 	}
+	t.done()
 	if t.onEnd != nil {
 		t.onEnd(attached)
 	}

@@ -52,6 +52,7 @@ type openBranch struct {
 	suspended   bool     // the executed operations must be replayed
 	mysql       *mysqlTx // on MySQL, takes the place of conn, discardConn, release and guard
 	conn        *sql.Conn
+	disconnect  func()             // releases conn
 	ended       context.Context    //nolint:containedctx // canceled by stop
 	discardConn context.CancelFunc // discards the connection
 	release     func()             // releases Participant.writer
@@ -209,7 +210,7 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *C
 	if b.release, err = o.p.takeWriter(ctx); err != nil {
 		return err
 	}
-	if b.conn, err = o.connect(ctx); err != nil {
+	if b.conn, b.disconnect, err = o.connect(ctx); err != nil {
 		return err
 	}
 	if b.guard, err = o.p.guard(b.conn); err != nil {
@@ -308,7 +309,7 @@ func (o *openBranches) endTransaction(b *openBranch) {
 	}
 	b.guard.disarm()
 	if b.conn != nil {
-		o.disconnect(b.conn)
+		b.disconnect()
 	}
 	if b.release != nil {
 		b.release()

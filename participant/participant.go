@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// Config configures a Participant. Service, DB, Dialect and one of Handler, Preparer, Operations and
-// Actions are required.
+// Config configures a Participant. Service, DB, Dialect and one of Handler, Preparer, Operations,
+// Actions and ExternalActions are required.
 type Config struct {
 	Service  string  // the name it is registered under
 	DB       *sql.DB // holds the service's data and the outcome rows; the caller closes it after Close
@@ -30,6 +30,8 @@ type Config struct {
 	// Actions are the service's actions, by name. A service that has actions needs neither a Handler
 	// nor a Preparer.
 	Actions map[string]Action
+	// ExternalActions are the actions whose effects are outside DB, such as payments.
+	ExternalActions map[string]ExternalAction
 
 	// Keys or KeysFile, and CallerNames, authenticate the coordinator's calls; see Trust.
 	Keys        []string
@@ -54,6 +56,9 @@ type Config struct {
 	// PoolSize is the number of connections that DB can get, if something other than its MaxOpenConns limits
 	// them, such as a pgxpool or PgBouncer. Prepares, executes and actions leave one connection of a bounded pool
 	// free for commits and rollbacks, which they may be waiting for.
+	//
+	// If other queries fill the pool, calls use a few connections beyond MaxOpenConns. With PoolSize
+	// they cannot, so do not share such a pool with queries that may wait for a prepared branch.
 	PoolSize int
 
 	// MaxOpenBranches bounds the branches that keep a local transaction open between calls (see
@@ -223,6 +228,9 @@ func (p *Participant) createTables(ctx context.Context, schema []string) error {
 
 // complete checks the configuration and fills in its defaults.
 func (cfg *Config) complete() error {
+	if err := cfg.mergeExternalActions(); err != nil {
+		return err
+	}
 	if len(cfg.Operations) > 0 {
 		operations := dispatcher{operations: cfg.Operations, guarded: cfg.Dialect.commitGuard}
 		if cfg.Handler != nil || cfg.Preparer != nil {

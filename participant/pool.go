@@ -23,7 +23,7 @@ type poolSlots struct{ shared, calls, open chan struct{} }
 
 // poolSize returns the number of connections that the participant can get, or 0 if there is no limit.
 func (cfg *Config) poolSize() int {
-	conns := cfg.DB.Stats().MaxOpenConnections
+	conns := maxOpenConns(cfg.DB)
 	if cfg.PoolSize > 0 && (conns == 0 || cfg.PoolSize < conns) {
 		return cfg.PoolSize
 	}

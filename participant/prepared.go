@@ -101,7 +101,9 @@ func (d *boundDatabase) serves(c *Call) bool { return d.binding.known(c) && vali
 // boundTo implements preparedBranches.
 func (d *boundDatabase) boundTo(ctx context.Context) (string, error) {
 	var cluster string
-	err := d.p.cfg.DB.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
+	err := d.p.onServer(d.p.mayOverflow(ctx, PhaseStatus), func(conn *sql.Conn) error { // registration needs it, and commits may need that
+		return conn.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
+	})
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return "", fmt.Errorf("read which coordinator the database belongs to: %w", err)
 	}

@@ -38,10 +38,11 @@ func (p *Participant) onServer(ctx context.Context, f func(*sql.Conn) error) err
 // onOneServer runs f on one connection, and discards the connection if its server is read-only. The next
 // connection may reach the primary.
 func (p *Participant) onOneServer(ctx context.Context, f func(*sql.Conn) error) error {
-	conn, err := p.cfg.DB.Conn(ctx)
+	conn, done, err := acquireConn(ctx, p.cfg.DB)
 	if err != nil {
 		return err
 	}
+	defer done()
 	defer conn.Close()
 	err = f(conn)
 	if errors.Is(err, errMySQLReadOnly) {

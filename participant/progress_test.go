@@ -34,6 +34,14 @@ func TestPostgreSQLDecisionsGetThrough(t *testing.T) {
 			return openPostgres(t, dsn+"&idle_in_transaction_session_timeout="+seconds+"s")
 		})
 	})
+	t.Run("queries fill the pool", func(t *testing.T) {
+		t.Parallel()
+		dsn := s.database(t)
+		testQueriesFillPool(t, openPostgres(t, dsn), ways["prepare"], func() {
+			one(t, openPostgres(t, dsn), `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`)
+		})
+	})
+	t.Run("missing tables", func(t *testing.T) { testMissingTables(t, openPostgres(t, s.database(t)), ways["prepare"]) })
 	t.Run("start behind VACUUM FULL", func(t *testing.T) {
 		t.Parallel()
 		dsn := s.database(t)
@@ -64,10 +72,54 @@ func TestMySQLDecisionsGetThrough(t *testing.T) {
 			`SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'ALTER%'
 				AND state IN ('preparing for alter table', 'Waiting for table metadata lock')`)
 	})
+	t.Run("queries fill the pool", func(t *testing.T) {
+		t.Parallel()
+		testQueriesFillPool(t, database(t)(), withMySQL(true), func() {})
+	})
+	t.Run("missing tables", func(t *testing.T) { testMissingTables(t, database(t)(), withMySQL(true)) })
 	t.Run("every slot is prepared", func(t *testing.T) {
 		t.Parallel()
 		testEverySlotPrepared(t, database(t)(), s.MariaDB)
 	})
+}
+
+// testQueriesFillPool ends branches while the application's queries wait for their rows, after disconnect has broken
+// the pool's connections.
+func testQueriesFillPool(t *testing.T, db *sql.DB, config func(*participant.Config), disconnect func()) {
+	const conns = 6
+	db.SetMaxOpenConns(conns)
+	p, kept, dropped := start(t, db, config), newID(), newID()
+	vote(t, p, prepareCall(kept, debit("a")), "yes")
+	vote(t, p, prepareCall(dropped, debit("b")), "yes")
+	disconnect()
+	ctx, cancel := context.WithTimeout(t.Context(), deadline)
+	var queries sync.WaitGroup
+	defer queries.Wait()
+	defer cancel()
+	for range 4 * conns { // each fails: on a broken connection, or as a duplicate once the branch has committed
+		queries.Go(func() { _, _ = db.ExecContext(ctx, `INSERT INTO account (name, balance) VALUES ('a', 0)`) })
+	}
+	for db.Stats().InUse < conns && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	other := of(prepareCall(newID(), debit("c"))) // it might belong to the transaction that the queries wait for
+	other.OnePhase = true
+	if got := retryCall(t, p.Prepare, other); got.Vote != "yes" {
+		t.Errorf("vote = %+v, want yes", got)
+	}
+	if got := retryCall(t, p.Status, finishCall(kept, participant.PhaseStatus)); got != participant.OutcomePrepared {
+		t.Errorf("status = %q, want prepared", got)
+	}
+	if got := retryCall(t, p.Finish, finishCall(dropped, participant.PhaseRollback)); got != participant.OutcomeRolledBack {
+		t.Errorf("outcome = %q, want rolled_back", got)
+	}
+	if got := retryCall(t, p.Finish, finishCall(kept, participant.PhaseCommit)); got != participant.OutcomeCommitted {
+		t.Errorf("outcome = %q, want committed", got)
+	}
+	queries.Wait()
+	if pool := db.Stats(); ctx.Err() != nil || pool.MaxOpenConnections != conns {
+		t.Errorf("the queries ended with %v, and the pool's limit is %d; want nil and %d", ctx.Err(), pool.MaxOpenConnections, conns)
+	}
 }
 
 // testFrozenInstance blocks one instance in the middle of a prepare. Its transaction's context never ends, as in a

@@ -173,7 +173,7 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 			prefix := base + "/actions/" + name
 			endpoints := ActionEndpoints{Do: prefix + "/do"}
 			if info.Undo {
-				endpoints.Undo, endpoints.Tombstone = prefix+"/undo", true
+				endpoints.Undo, endpoints.Tombstone = prefix+"/undo", !info.external
 			}
 			if info.Validate {
 				endpoints.Validate = prefix + "/validate"
@@ -487,6 +487,7 @@ func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes,
 	e := &rejectedError{response: *rejected, text: rejected.Error()}
 	if rejected.Reason == discovery.ReasonIdentityMismatch {
 		e.is = ErrIdentity
+		e.text += "; if a migration dropped Assent's tables, see " + missingTablesDoc
 	}
 	return acceptance{}, e
 }

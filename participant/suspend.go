@@ -29,7 +29,7 @@ var errReplayDiverged = errors.New("this open branch yielded to other calls, and
 
 // suspendsIdleBranches reports whether open branches can block all other calls, and so must be suspended.
 func (cfg *Config) suspendsIdleBranches() bool {
-	conns := cfg.DB.Stats().MaxOpenConnections
+	conns := maxOpenConns(cfg.DB)
 	return cfg.Dialect.singleWriter || conns > 0 && conns <= cfg.MaxOpenBranches
 }
 
@@ -41,26 +41,26 @@ func (o *openBranches) suspendAfter() time.Duration {
 }
 
 // connect acquires a connection for a branch.
-func (o *openBranches) connect(ctx context.Context) (*sql.Conn, error) {
+func (o *openBranches) connect(ctx context.Context) (conn *sql.Conn, disconnect func(), err error) {
 	if pool := o.p.cfg.DB.Stats(); pool.InUse < pool.MaxOpenConnections {
 		o.mu.Lock()
 		o.idleWaitCount = pool.WaitCount
 		o.mu.Unlock()
 	}
-	conn, err := o.p.cfg.DB.Conn(ctx)
-	if err == nil {
-		o.mu.Lock()
-		o.conns++
-		o.mu.Unlock()
+	conn, done, err := acquireConn(ctx, o.p.cfg.DB)
+	if err != nil {
+		return nil, nil, err
 	}
-	return conn, err
-}
-
-func (o *openBranches) disconnect(conn *sql.Conn) {
-	_ = conn.Close()
 	o.mu.Lock()
-	o.conns--
+	o.conns++
 	o.mu.Unlock()
+	return conn, func() {
+		_ = conn.Close()
+		done()
+		o.mu.Lock()
+		o.conns--
+		o.mu.Unlock()
+	}, nil
 }
 
 // hasWaiters reports whether other calls are waiting for resources that open branches hold. The pool

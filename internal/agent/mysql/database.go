@@ -78,6 +78,7 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 		return err
 	}
 	config := s.Config(env, d.db)
+	config.PoolSize = d.db.Stats().MaxOpenConnections // a hard limit: no application shares this pool
 	config.Dialect, config.Preparer, config.LockTimeout = participant.MySQLPrepared(), d.worker, lockTimeout
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
