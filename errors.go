@@ -3,6 +3,7 @@ package assent
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -179,6 +180,14 @@ func (e *Error) Error() string {
 func (e *Error) Permanent() bool {
 	answer := e.answer()
 	return answer.Untaken() && !answer.Temporary()
+}
+
+const reasonStepConflict = "STEP_CONFLICT"
+
+// rejectedWith reports whether err is a rejection with the given reason.
+func rejectedWith(err error, reason string) bool {
+	rejected, ok := errors.AsType[*Error](err)
+	return ok && rejected.Reason == reason
 }
 
 // aborted returns the *AbortedError of transaction id from anywhere in err's tree, or nil.

@@ -3,13 +3,11 @@ package assent
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
-
-	"github.com/assent-tx/assent/internal/unanswered"
+	"regexp"
 )
 
 // OwnDatabase is the application's own PostgreSQL database, whose local transactions can be branches of a
@@ -23,18 +21,11 @@ type OwnDatabase struct {
 	Isolation sql.IsolationLevel // default: the database's
 }
 
-// Errors of Client.Join.
-var (
-	// ErrNoTransaction means that a request does not name exactly one transaction.
-	ErrNoTransaction = errors.New("assent: the request needs one " + transactionHeader + " header: its sender must add Tx.Headers")
-	// ErrAlreadyJoined means that the service has a running or prepared branch in the transaction.
-	ErrAlreadyJoined = errors.New("assent: the service has already joined this transaction, and can do so only once")
-)
+// ErrTablesMissing means that an own branch did not find the tables that the agent creates.
+var ErrTablesMissing = errors.New("TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them " +
+	"(restore them, and exclude assent_* from your migrations: see docs/guides/migrations.md#if-the-tables-are-gone)")
 
-const transactionHeader = "Assent-Transaction"
-
-// Headers returns the headers that let a called service join the transaction; see Client.Join.
-func (tx *Tx) Headers() http.Header { return http.Header{transactionHeader: {tx.id}} }
+var assentTable = regexp.MustCompile(`\bassent_(outcome|watermark|cluster)\b`)
 
 // Own locks the keys, runs f in a local transaction of d, and prepares that. The work then commits or rolls
 // back with tx, even if this process dies. Without keys, Own locks the whole service.
@@ -42,42 +33,21 @@ func (tx *Tx) Headers() http.Header { return http.Header{transactionHeader: {tx.
 // f must do all its work through local, and must not end it: a commit fails. It may take other steps of tx.
 // If f or its local transaction fails, tx can no longer commit. Own returns f's error unchanged.
 //
+// Own takes its connection before its keys. If the pool is bounded, make Own the first step and take the others in f:
+// the coordinator cannot resolve a deadlock in which a transaction holds keys and waits for a connection.
+//
 // A transaction can have one own branch per service, and no other operation on that service.
 func (tx *Tx) Own(ctx context.Context, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) error {
-	return tx.own(ctx, ownStep{Step: tx.step.Add(1)}, d, f, locks)
-}
-
-// Join is like Tx.Own, for a service that was called in another client's transaction. header is that of the
-// request. Join must return before your service responds, because the client commits after that.
-//
-// If f fails, the transaction aborts even if the client ignores your response, unless a retry of the request
-// joins successfully first. Join returns ErrNoTransaction without calling f if the header is missing, and
-// ErrAlreadyJoined if an earlier Join has succeeded or is still running. For other errors, see Client.Enlist.
-func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) error {
-	ids := header.Values(transactionHeader)
-	if len(ids) != 1 || ids[0] == "" {
-		return ErrNoTransaction
-	}
-	tx := &Tx{c: c, id: url.PathEscape(ids[0])}
-	entered := false
-	err := tx.own(ctx, ownStep{Key: "own/" + d.Service}, d, func(ctx context.Context, local *sql.Tx) error {
-		entered = true
-		return f(ctx, local)
-	}, locks)
-	if rejected := (*Error)(nil); errors.As(err, &rejected) && rejected.Reason == "STEP_CONFLICT" && !entered {
-		return ErrAlreadyJoined // with other keys
-	}
-	// A branch that is not prepared votes no, so only this failure could end in a commit.
-	if errors.Is(err, errMaybePrepared) && tx.rollback(ctx, err) == nil {
-		unanswered.Report(ctx, ids[0])
-	}
-	return err
+	return tx.own(ctx, tx.nextStep(), d, f, locks)
 }
 
 type ownStep struct {
-	Step       uint32         `json:"step,omitempty"`
-	Key        string         `json:"step_key,omitempty"`
+	stepID
 	Operations []ownOperation `json:"operations"`
+}
+
+func newOwnStep(id stepID, service string, locks []Lock) ownStep {
+	return ownStep{id, []ownOperation{{Service: service, When: "own", Locks: locks}}}
 }
 
 type ownOperation struct {
@@ -89,17 +59,26 @@ type ownOperation struct {
 var errMaybePrepared = errors.New("the local transaction may have been prepared")
 
 // own follows the sequence in sdk/sql/README.md.
-func (tx *Tx) own(ctx context.Context, step ownStep, d OwnDatabase, f func(context.Context, *sql.Tx) error, locks []Lock) error {
+func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.Context, *sql.Tx) error, locks []Lock) error {
 	if d.Service == "" || d.DB == nil {
 		return errors.New("assent: OwnDatabase needs a Service and a DB")
 	}
-	step.Operations = []ownOperation{{Service: d.Service, When: "own", Locks: locks}}
-	tickets, err := tx.enlist(ctx, step, 1)
+	failed := func(err error) error { return fmt.Errorf("assent: own branch of %s: %w", d.Service, err) }
+	conn, release, err := tx.connect(ctx, d.DB)
+	if err != nil {
+		tx.end(failed(err)) // there is no branch yet that would vote no
+		return failed(err)
+	}
+	defer release()
+	tickets, err := tx.enlist(ctx, newOwnStep(id, d.Service, locks), 1)
 	if err != nil {
 		return err
 	}
-	failed := func(err error) error { return fmt.Errorf("assent: own branch of %s: %w", d.Service, err) }
-	local, err := d.DB.BeginTx(ctx, &sql.TxOptions{Isolation: d.Isolation})
+	options := &sql.TxOptions{Isolation: d.Isolation}
+	local, err := conn.BeginTx(ctx, options)
+	if errors.Is(err, driver.ErrBadConn) { // conn is closed; unlike it, the pool skips broken connections
+		local, err = d.DB.BeginTx(ctx, options)
+	}
 	if err != nil {
 		return failed(err)
 	}
@@ -136,6 +115,10 @@ func (tx *Tx) explainEnter(ctx context.Context, err error) error {
 		if t, unknown := tx.c.Get(ctx, tx.id); unknown == nil && t.Aborted() {
 			err = tx.abortIn(t)
 			tx.end(err)
+		}
+	case "AS005":
+		if assentTable.MatchString(err.Error()) {
+			return fmt.Errorf("%w: %w", ErrTablesMissing, err)
 		}
 	case "3F000", "42883": // no such schema or function
 		return fmt.Errorf("%w; check that the agent uses this database, and that its log reports no failure to install the schema assent_v1", err)

@@ -129,8 +129,8 @@ func (c *Client) Run(ctx context.Context, f func(ctx context.Context, tx *Tx) er
 	}
 }
 
-// Tx is a transaction started by Run. It is safe for concurrent use until the function that received
-// it returns. A transaction may have at most 4,096 steps and 16 MiB of payloads. A step may have at
+// Tx is a transaction started by Run, or joined by Join. It is safe for concurrent use until their
+// function returns. A transaction may have at most 4,096 steps and 16 MiB of payloads. A step may have at
 // most 64 operations and 256 keys, unless the coordinator is configured otherwise.
 //
 // A step returns an *AbortedError if the transaction is aborted, an *Error if the step was rejected
@@ -140,11 +140,13 @@ type Tx struct {
 	c    *Client
 	id   string
 	step atomic.Uint32
+	// joinKey is the step key with which a called service has joined, or empty in the transaction's own client.
+	joinKey string
 	// atAbort is the transaction in the latest response that reported its abort, or nil.
 	atAbort atomic.Pointer[Transaction]
 
 	mu    sync.Mutex
-	ended error // set once the transaction is known to be aborted
+	ended error // set once the transaction is known to be aborted, or must not commit
 	open  error // the error of the first step whose outcome is unknown
 
 	until     until
@@ -218,6 +220,9 @@ func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat 
 	if err := tx.unanswered(); err != nil {
 		return fmt.Errorf("assent: transaction %s is rolled back because the outcome of one of its steps is unknown: %w", tx.id, err)
 	}
+	if err := tx.err(); err != nil && !tx.checked && aborted(err, tx.id) == nil {
+		return fmt.Errorf("assent: transaction %s is rolled back: %w", tx.id, err)
+	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("assent: transaction %s is rolled back: %w", tx.id, ended(ctx))
 	}
@@ -247,15 +252,24 @@ func (tx *Tx) rollback(ctx context.Context, why error) *AbortedError {
 	if tx.checked || errors.As(why, &unknown) && unknown.ID == tx.id {
 		return nil
 	}
-	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+	within, cancel := rollbackContext(ctx)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(lateRollback, cancel) })()
 	t, err := tx.c.Rollback(within, tx.id)
 	if err != nil {
 		tx.c.log.DebugContext(ctx, "assent: rollback", "transaction", tx.id, "error", err)
 		return nil
 	}
 	return aborted(tx.abortIn(t), tx.id)
+}
+
+// rollbackContext returns the context for a rollback, which briefly outlives ctx.
+func rollbackContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(lateRollback, cancel) })
+	return within, func() {
+		stop()
+		cancel()
+	}
 }
 
 // commit requests the commit and retries until the transaction is decided.
@@ -390,6 +404,21 @@ func (tx *Tx) err() error {
 	return tx.ended
 }
 
+// stepID identifies a step by its number or by a key.
+type stepID struct {
+	Step uint32 `json:"step,omitempty"`
+	Key  string `json:"step_key,omitempty"`
+}
+
+// nextStep returns the id of a new step. A retried join gets the same ids again, so its steps take effect once.
+func (tx *Tx) nextStep() stepID {
+	n := tx.step.Add(1)
+	if tx.joinKey != "" {
+		return stepID{Key: fmt.Sprint(tx.joinKey, "/", n)}
+	}
+	return stepID{Step: n}
+}
+
 // StepOperation is an operation in a step; see Tx.Do. If Now is set, the operation runs immediately
 // instead of at commit.
 type StepOperation struct {
@@ -433,9 +462,9 @@ func (tx *Tx) Do(ctx context.Context, ops ...StepOperation) ([]json.RawMessage, 
 		return nil, nil
 	}
 	body := struct {
-		Step       uint32          `json:"step"`
+		stepID
 		Operations []StepOperation `json:"operations"`
-	}{tx.step.Add(1), ops}
+	}{tx.nextStep(), ops}
 	return tx.enlist(ctx, body, len(ops))
 }
 
@@ -497,9 +526,9 @@ func (tx *Tx) Lock(ctx context.Context, locks ...Lock) error {
 		return nil
 	}
 	body := struct {
-		Step  uint32 `json:"step"`
+		stepID
 		Locks []Lock `json:"locks"`
-	}{tx.step.Add(1), locks}
+	}{tx.nextStep(), locks}
 	t := &Transaction{}
 	return tx.take(ctx, "/locks", body, t, t)
 }
@@ -513,6 +542,9 @@ func (tx *Tx) take(ctx context.Context, path string, body, answer any, t *Transa
 		return fmt.Errorf("assent: transaction %s accepts no more steps because the outcome of an earlier step is unknown: %w", tx.id, err)
 	}
 	if err := tx.c.call(ctx, tx.id, http.MethodPost, tx.path(path), body, answer); err != nil {
+		if tx.joinKey != "" && rejectedWith(err, reasonStepConflict) { // an earlier attempt's step would commit in its place
+			tx.end(err)
+		}
 		return tx.left(err)
 	}
 	if err := tx.abortIn(t); aborted(err, tx.id) != nil {

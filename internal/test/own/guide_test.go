@@ -18,12 +18,11 @@ import (
 func placeOrder(ctx context.Context, client *assent.Client, db *sql.DB, id string, price int) error {
 	shop := assent.OwnDatabase{Service: "shop-db", DB: db}
 	return client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
-		if err := tx.Defer(ctx, "bank", map[string]any{"op": "debit", "account": 1, "amount": price}); err != nil {
-			return err
-		}
 		return tx.Own(ctx, shop, func(ctx context.Context, local *sql.Tx) error {
-			_, err := local.ExecContext(ctx, `INSERT INTO orders (id) VALUES ($1)`, id)
-			return err
+			if _, err := local.ExecContext(ctx, `INSERT INTO orders (id) VALUES ($1)`, id); err != nil {
+				return err
+			}
+			return tx.Defer(ctx, "bank", map[string]any{"op": "debit", "account": 1, "amount": price})
 		}, assent.Exclusive("orders/"+id))
 	})
 }

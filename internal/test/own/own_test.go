@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -75,6 +76,7 @@ func TestOwnBranches(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"commit and abort": s.commitAndAbort, "failures": s.failures, "misuse": s.misuse, "abort during the work": s.abortDuringWork, "join": s.join,
 		"abort before the work": s.abortBeforeWork, "lost response to PREPARE": s.lostPrepare,
+		"retried join": s.retriedJoin, "no connection": s.noConnection, "missing tables": s.missingTables, "spare connections": s.spareConnections,
 	} {
 		t.Run(name, test)
 	}
@@ -93,13 +95,29 @@ func (s *system) startDatabase(t *testing.T, name, table string) assent.OwnDatab
 	check(t, err)
 	t.Cleanup(func() { db.Close() })
 	d := assent.OwnDatabase{Service: name + "-db", DB: db}
-	a, err := agent.Start(t.Context(),
-		&agent.Settings{Service: d.Service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: &postgres.Settings{Connection: agent.Connection{DSN: s.server.DSN(name)}}},
+	s.startAgent(t, d, s.server.DSN(name))
+	s.awaitAgent(t, d)
+	return d
+}
+
+func (s *system) startAgent(t *testing.T, d assent.OwnDatabase, dsn string) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+	a, err := agent.Start(ctx,
+		&agent.Settings{Service: d.Service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: &postgres.Settings{Connection: agent.Connection{DSN: dsn}}},
 		&agent.Process{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), Guard: func(h http.Handler, _ string) http.Handler { return h }})
 	check(t, err)
 	ended := make(chan error, 1)
-	go func() { ended <- a.Run(t.Context()) }()
-	t.Cleanup(func() { check(t, <-ended) })
+	go func() { ended <- a.Run(ctx) }()
+	stop = sync.OnceFunc(func() {
+		cancel()
+		check(t, <-ended)
+	})
+	t.Cleanup(stop)
+	return stop
+}
+
+func (s *system) awaitAgent(t *testing.T, d assent.OwnDatabase) {
 	eventually(t, "the agent accepts own branches", func() bool {
 		err := s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, d, statements()) })
 		var rejected *assent.Error
@@ -108,7 +126,6 @@ func (s *system) startDatabase(t *testing.T, name, table string) assent.OwnDatab
 		}
 		return err == nil
 	})
-	return d
 }
 
 type work = func(context.Context, *sql.Tx) error
@@ -246,12 +263,27 @@ func (s *system) shopWith(t *testing.T, connect func(context.Context, *pgx.ConnC
 	return assent.OwnDatabase{Service: "shop-db", DB: db}
 }
 
+// beforeBegin is called between an own branch's step and its local transaction.
+type beforeBegin func()
+
+func (f beforeBegin) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
+	if query.SQL == "begin" {
+		f()
+	}
+	return ctx
+}
+
+func (beforeBegin) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
 func (s *system) abortBeforeWork(t *testing.T) {
 	_, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-		shop := s.shopWith(t, func(ctx context.Context, _ *pgx.ConnConfig) error { // after the step
-			_, err := s.Client.Rollback(ctx, tx.ID())
-			s.wantRows(t, tx.ID(), "", 0, 0)
-			return err
+		shop := s.shopWith(t, func(_ context.Context, config *pgx.ConnConfig) error {
+			config.Tracer = beforeBegin(func() {
+				_, err := s.Client.Rollback(ctx, tx.ID())
+				check(t, err)
+				s.wantRows(t, tx.ID(), "", 0, 0)
+			})
+			return nil
 		})
 		return tx.Own(ctx, shop, func(context.Context, *sql.Tx) error { return errors.New("the work was run") })
 	})
@@ -307,18 +339,24 @@ func (s *system) join(t *testing.T) {
 		t.Fatalf("without the header: %q", got)
 	}
 	id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-		for i, want := range []string{"", assent.ErrAlreadyJoined.Error()} {
-			if got := reserve(tx.Headers(), "book"); got != want {
-				t.Errorf("request %d: got %q, want %q", i+1, got, want)
-			}
-		}
-		if got := reserve(tx.Headers(), "pen"); got != assent.ErrAlreadyJoined.Error() {
-			t.Errorf("with other keys: %q", got)
+		if got := reserve(tx.Headers(), "book"); got != "" {
+			t.Errorf("the join failed: %s", got)
 		}
 		return tx.Own(ctx, s.shop, statements(insertOrder("book")))
 	})
 	check(t, err)
 	s.wantRows(t, id, "book", 1, 1)
+
+	for _, second := range []string{"pen", "ink"} { // the same keys, and others
+		id, err = s.run(t, func(_ context.Context, tx *assent.Tx) error {
+			if got := reserve(tx.Headers(), "pen") + reserve(tx.Headers(), second); got != assent.ErrAlreadyJoined.Error() {
+				t.Errorf("two joins returned %q, want one ErrAlreadyJoined", got)
+			}
+			return nil
+		})
+		wantError(t, err, assent.ReasonClientRollback)
+		s.wantRows(t, id, "pen", 0, 0)
+	}
 
 	// The caller ignores the service's failure.
 	id, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error {
@@ -327,6 +365,70 @@ func (s *system) join(t *testing.T) {
 	})
 	wantError(t, err, "VOTED_NO at stock-db")
 	s.wantRows(t, id, "again", 0, 0)
+}
+
+// A retry can join after a failure without steps, and does not duplicate the steps of an attempt that died.
+func (s *system) retriedJoin(t *testing.T) {
+	ledger := s.Service("ledger")
+	id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
+		wantError(t, s.Client.Join(ctx, tx.Headers(), s.stock, statements(`SELECT 1/0`)), "division by zero")
+		_, err := s.Client.Enlist(ctx, tx.ID(), "own/stock-db/1", assent.StepOperation{Operation: assent.Operation{Service: "ledger", Payload: 7}})
+		check(t, err)
+		var joined *assent.Tx
+		check(t, s.Client.Join(ctx, tx.Headers(), s.stock, func(ctx context.Context, local *sql.Tx) error {
+			joined = assent.JoinedTx(ctx)
+			return errors.Join(joined.Defer(ctx, "ledger", 7), statements(`INSERT INTO reservations VALUES ('retried')`)(ctx, local))
+		}))
+		wantError(t, joined.Defer(ctx, "ledger", 8), "Join has returned")
+		return nil
+	})
+	check(t, err)
+	s.wantRows(t, id, "retried", 0, 1)
+	if got := ledger.Committed(1); len(got) != 1 {
+		t.Errorf("the ledger committed %v, want one operation", got)
+	}
+}
+
+// A branch that gets no connection has no step, but the transaction must not commit without it.
+func (s *system) noConnection(t *testing.T) {
+	shop := s.shopWith(t, func(context.Context, *pgx.ConnConfig) error { return errors.New("unreachable") })
+	_, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
+		wantError(t, tx.Own(ctx, shop, statements()), "unreachable")
+		return nil
+	})
+	wantError(t, err, "is rolled back")
+	_, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error {
+		wantError(t, s.Client.Join(ctx, tx.Headers(), shop, statements()), "unreachable")
+		return nil
+	})
+	wantError(t, err, assent.ReasonClientRollback)
+}
+
+func (s *system) missingTables(t *testing.T) {
+	shop := s.shopWith(t, func(_ context.Context, config *pgx.ConnConfig) error {
+		config.RuntimeParams["search_path"] = "nowhere"
+		return nil
+	})
+	if _, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, shop, statements()) }); !errors.Is(err, assent.ErrTablesMissing) {
+		t.Fatalf("got %v, want ErrTablesMissing", err)
+	}
+}
+
+// The holder of a key can use the pool while other branches wait for that key.
+func (s *system) spareConnections(t *testing.T) {
+	shop := s.shopWith(t, func(context.Context, *pgx.ConnConfig) error { return nil })
+	shop.DB.SetMaxOpenConns(4)
+	var clients sync.WaitGroup
+	for range 8 {
+		clients.Go(func() {
+			if _, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
+				return tx.Own(ctx, shop, func(ctx context.Context, _ *sql.Tx) error { return shop.DB.PingContext(ctx) }, assent.Exclusive("orders/spare"))
+			}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	clients.Wait()
 }
 
 // application places an order, and prints the id of its transaction. At the stage "commit", the test kills it.
@@ -345,10 +447,8 @@ func application(stage, coordinator, dsn string) error {
 	if err != nil {
 		return err
 	}
-	db := stdlib.OpenDB(*config, stdlib.OptionBeforeConnect(func(context.Context, *pgx.ConnConfig) error {
-		reach("step")
-		return nil
-	}))
+	config.Tracer = beforeBegin(func() { reach("step") })
+	db := stdlib.OpenDB(*config)
 	return client.Run(context.Background(), func(ctx context.Context, tx *assent.Tx) error {
 		fmt.Fprint(os.Stdout, tx.ID())
 		if err := tx.Defer(ctx, "bank-"+stage, 30); err != nil {

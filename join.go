@@ -1,0 +1,92 @@
+package assent
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"net/http"
+	"net/url"
+
+	"github.com/assent-tx/assent/internal/unanswered"
+)
+
+// Errors of Client.Join.
+var (
+	// ErrNoTransaction means that a request does not name exactly one transaction.
+	ErrNoTransaction = errors.New("assent: the request needs one " + transactionHeader + " header: its sender must add Tx.Headers")
+	// ErrAlreadyJoined means that the service has a running or prepared branch in the transaction.
+	ErrAlreadyJoined = errors.New("assent: the service has already joined this transaction, and can do so only once")
+)
+
+const transactionHeader = "Assent-Transaction"
+
+// Headers returns the headers that let a called service join the transaction; see Client.Join.
+func (tx *Tx) Headers() http.Header { return http.Header{transactionHeader: {tx.id}} }
+
+// Join is like Tx.Own, for a service that was called in another client's transaction. header is that of the
+// request. Join must return before your service responds, because the client commits after that. f can add
+// operations and messages through JoinedTx.
+//
+// If Join fails, the transaction aborts even if the client ignores your response. That includes ErrAlreadyJoined,
+// which Join returns if an earlier Join has succeeded or is still running. A retry of the request can still join
+// only if f itself failed, before it took any step. Join returns ErrNoTransaction if the header is missing. For
+// other errors, see Client.Enlist.
+func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) (err error) {
+	ids := header.Values(transactionHeader)
+	if len(ids) != 1 || ids[0] == "" {
+		return ErrNoTransaction
+	}
+	tx := &Tx{c: c, id: url.PathEscape(ids[0]), joinKey: "own/" + d.Service}
+	var entered, prepared bool
+	defer func() { // also if f panics
+		tx.end(errJoinEnded)
+		// A branch that is not prepared votes no. That suffices unless a retry could prepare it, and commit f's steps.
+		votesNo := entered && tx.step.Load() == 0 && !errors.Is(err, errMaybePrepared)
+		if !prepared && !votesNo && tx.atAbort.Load() == nil {
+			tx.abortJoin(ctx, d.Service)
+		}
+	}()
+	err = tx.own(ctx, stepID{Key: tx.joinKey}, d, func(ctx context.Context, local *sql.Tx) error {
+		entered = true
+		if err := f(context.WithValue(ctx, joinedKey{}, tx), local); err != nil {
+			return err
+		}
+		return cmp.Or(tx.err(), tx.unanswered())
+	}, locks)
+	prepared = err == nil
+	if !entered && rejectedWith(err, reasonStepConflict) {
+		return ErrAlreadyJoined // with other keys
+	}
+	return err
+}
+
+var errJoinEnded = errors.New("assent: Join has returned, so its transaction accepts no more steps")
+
+type joinedKey struct{}
+
+// JoinedTx returns the caller's transaction, given the context that Client.Join passes to its function. It returns
+// nil for any other context.
+//
+// Steps are identified by their order, so the function must take the same steps in the same order when its request
+// is retried. They then take effect once.
+func JoinedTx(ctx context.Context) *Tx {
+	tx, _ := ctx.Value(joinedKey{}).(*Tx)
+	return tx
+}
+
+// abortJoin keeps the transaction from committing without the work of a join that has failed.
+func (tx *Tx) abortJoin(ctx context.Context, service string) {
+	within, cancel := rollbackContext(ctx)
+	defer cancel()
+	_, err := tx.c.Rollback(within, tx.id)
+	if rejectedWith(err, ReasonNotOwner) {
+		// If the service has a branch, a second one aborts the transaction. Otherwise this one votes no.
+		step := newOwnStep(stepID{Key: tx.joinKey + "/abort"}, service, []Lock{Shared("assent-abort/" + tx.id)})
+		err = tx.c.call(within, tx.id, http.MethodPost, tx.path("/operations"), step, &struct{}{})
+	}
+	if err != nil {
+		tx.c.log.WarnContext(ctx, "assent: a join failed, and its transaction could not be aborted", "transaction", tx.id, "service", service, "error", err)
+		unanswered.Report(ctx, tx.id)
+	}
+}

@@ -1,0 +1,98 @@
+package assent
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// An own branch holds a connection while it waits for keys. The transaction that has those keys may need the same pool
+// before it can end, for a query or for a participant in this process. Own branches therefore never fill a pool.
+
+const (
+	// spareConns is the number of connections that own branches leave, but at most half of the pool.
+	spareConns = 2
+	// watchInterval is how often a transaction is looked up while it waits for a connection.
+	watchInterval = time.Second
+)
+
+// poolShare is the part of a bounded pool that own branches may use.
+type poolShare struct {
+	slots chan struct{} // a semaphore
+	users int           // branches that hold a slot or wait for one; guarded by poolShares.mu
+}
+
+// poolShares has the shares that are in use. It is global, because several clients may use one pool.
+var poolShares = struct {
+	mu sync.Mutex
+	of map[*sql.DB]*poolShare
+}{of: map[*sql.DB]*poolShare{}}
+
+// takeSlot waits until an own branch may take a connection of db.
+func takeSlot(ctx context.Context, db *sql.DB) (release func(), err error) {
+	conns := db.Stats().MaxOpenConnections
+	if conns == 0 {
+		return func() {}, nil
+	}
+	poolShares.mu.Lock()
+	share := poolShares.of[db]
+	if share == nil {
+		share = &poolShare{slots: make(chan struct{}, conns-min(spareConns, conns/2))}
+		poolShares.of[db] = share
+	}
+	share.users++
+	poolShares.mu.Unlock()
+	leave := func() {
+		poolShares.mu.Lock()
+		defer poolShares.mu.Unlock()
+		if share.users--; share.users == 0 {
+			delete(poolShares.of, db)
+		}
+	}
+	select {
+	case share.slots <- struct{}{}:
+		return func() { <-share.slots; leave() }, nil
+	case <-ctx.Done():
+		leave()
+		return nil, ctx.Err()
+	}
+}
+
+// connect waits for an own branch's connection for as long as the transaction is active.
+func (tx *Tx) connect(ctx context.Context, db *sql.DB) (conn *sql.Conn, release func(), err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(watchInterval, func() {
+		tx.watch(ctx)
+		cancel()
+	}).Stop()
+	releaseSlot, err := takeSlot(ctx, db)
+	if err == nil {
+		if conn, err = db.Conn(ctx); err == nil {
+			return conn, func() { _ = conn.Close(); releaseSlot() }, nil
+		}
+		releaseSlot()
+	}
+	return nil, nil, fmt.Errorf("wait for a connection: %w", cmp.Or(tx.err(), err))
+}
+
+// watch returns when ctx ends, or once it has recorded that the transaction is no longer active.
+func (tx *Tx) watch(ctx context.Context) {
+	for {
+		// Another identity gets NOT_OWNER until the transaction has aborted.
+		switch t, err := tx.c.Get(ctx, tx.id); {
+		case forgotten(err):
+			tx.end(err)
+		case err == nil && t.Aborted():
+			tx.end(tx.abortIn(t))
+		case err == nil && t.State != "active":
+			tx.end(fmt.Errorf("transaction %s accepts no more steps: it is %q", tx.id, t.State))
+		}
+		if tx.err() != nil || !sleep(ctx, watchInterval) {
+			return
+		}
+	}
+}
