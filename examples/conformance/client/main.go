@@ -95,8 +95,10 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 		return err
 	}
 	defer db.Close()
+	db.SetMaxOpenConns(10)
+	db.SetMaxIdleConns(10)
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
-	features := []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join"}
+	features := []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool"}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
 	}
@@ -184,7 +186,9 @@ func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
 		if *c.Join != "" {
 			header.Set("Assent-Transaction", *c.Join)
 		}
-		err = client.Join(ctx, header, c.ownDatabase(), func(ctx context.Context, local *sql.Tx) error { return c.steps(ctx, nil, local) }, c.Own.Locks...)
+		err = client.Join(ctx, header, c.ownDatabase(), func(ctx context.Context, local *sql.Tx) error {
+			return c.steps(ctx, assent.JoinedTx(ctx), local)
+		}, c.Own.Locks...)
 	default:
 		err = client.Run(ctx, c.function, c.options()...)
 	}

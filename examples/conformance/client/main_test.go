@@ -60,7 +60,7 @@ func TestSuite(t *testing.T) {
 			return serve(ctx, databaseURL, stdin, stdout, f.handle)
 		}
 		needed := ""
-		if strings.Contains(f.fails, "own:") {
+		if strings.Contains(f.fails, "own:") || strings.Contains(f.fails, "join:") {
 			needed = dsn
 		}
 		running.Go(func() {
@@ -257,12 +257,12 @@ var faults = []fault{
 		x.send()
 		x.received = strings.ReplaceAll(x.received, "before_commit", "")
 	}},
-	{name: "takes a step's rejected retry for final", fails: `step with an unknown outcome`, exchange: func(x *exchange) {
+	{name: "takes a step's rejected retry for final", fails: `run: a step with an unknown outcome`, exchange: func(x *exchange) {
 		x.send()
 		x.received = strings.ReplaceAll(x.received, "UNAUTHENTICATED", "STEP_CONFLICT")
 	}},
 	{name: "sends no heartbeats", fails: `heartbeats`, exchange: omits("/heartbeat")},
-	{name: "never rolls back", fails: `failing function|own: local work is rolled back if`, exchange: omits("/rollback")},
+	{name: "never rolls back", fails: `failing function|own: local work is rolled back if|join: (a failure after|a second|a rejected)`, exchange: omits("/rollback")},
 	{name: "does not wait for completion", fails: `wait for completion`, exchange: omits(`"wait":"completed"`)},
 	{name: "drops locks", fails: `a commit is reported`, request: eachOperation(func(op *operation) { op.Locks = nil })},
 	{name: "drops order keys", fails: `order keys`, request: eachOperation(func(op *operation) { op.Order = "" })},
@@ -276,11 +276,11 @@ var faults = []fault{
 	{name: "ignores the limit on tries", fails: `tries is limited`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 0 }},
 	{name: "ends at a rejected step", fails: `after a rejected step`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Run[0].Catch = false }},
 	{
-		name: "loses the local work", fails: `own: (local work commits|a transaction may|a hidden|a retry)`,
+		name: "loses the local work", fails: `own: (local work commits|a transaction may|a hidden|a retry)|join: operations|pool:`,
 		request: func(_ context.Context, _ *sql.DB, r *request) { r.Run[0] = step{} },
 	},
 	{
-		name: "works outside the branch", fails: `own: (.* no vote|the function cannot|nothing stays)|join:`,
+		name: "works outside the branch", fails: `own: (.* no vote|the function cannot|nothing stays)|join: (local|a failure aborts|a missing|joining|.* caught)`,
 		request: func(ctx context.Context, db *sql.DB, r *request) {
 			if _, err := db.ExecContext(ctx, `INSERT INTO conformance_effect (marker, amount) VALUES ($1, 1)`, r.Run[0].Own.Marker); err == nil {
 				r.Run[0] = step{}

@@ -44,6 +44,7 @@ func serve(ctx context.Context) error {
 	p, err := participant.New(ctx, participant.Config{ // reads ASSENT_SERVICE_KEY_FILE
 		Service: service, DB: db, Dialect: participant.PostgreSQLPrepared(), Isolation: sql.LevelReadCommitted,
 		Operations: operations(), Actions: map[string]participant.Action{"add": action()},
+		ExternalActions: map[string]participant.ExternalAction{"charge": charge()},
 	})
 	if err != nil {
 		return err
@@ -58,7 +59,12 @@ func serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.Handle("/assent/", p.Handler())
 	mux.HandleFunc("GET /features", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster"]}`)
+		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool"]}`)
+	})
+	mux.HandleFunc("GET /block", func(w http.ResponseWriter, r *http.Request) {
+		if _, err := db.ExecContext(r.Context(), `DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$`); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
 	})
 	mux.HandleFunc("GET /effects/{marker}", func(w http.ResponseWriter, r *http.Request) {
 		var n int
@@ -171,6 +177,34 @@ func action() participant.Action {
 				err = participant.No("it would be refused")
 			}
 			return err
+		},
+	}
+}
+
+func charge() participant.ExternalAction {
+	type receipt struct {
+		Key    string `json:"key"`
+		Marker string `json:"marker"`
+	}
+	return participant.ExternalAction{
+		Do: func(_ context.Context, call participant.ExternalCall) (json.RawMessage, error) {
+			switch p, err := decode(call.Payload); {
+			case err != nil:
+				return nil, err
+			case p.Op == "add":
+				return json.Marshal(receipt{call.Key, p.Marker})
+			case p.Op == "throw":
+				return nil, errors.New("the provider did not respond")
+			}
+			return nil, participant.No("declined")
+		},
+		Undo: func(_ context.Context, call participant.ExternalCall, result json.RawMessage) error {
+			var got receipt
+			p, err := decode(call.Payload)
+			if err != nil || json.Unmarshal(result, &got) != nil || got != (receipt{call.DoKey, p.Marker}) || call.Key == call.DoKey {
+				return errors.New("the undo does not match its do")
+			}
+			return nil
 		},
 	}
 }

@@ -140,9 +140,12 @@ func (s *scene) send(r *request) <-chan []byte {
 }
 
 // ask sends a request to the program, whose response must have one of the outcomes.
-func (s *scene) ask(r *request, outcomes ...string) *response {
+func (s *scene) ask(r *request, outcomes ...string) *response { return s.await(s.send(r), outcomes...) }
+
+// await waits for the response to a request that was sent, which must have one of the outcomes.
+func (s *scene) await(responses <-chan []byte, outcomes ...string) *response {
 	const cleanup = 15 * time.Second // a client may roll back after its deadline
-	line, err := s.world.program.await(s.send(r), s.world.timeout+cleanup)
+	line, err := s.world.program.await(responses, s.world.timeout+cleanup)
 	if err != nil {
 		s.Fatalf("%v", err)
 	}
@@ -302,9 +305,11 @@ func (s *scene) direct(method, path, body string) *reply {
 }
 
 // begin begins a transaction of the suite's own, and returns its id.
-func (s *scene) begin() string {
+func (s *scene) begin() string { return s.beginFor(10 * time.Minute) }
+
+func (s *scene) beginFor(timeout time.Duration) string {
 	id := conformance.NewID(time.Now())
-	if r := s.direct(http.MethodPost, "/v1/transactions:begin", fmt.Sprintf(`{"id":%q,"timeout":"10m","idle_timeout":"10m"}`, id)); r.status != http.StatusOK {
+	if r := s.direct(http.MethodPost, "/v1/transactions:begin", fmt.Sprintf(`{"id":%q,"timeout":%q,"idle_timeout":"10m"}`, id, timeout)); r.status != http.StatusOK {
 		s.Fatalf("the suite cannot begin a transaction: %s", r.body)
 	}
 	return id

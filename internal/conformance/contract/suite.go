@@ -57,6 +57,12 @@ type Target struct {
 	Invalid []json.RawMessage
 
 	Action Action
+
+	// External is an action without a tombstone, whose do returns its idempotency key.
+	External Action
+	// Block runs a query on the application's pool that waits for every prepared branch. Blocked counts such queries.
+	Block   func(ctx context.Context) error
+	Blocked func(ctx context.Context) (int, error)
 }
 
 // Suite is the state that the cases of one target share. Its fields change only while a single case is running.

@@ -80,6 +80,12 @@ func (d *Database) Effects(ctx context.Context, marker string) (n int, err error
 	return n, err
 }
 
+// Blocked returns the number of sessions that wait for a lock.
+func (d *Database) Blocked(ctx context.Context) (n int, err error) {
+	err = d.pool.QueryRow(ctx, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`).Scan(&n)
+	return n, err
+}
+
 // Prepared returns the names of the database's prepared transactions that contain text.
 func (d *Database) Prepared(ctx context.Context, text string) ([]string, error) {
 	rows, err := d.pool.Query(ctx, `SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND strpos(gid, $1) > 0`, text)

@@ -24,7 +24,10 @@ import (
 	"github.com/assent-tx/assent/internal/demo/localserver"
 )
 
-const actionName = "add"
+const (
+	actionName   = "add"
+	externalName = "charge"
+)
 
 // RunProgram starts a command and tests it. dsn is optional. An error means that the suite could not run.
 func RunProgram(ctx context.Context, command []string, dsn string, o conformance.Options) (report *conformance.Report, err error) {
@@ -38,6 +41,7 @@ func RunProgram(ctx context.Context, command []string, dsn string, o conformance
 		return nil, err
 	}
 	env := []string{"ASSENT_SERVICE_KEY_FILE=" + keyFile}
+	target := &contract.Target{Key: key}
 	if dsn != "" {
 		db, createErr := database.Create(ctx, dsn)
 		if createErr != nil {
@@ -45,6 +49,7 @@ func RunProgram(ctx context.Context, command []string, dsn string, o conformance
 		}
 		defer func() { err = errors.Join(err, db.Drop(ctx)) }()
 		env = append(env, "DATABASE_URL="+db.URL)
+		target.Blocked = db.Blocked
 	}
 	client := &http.Client{Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: maxIdle}}
 	defer client.CloseIdleConnections()
@@ -65,11 +70,11 @@ func RunProgram(ctx context.Context, command []string, dsn string, o conformance
 	if err != nil {
 		return nil, err
 	}
-	target := &contract.Target{Key: key, Client: client, Effects: first.effects}
+	target.Client, target.Effects = client, first.effects
 	if err := describe(target, r); err != nil {
 		return nil, err
 	}
-	if err := first.readFeatures(ctx, target); err != nil {
+	if err := first.readFeatures(ctx, target, r); err != nil {
 		return nil, fmt.Errorf("GET /features: %w", err)
 	}
 	target.Restart = func(context.Context) (string, error) {
@@ -249,7 +254,15 @@ func (p *program) effects(ctx context.Context, marker string) (int, error) {
 	return n, nil
 }
 
-func (p *program) readFeatures(ctx context.Context, target *contract.Target) error {
+func (p *program) block(ctx context.Context) error {
+	status, body, err := p.get(ctx, "/block")
+	if err == nil && status != http.StatusOK {
+		err = fmt.Errorf("%d %s; want 200", status, conformance.Excerpt(body))
+	}
+	return err
+}
+
+func (p *program) readFeatures(ctx context.Context, target *contract.Target, r *registration) error {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
 	var declared struct {
@@ -262,5 +275,14 @@ func (p *program) readFeatures(ctx context.Context, target *contract.Target) err
 	case status != http.StatusNotFound && (status != http.StatusOK || json.Unmarshal(body, &declared) != nil):
 		return fmt.Errorf(`%d %s; want 404, or 200 with {"features":[…]}`, status, conformance.Excerpt(body))
 	}
-	return applyFeatures(target, declared.Features, programFeatures)
+	if slices.Contains(declared.Features, "external") {
+		if charge := r.Actions[externalName]; charge.Undo == "" || charge.Tombstone {
+			return fmt.Errorf("the feature external needs the action %q, with an undo and without tombstone", externalName)
+		}
+		target.External = contract.Action{Name: externalName, Undo: true, Succeed: payload("add"), Refuse: payload("refuse"), Throw: payload("throw")}
+	}
+	if slices.Contains(declared.Features, "shared_pool") && target.Blocked != nil {
+		target.Block = p.block
+	}
+	return applyFeatures(target, declared.Features, slices.Concat(programFeatures, []string{"external", "shared_pool"}))
 }

@@ -18,11 +18,12 @@ type registration struct {
 
 // urls returns the registered URLs by the routes of package contract.
 func (r *registration) urls() map[string]string {
-	add := r.Actions[actionName]
+	add, charge := r.Actions[actionName], r.Actions[externalName]
 	return map[string]string{
 		"prepare": r.HTTP.Prepare, "commit": r.HTTP.Commit, "rollback": r.HTTP.Rollback, "status": r.HTTP.Status,
 		"execute": r.HTTP.Execute, "in-doubt": r.HTTP.InDoubt,
 		"actions/add/do": add.Do, "actions/add/undo": add.Undo, "actions/add/validate": add.Validate,
+		"actions/charge/do": charge.Do, "actions/charge/undo": charge.Undo,
 	}
 }
 

@@ -19,7 +19,7 @@ func casesOf(s *contract.Suite) []conformance.Case {
 	for i := range actions {
 		actions[i].Name = "action: " + actions[i].Name
 	}
-	return slices.Concat(s.BranchCases(), actions)
+	return slices.Concat(s.BranchCases(), actions, s.ApplicationCases())
 }
 
 func run(ctx context.Context, target *contract.Target, o conformance.Options) ([]conformance.Result, error) {
