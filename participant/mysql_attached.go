@@ -84,7 +84,7 @@ func (a *attachedBranches) end(ctx context.Context, key branchKey, statement str
 	if b == nil {
 		return false, nil
 	}
-	switch _, err := b.conn.ExecContext(ctx, statement); {
+	switch err := b.execLast(ctx, b.conn.ExecContext, statement); {
 	case err == nil:
 		ended = true
 		b.release(ctx)

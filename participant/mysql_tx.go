@@ -31,6 +31,9 @@ type mysqlTx struct {
 	bare    bool   // beginning and ending tx sends nothing to the server; see bareBeginner
 	state   mysqlTxState
 	onEnd   func(attached bool) // optional; takes over the connection if a prepared transaction is attached to it
+
+	pending  *pendingStart // see mysql_joined.go
+	restored bool          // restore has been sent with the last statement
 }
 
 type mysqlTxState int
@@ -39,18 +42,12 @@ const (
 	txActive    mysqlTxState = iota
 	txEnded                  // committed or rolled back
 	txPrepared               // XA PREPARE has succeeded
-	txUncertain              // a commit or XA PREPARE has failed, and may have taken effect
+	txUncertain              // the start, a commit or XA PREPARE has failed, and may have taken effect
 )
 
-// bareBeginner is a driver's connection that can create a *sql.Tx without a transaction on the server, as the MySQL
-// agent's can. That saves an XA transaction up to three round trips.
-type bareBeginner interface {
-	// BeginBareNext makes the next BeginTx, and the end of its transaction, send no statement.
-	BeginBareNext()
-}
-
 // begin begins a local transaction, which is an XA transaction if xid is not empty. The transaction
-// outlives ctx. Unless begin fails, the caller must call end.
+// outlives ctx. Unless begin fails, the caller must call end. If the result has a pending start, the caller must
+// send that before any other statement.
 func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string) (*mysqlTx, error) {
 	conn, done, err := acquireConn(ctx, m.db)
 	if err != nil {
@@ -59,14 +56,10 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, idle 
 	t := &mysqlTx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), binlog: m.binlog.Load()}
 	var set string
 	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.binlog)
-	if _, err = conn.ExecContext(ctx, set); err == nil {
-		_ = conn.Raw(func(driverConn any) error { // if the connection is closed, BeginTx fails too
-			if c, ok := driverConn.(bareBeginner); ok && xid != "" {
-				c.BeginBareNext()
-				t.bare = true
-			}
-			return nil
-		})
+	if t.deferStart(set, xid); !t.bare {
+		_, err = conn.ExecContext(ctx, set)
+	}
+	if err == nil {
 		life, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		stop := context.AfterFunc(ctx, cancel)
 		t.tx, err = conn.BeginTx(life, nil)
@@ -80,13 +73,11 @@ func (m *mysqlServer) begin(ctx context.Context, level sql.IsolationLevel, idle 
 		done()
 		return nil, err
 	}
-	if xid == "" {
+	if xid == "" || t.bare {
 		return t, nil
 	}
-	if !t.bare { // only BeginTx creates a *sql.Tx, but XA START fails inside the transaction that it begins
-		err = t.exec(ctx, "ROLLBACK")
-	}
-	if err == nil {
+	// Only BeginTx creates a *sql.Tx, but XA START fails inside the transaction that it begins.
+	if err = t.exec(ctx, "ROLLBACK"); err == nil {
 		err = t.exec(ctx, "XA START "+xid)
 	}
 	if err != nil {
@@ -130,6 +121,9 @@ func (t *mysqlTx) prepare(ctx context.Context) error {
 }
 
 func (t *mysqlTx) conclude(ctx context.Context, next mysqlTxState, statements ...string) error {
+	if t.bare {
+		return t.concludeJoined(ctx, next, statements)
+	}
 	if t.xid != "" {
 		if err := t.exec(ctx, "XA END "+t.xid); err != nil {
 			return err
@@ -179,7 +173,7 @@ func (t *mysqlTx) releaseTx(ctx context.Context) (attached bool, err error) {
 	case err == nil && t.bare && t.server.mariaDB: // it never detaches a transaction from a live session
 		return true, nil
 	case err == nil && t.bare:
-		_, err = t.conn.ExecContext(ctx, "ROLLBACK")
+		err = t.execLast(ctx, t.conn.ExecContext, "ROLLBACK")
 	}
 	return isMySQLError(err, mysqlXAWrongState), err
 }
@@ -199,8 +193,10 @@ func (t *mysqlTx) rollback(ctx context.Context) error {
 
 // release restores the session and returns the connection to the pool.
 func (t *mysqlTx) release(ctx context.Context) {
-	if _, err := t.conn.ExecContext(ctx, t.restore); err != nil {
-		discard(t.conn)
+	if !t.restored {
+		if _, err := t.conn.ExecContext(ctx, t.restore); err != nil {
+			discard(t.conn)
+		}
 	}
 	_ = t.conn.Close()
 }
@@ -218,17 +214,30 @@ func (t *mysqlTx) killAbandoned(ctx context.Context) {
 	}
 }
 
-// beginMySQL begins a local transaction. branch is the branch whose work it will run, or nil.
-func (p *Participant) beginMySQL(ctx context.Context, options *sql.TxOptions, idle time.Duration, branch *Call) (*mysqlTx, error) {
-	if p.xa != nil && branch != nil {
-		return p.xa.begin(ctx, options.Isolation, idle, branch)
+// beginMySQL begins a local transaction.
+func (p *Participant) beginMySQL(ctx context.Context, policy txPolicy, idle time.Duration) (t *mysqlTx, err error) {
+	xa := p.xa != nil && policy.branch != nil
+	if xa {
+		t, err = p.xa.begin(ctx, policy.options.Isolation, idle, policy.branch)
+	} else {
+		t, err = p.mysql.begin(ctx, policy.options.Isolation, idle, "")
 	}
-	return p.mysql.begin(ctx, options.Isolation, idle, "")
+	if err != nil || t.pending == nil || xa && policy.claimsRow {
+		return t, err
+	}
+	if err := t.started(ctx, t.exec(ctx, t.pending.statements)); err != nil {
+		if !errors.Is(err, errBranchBusy) {
+			t.state = txUncertain // it has no row locks, so closing the connection is enough
+		}
+		t.end(ctx, err)
+		return nil, err
+	}
+	return t, nil
 }
 
 // transactMySQL is transactOnce for MySQL and MariaDB.
 func (p *Participant) transactMySQL(ctx context.Context, policy txPolicy, f func(tx *sql.Tx) (bool, error)) (err error) {
-	t, err := p.beginMySQL(ctx, policy.options, p.idleLimit(ctx), policy.branch)
+	t, err := p.beginMySQL(ctx, policy, p.idleLimit(ctx))
 	if err != nil {
 		return err
 	}

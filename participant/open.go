@@ -202,7 +202,7 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *C
 		return err
 	}
 	if o.p.mysql != nil {
-		if b.mysql, err = o.p.beginMySQL(ctx, o.p.opened, o.p.openIdleLimit(ctx), c); err == nil {
+		if b.mysql, err = o.p.beginMySQL(ctx, txPolicy{options: o.p.opened, branch: c}, o.p.openIdleLimit(ctx)); err == nil {
 			b.transaction = b.mysql.tx
 		}
 		return err

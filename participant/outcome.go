@@ -120,24 +120,9 @@ var (
 // owner, and the others wait for it to finish. mark is the database's id of the local transaction, if
 // it has one.
 func (p *Participant) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r row) (mark string, inserted bool, err error) {
-	operations, err := encodeList(r.operations)
+	args, err := p.insertArgs(c, r)
 	if err != nil {
 		return "", false, err
-	}
-	if r.retryable {
-		r.results = []json.RawMessage{json.RawMessage(retryableMark)}
-	}
-	results, err := encodeList(r.results)
-	if err != nil {
-		return "", false, err
-	}
-	if r.state == stateRefused {
-		operations = nil // never passed to a handler, and perhaps too large for the database
-	}
-	list := p.cfg.Dialect.list
-	args := []any{
-		c.Transaction, c.Branch, r.state, r.digest, r.opCount, r.onePhase,
-		r.token, int64(r.term), p.scope(c), list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli(),
 	}
 	if p.mysql != nil {
 		_, err = tx.ExecContext(ctx, p.queries.insert, args...)
@@ -146,15 +131,54 @@ func (p *Participant) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r row)
 		err = tx.QueryRowContext(ctx, p.queries.insert, args...).Scan(&mark, &noStandby)
 		p.noStandby.Store(noStandby) // false for a repeated call
 	}
+	inserted, err = p.insertResult(err)
+	return mark, inserted, err
+}
+
+// insertArgs returns the arguments of queries.insert.
+func (p *Participant) insertArgs(c *Call, r row) ([]any, error) {
+	operations, err := encodeList(r.operations)
+	if err != nil {
+		return nil, err
+	}
+	if r.retryable {
+		r.results = []json.RawMessage{json.RawMessage(retryableMark)}
+	}
+	results, err := encodeList(r.results)
+	if err != nil {
+		return nil, err
+	}
+	if r.state == stateRefused {
+		operations = nil // never passed to a handler, and perhaps too large for the database
+	}
+	list := p.cfg.Dialect.list
+	return []any{
+		c.Transaction, c.Branch, r.state, r.digest, r.opCount, r.onePhase,
+		r.token, int64(r.term), p.scope(c), list(operations), list(results), r.reasonColumn(), time.Now().UnixMilli(),
+	}, nil
+}
+
+// insertResult interprets the error of queries.insert, and reports whether the row was inserted.
+func (p *Participant) insertResult(err error) (bool, error) {
 	switch {
 	case err == nil:
-		return mark, true, nil
+		return true, nil
 	case errors.Is(err, sql.ErrNoRows), isMySQLError(err, mysqlDuplicateKey):
-		return "", false, nil
+		return false, nil
 	case p.cfg.Dialect.lockTimeout(err):
-		return "", false, fmt.Errorf("%w: %w", errBranchBusy, err)
+		return false, fmt.Errorf("%w: %w", errBranchBusy, err)
 	}
-	return "", false, fmt.Errorf("insert outcome row: %w", err)
+	return false, fmt.Errorf("insert outcome row: %w", err)
+}
+
+// claimRow is insertRow followed, if the row is new, by isForgotten.
+func (p *Participant) claimRow(ctx context.Context, tx *sql.Tx, c *Call, r row) (mark string, inserted, below bool, err error) {
+	if t := p.xa.unstarted(tx); t != nil {
+		inserted, below, err = p.startAndClaim(ctx, t, c, r)
+	} else if mark, inserted, err = p.insertRow(ctx, tx, c, r); inserted {
+		below, err = p.isForgotten(ctx, tx, c)
+	}
+	return mark, inserted, below, err
 }
 
 // checkUnheld returns errBranchBusy if another process holds the branch, without waiting for LockTimeout.

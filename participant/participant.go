@@ -347,6 +347,7 @@ type txPolicy struct {
 	maxAttempts int
 	background  bool  // no call waits for it, so open branches need not be suspended
 	branch      *Call // the branch whose work it runs and may prepare, or nil
+	claimsRow   bool  // it begins with claimRow, which may then also start it on the server
 }
 
 // transact runs f in a local transaction, and retries in a new one after a retryable error. f reports

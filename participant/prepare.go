@@ -90,10 +90,10 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 		r.state, r.reason, r.retryable = stateRefused, wrong, c.Executed > 0
 	}
 	policy := p.working
-	policy.branch = c
+	policy.branch, policy.claimsRow = c, true
 	err = p.transact(ctx, policy, func(tx *sql.Tx) (bool, error) {
 		v, ended = Vote{}, nil
-		mark, inserted, err := p.insertRow(ctx, tx, c, r)
+		mark, inserted, below, err := p.claimRow(ctx, tx, c, r)
 		if err != nil {
 			return false, err
 		}
@@ -101,9 +101,9 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 			v, err = p.repeat(ctx, tx, c, mismatch)
 			return err == nil, err
 		}
-		if below, err := p.isForgotten(ctx, tx, c); err != nil || below {
+		if below {
 			v = Vote{Vote: "no", Reason: forgottenReason}
-			return false, err // write no row, because it would never be deleted
+			return false, nil // write no row, because it would never be deleted
 		}
 		if wrong != "" {
 			v = r.vote()

@@ -52,7 +52,7 @@ operations:
 	a.vote(prepareRest(id, 2, others, debit, others), "yes", "")
 	a.commit(id)
 	f.expect("SELECT balance FROM account", "95\n95\n100\n100")
-	a.refuses("no such account", `{"op":"debit","accounts":[1,99],"amount":5}`)
+	a.vote(prepareCall(newID(), `{"op":"debit","accounts":[1,99],"amount":5}`), "no", "no such account")
 	a.refuses("--allow-sql", withdraw(1, 5))
 	if declared := a.Registration("http://agent").Operations; len(declared["debit"].Locks) != 1 {
 		t.Errorf("registered %+v", declared)

@@ -90,8 +90,8 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 // IsValid implements driver.Validator.
 func (s *session) IsValid() bool { return !s.tainted && s.driverConn.IsValid() }
 
-// BeginBareNext is called by the SDK before it starts an XA transaction, which needs a *sql.Tx but no START
-// TRANSACTION.
+// BeginBareNext is called by the SDK when it needs a *sql.Tx, but starts and ends the transaction with statements of
+// its own. The SDK also takes this method to mean that it may join those statements.
 func (s *session) BeginBareNext() { s.beginBare = true }
 
 // BeginTx implements driver.ConnBeginTx.
@@ -103,11 +103,11 @@ func (s *session) BeginTx(ctx context.Context, options driver.TxOptions) (driver
 	return s.driverConn.BeginTx(ctx, options)
 }
 
-// bareTx stands in for an XA transaction, which only XA statements end.
+// bareTx stands in for a transaction that only the SDK's statements end.
 type bareTx struct{}
 
 // Commit fails, so that a commit that has not happened is never reported.
-func (bareTx) Commit() error   { return errors.New("an XA transaction cannot be committed with COMMIT") }
+func (bareTx) Commit() error   { return errors.New("only the SDK can commit this transaction") }
 func (bareTx) Rollback() error { return nil }
 
 // sessionFuncKey is the context key through which onSession passes its function to session.ExecContext.

@@ -1,0 +1,78 @@
+//go:build integration
+
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/proxytest"
+)
+
+func TestRoundTrips(t *testing.T) {
+	f := newFixture(t)
+	var requests atomic.Int64
+	counter := proxy{address: proxytest.Intercept(t, f.server.Address, func(context.Context, io.Writer) proxytest.Filter {
+		return func(toServer bool, chunk []byte) proxytest.Verdict {
+			const ping = "\x01\x00\x00\x00\x0e"
+			if toServer && string(chunk) != ping {
+				requests.Add(1)
+			}
+			return proxytest.Forward
+		}
+	}).Address}
+	a := f.open(counter.option(f))
+	for _, c := range []struct {
+		name           string
+		mariaDB, mysql int64
+		run            func()
+	}{
+		// The start, the statement, the check for irreversible writes, the prepare and the commit. MySQL detaches a
+		// prepared branch, so its session is released, and the commit checks the server and reads the outcome row.
+		{"two phases", 5, 8, func() { a.write(withdraw(1, 1)) }},
+		{"two statements", 6, 9, func() { a.write(withdraw(1, 1), withdraw(2, 1)) }},
+		{"one phase", 4, 4, func() {
+			c := prepareCall(newID(), op(withdraw(1, 1)))
+			c.OnePhase = true
+			a.vote(c, "yes", "")
+		}},
+	} {
+		want, fewest := c.mysql, int64(math.MaxInt64)
+		if f.server.MariaDB {
+			want = c.mariaDB
+		}
+		for range 8 { // some runs also connect, look up the table's engine, or overlap with background work
+			before := requests.Load()
+			c.run()
+			fewest = min(fewest, requests.Load()-before)
+		}
+		if fewest != want {
+			t.Errorf("%s: %d round trips, want %d", c.name, fewest, want)
+		}
+	}
+}
+
+// The request that starts a branch also inserts its row and, at read committed, reads the watermark.
+func TestStartOfBranch(t *testing.T) {
+	for _, isolation := range []string{"read committed", "serializable"} {
+		t.Run(isolation, func(t *testing.T) {
+			f := newFixture(t)
+			a := f.open(func(_ *agent.Settings, s *Settings) { s.Isolation = isolation })
+			forgotten, c := newID(), prepareCall(newID(), op(withdraw(1, 1)))
+			f.exec("INSERT INTO assent_watermark VALUES (1, 0, '" + c.Transaction + "')") // as another instance would
+			a.vote(prepareCall(forgotten, op(withdraw(1, 1))), "no", "forgotten")
+
+			c.Token, c.OnePhase = `?'\";`, true
+			a.vote(c, "yes", "")
+			a.vote(c, "yes", "")
+			f.expect("SELECT HEX(token) FROM assent_outcome", fmt.Sprintf("%X", c.Token))
+			f.expect("SELECT balance FROM account WHERE id = 1", "99")
+			f.expect("SELECT IS_FREE_LOCK(CONVERT(session USING ascii)) FROM assent_outcome", "1")
+		})
+	}
+}
