@@ -37,7 +37,7 @@ func TestPostgreSQLDecisionsGetThrough(t *testing.T) {
 	t.Run("queries fill the pool", func(t *testing.T) {
 		t.Parallel()
 		dsn := s.database(t)
-		testQueriesFillPool(t, openPostgres(t, dsn), ways["prepare"], func() {
+		testQueriesFillPool(t, openPostgres(t, dsn), several("prepare"), func() {
 			one(t, openPostgres(t, dsn), `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`)
 		})
 	})

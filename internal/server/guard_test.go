@@ -196,6 +196,7 @@ func TestWhoSeesLabelsAndKeys(t *testing.T) {
 			{"read", "GET /v1/transactions?key=key-4711", "", true},
 			{"register", "GET " + someTransaction, "", false},
 			{"payments", "GET " + someTransaction, "", false},
+			{"submit", "GET " + someTransaction, "", false}, // it has aborted
 			{"register", "POST " + someTransaction + "/rollback", "", false},
 			{"submit", "POST " + someTransaction + "/locks", `{"step_key":"k","locks":[{"service":"ledger-a","key":"k"}]}`, false},
 		} {
@@ -204,7 +205,6 @@ func TestWhoSeesLabelsAndKeys(t *testing.T) {
 				t.Errorf("%s: %s: %s", c.who, c.request, got)
 			}
 		}
-		s.expect(t, 403, "submit", "GET "+someTransaction, "")
 		s.expect(t, 403, "shop", "GET /v1/transactions?label=order:order-4711", "")
 	}
 }
