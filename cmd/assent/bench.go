@@ -44,6 +44,11 @@ type benchCmd struct {
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (scale-out, shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
 	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
 	DSN          []string      `name:"dsn" placeholder:"DSN" help:"Database to transfer money between, once for each participant; or the broker. Replaces the schema assent_bench in PostgreSQL, the databases assent_bench_1, assent_bench_2, ... in MySQL, and the keys with those prefixes in Redis. In a broker it creates and deletes a topic, stream or queue."`
+	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop. Each takes --duration."`
+	Hot          bool          `help:"With --payments: credit one account instead of random ones."`
+	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to an agent."`
+	Refuse       float64       `placeholder:"FRACTION" help:"With --payments: fraction of the debits that are refused for lack of funds, such as 0.5."`
+	ReadEvery    time.Duration `help:"With --hot: read the account under a shared lock at this interval."`
 	Outbox       string        `placeholder:"DSN" help:"With a broker: the PostgreSQL database for the updated rows and the outbox table. Recreates the schema assent_bench in it."`
 	PollInterval time.Duration `default:"100ms" help:"With a broker: how long the outbox's relay sleeps after a poll that finds nothing."`
 	URL          string        `help:"Use a running coordinator instead of starting one. It must be able to reach this machine's loopback addresses."`
@@ -80,7 +85,13 @@ polls it. Transactions publish one event on one of 1,000 order keys, with and wi
 a row update. Throughput is measured at full load, up to the consumer. The delay from
 commit to consumer is measured at the same load for both: half the slower one's
 throughput. The audit checks that the consumer gets every event, in order. The
-benchmark connects to brokers without TLS, and to Kafka without SASL.`
+benchmark connects to brokers without TLS, and to Kafka without SASL.
+
+With --payments, Go clients call declared operations that debit one database and credit
+the other, and wait for both commits. The first form is compared with the others; loop
+is the hand-written loop. The audit also checks that nothing stays reserved.
+
+  assent bench --participants mysql --dsn mysql://root@db1 --dsn mysql://root@db2 --payments reservations,statements --hot --delay 10ms`
 }
 
 // Run runs the benchmark.
@@ -110,6 +121,9 @@ func (c *benchCmd) Run() error {
 		return err
 	}
 	if err := c.checkQueue(); err != nil {
+		return &exitError{exitUsage, err}
+	}
+	if err := c.checkPayments(); err != nil {
 		return &exitError{exitUsage, err}
 	}
 	if c.Suite {
@@ -153,6 +167,13 @@ func (c *benchCmd) Run() error {
 		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
 		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
 		Agent: kind, Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
+	}
+	if len(c.Payments) > 0 {
+		payments := bench.PaymentsConfig{Config: cfg, Forms: c.Payments, Hot: c.Hot, Delay: c.Delay, Refuse: c.Refuse, ReadEvery: c.ReadEvery}
+		if err := payments.Validate(); err != nil {
+			return &exitError{exitUsage, err}
+		}
+		return c.print(bench.RunPayments(ctx, payments, os.Stderr))
 	}
 	if c.Batching {
 		return c.print(bench.RunBatching(ctx, cfg, os.Stderr))
@@ -232,6 +253,17 @@ func (c *benchCmd) checkBatching() error {
 		return errors.New("--batching supports --participants http, postgres and postgres-agents")
 	case databases && len(c.DSN) == 0:
 		return errors.New("--participants " + c.Participants + " needs databases: specify --dsn once for each participant")
+	}
+	return nil
+}
+
+// checkPayments rejects the flags that need, or do not apply to, a comparison of payments.
+func (c *benchCmd) checkPayments() error {
+	switch payments := len(c.Payments) > 0; {
+	case !payments && (c.Hot || c.Delay != 0 || c.Refuse != 0 || c.ReadEvery != 0):
+		return errors.New("--hot, --delay, --refuse and --read-every are for payments: add --payments reservations,statements")
+	case payments && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.Batching || c.History || c.Viewers > 0 || c.URL != "" || c.Keys != 1):
+		return errors.New("--payments is a separate measurement with its own coordinator: omit --suite, --scaling, --contention, --by-hand, --batching, --history, --viewers, --url and --keys")
 	}
 	return nil
 }

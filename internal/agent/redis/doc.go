@@ -12,6 +12,8 @@
 // the commands impossible, the commit applies nothing and reports rolled_back, which the coordinator records as
 // a hazard.
 //
+// Steps that are waiting at the same time are sent together; see pipeline.
+//
 // The agent's own keys begin with its prefix. None of them expires.
 //
 //	PREFIX:meta                       hash: identity, cluster, incarnations and watermarks

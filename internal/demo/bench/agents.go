@@ -6,13 +6,20 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"time"
+
+	"github.com/assent-tx/assent/internal/demo/freeport"
 )
 
 // agentProcesses are the agents that run in processes of their own.
 type agentProcesses struct {
-	running []*agentProcess
+	flags []string      // for every agent
+	delay time.Duration // added to a round trip from the coordinator to an agent
+
+	running   []*agentProcess
+	stopLinks []func()
 }
 
 type agentProcess struct {
@@ -22,8 +29,12 @@ type agentProcess struct {
 
 // startAgent starts `assent agent KIND`, and returns when it has registered its service.
 func (a *agentProcesses) startAgent(ctx context.Context, b *run, kind, service, dsn string, flags ...string) error {
-	args := []string{"agent", kind, "--service", service, "--listen", "127.0.0.1:0", "--coordinator", b.coord.urls[0], "--log-level", "warn"}
-	p := &agentProcess{cmd: exec.Command(b.cfg.Binary, append(args, flags...)...), exited: make(chan struct{})}
+	listen, err := a.listenFlags(ctx)
+	if err != nil {
+		return err
+	}
+	args := []string{"agent", kind, "--service", service, "--coordinator", b.coord.urls[0], "--log-level", "warn"}
+	p := &agentProcess{cmd: exec.Command(b.cfg.Binary, slices.Concat(args, listen, flags, a.flags)...), exited: make(chan struct{})}
 	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "ASSENT_AGENT_DSN="+dsn), os.Stderr
 	if err := p.cmd.Start(); err != nil {
 		return err
@@ -36,13 +47,30 @@ func (a *agentProcesses) startAgent(ctx context.Context, b *run, kind, service, 
 		close(p.exited)
 		cancel()
 	}()
-	err := b.awaitService(ctx, service)
+	err = b.awaitService(ctx, service)
 	select {
 	case <-p.exited:
 		return fmt.Errorf("the %s agent of %s exited with code %d", kind, service, p.cmd.ProcessState.ExitCode())
 	default:
 		return err
 	}
+}
+
+// listenFlags returns the flags for a new agent's address, which is behind a delayed link if there is a delay.
+func (a *agentProcesses) listenFlags(ctx context.Context) ([]string, error) {
+	if a.delay == 0 {
+		return []string{"--listen", "127.0.0.1:0"}, nil
+	}
+	address, err := freeport.Address()
+	if err != nil {
+		return nil, err
+	}
+	link, stop, err := delayedLink(ctx, address, a.delay)
+	if err != nil {
+		return nil, err
+	}
+	a.stopLinks = append(a.stopLinks, stop)
+	return []string{"--listen", address, "--advertise", "http://" + link}, nil
 }
 
 // awaitService waits until an agent has registered a service.
@@ -66,6 +94,9 @@ func (a *agentProcesses) stopAgents() {
 		killer := time.AfterFunc(5*time.Second, func() { _ = p.cmd.Process.Kill() })
 		<-p.exited
 		killer.Stop()
+	}
+	for _, stop := range a.stopLinks {
+		stop()
 	}
 }
 

@@ -269,6 +269,9 @@ func (s sample) rate() float64 { return float64(len(s.latencies)) / s.elapsed.Se
 
 var errDone = errors.New("this client has nothing more to do")
 
+// errNotCounted means that a call ended as expected, but is not part of the sample.
+var errNotCounted = errors.New("the call is not counted")
+
 // overloadedError means that the coordinator rejected a request because of overload, with a Retry-After delay.
 type overloadedError struct{ after time.Duration }
 
@@ -291,6 +294,7 @@ func (b *run) inParallel(ctx context.Context, duration time.Duration, work func(
 				switch err := work(c); {
 				case err == nil:
 					samples[i] = append(samples[i], time.Since(began))
+				case errors.Is(err, errNotCounted):
 				case errors.Is(err, errDone):
 					return
 				case errors.As(err, &overload):

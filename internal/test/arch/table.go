@@ -154,7 +154,7 @@ var Table = map[string]Package{
 	"internal/demo/freeport":    {Ring: Edge},
 	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/server/rest", "internal/txnid"}},
 	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
-	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent", "internal/batch", "internal/history", "internal/server/rest", "internal/txn", "internal/wire"}},
+	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/demo/freeport", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent", "internal/batch", "internal/history", "internal/server/rest", "internal/txn", "internal/wire"}},
 
 	"internal/auth/login/jwttest": {Ring: Edge},
 

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/bench"
@@ -45,6 +46,68 @@ func TestBenchDatabases(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// paymentFlags starts two servers, and returns the flags for payments between them, followed by more.
+func paymentFlags(t testing.TB, participants, more string) []string {
+	flags := []string{"--participants", participants}
+	for range 2 {
+		if participants == "mysql" {
+			flags = append(flags, "--dsn", "mysql://root@"+mysqltest.Start(t, mysqltest.Options{}).Address)
+		} else {
+			flags = append(flags, "--dsn", pgtest.Start(t, "max_connections = 200", "max_prepared_transactions = 300").DSN("postgres"))
+		}
+	}
+	return append(flags, strings.Fields(more)...)
+}
+
+// The command fails unless its audit passes.
+func TestBenchPayments(t *testing.T) {
+	t.Parallel()
+	for _, participants := range []string{"postgres-agents", "mysql"} {
+		t.Run(participants, func(t *testing.T) {
+			flags := paymentFlags(t, participants, "--concurrency 32 --rounds 1 --duration 500ms --warmup 50ms")
+			for _, more := range []string{
+				"--payments statements,loop",
+				"--payments statements --hot --delay 2ms --refuse 0.5 --read-every 100ms",
+			} {
+				r := benchReport[bench.PaymentsReport](t, append(strings.Fields(more), flags...)...)
+				if len(r.Forms) != 1+strings.Count(more, ",") || r.AgentRSS <= 0 {
+					t.Errorf("%s: got %+v, want every form and the agents' memory", more, r)
+				}
+				for _, f := range r.Forms {
+					if f.Committed == 0 || f.Ratio <= 0 || (f.Refused > 0) != r.Hot || (f.Reads > 0) != r.Hot {
+						t.Errorf("%s: got %+v, want commits, and refusals and reads only if requested", more, f)
+					}
+				}
+			}
+		})
+	}
+}
+
+// BenchmarkPayments runs `assent bench --payments` for each case. With -v it prints the reports.
+func BenchmarkPayments(b *testing.B) {
+	const hot = "--hot --delay 10ms --concurrency 256 "
+	for _, participants := range []string{"postgres-agents", "mysql"} {
+		for _, c := range []struct{ name, flags string }{
+			{"hot", hot + "--payments reservations,statements"},
+			{"refused", hot + "--payments reservations --refuse 0.5"},
+			{"reader", hot + "--payments reservations --read-every 1s"},
+			{"random", "--concurrency 64 --payments reservations,loop"},
+			{"single", "--concurrency 1 --payments reservations,statements"},
+			{"statements", "--concurrency 16 --payments statements,loop"},
+		} {
+			b.Run(participants+"/"+c.name, func(b *testing.B) {
+				flags := paymentFlags(b, participants, c.flags+" --rounds 3 --duration 9s --warmup 1s")
+				for b.Loop() {
+					r := benchReport[bench.PaymentsReport](b, flags...)
+					r.Print(b.Output())
+					b.ReportMetric(r.Forms[0].PerSecond, "payments/s")
+					b.ReportMetric(r.AgentRSS, "agent_MiB")
+				}
+			})
+		}
 	}
 }
 
