@@ -26,6 +26,7 @@ type statement struct {
 	lastInsertID bool   // it may read the session's last generated key
 	computes     bool   // a select list has a function, a subquery or CASE
 	targets      []target
+	zoned        *zonedStatement // if set, it replaces text
 }
 
 // decode returns the statements of the payload at index in its branch. Its error is a no vote, unless the call
@@ -113,6 +114,9 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
 	}
 	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
+	if slices.ContainsFunc(source.Args, hasZonedTime) {
+		s.zoned = &zonedStatement{sql, ts, placeholders, source.Args}
+	}
 	s.text, err = bind(sql, placeholders, source.Args)
 	return s, err
 }

@@ -22,12 +22,17 @@ type placeholder struct {
 	offset  int
 	list    bool // it is alone in IN (…), where an array as JSON text would silently match nothing
 	operand bool // it is next to an arithmetic operator, where a string would lose digits
+	literal appendFunc
 }
+
+// appendFunc appends a JSON value as SQL.
+type appendFunc func(b []byte, raw json.RawMessage) ([]byte, error)
 
 func placeholderAt(ts tokens, i int) placeholder {
 	operators := []string{"+", "-", "*", "/", "%", "DIV", "MOD"}
 	return placeholder{
 		offset:  ts[i].offset,
+		literal: appendLiteral,
 		list:    ts.at(i-2).is("IN") && ts.at(i-1).is("(") && ts.at(i+1).is(")"),
 		operand: ts.at(i-1).is(operators...) || ts.at(i+1).is(operators...),
 	}
@@ -43,10 +48,10 @@ func bind(sql string, placeholders []placeholder, args []json.RawMessage) (strin
 	}
 	b, from := make([]byte, 0, len(sql)+16*len(args)), 0
 	for i, p := range placeholders {
-		arg, appendArg := args[i], appendLiteral
+		arg, appendArg := args[i], p.literal
 		switch {
 		case p.list && arg[0] == '[':
-			appendArg = appendList
+			appendArg = p.appendList
 		case p.operand && quotedDecimal.Match(arg):
 			arg = arg[1 : len(arg)-1]
 		}
@@ -76,7 +81,7 @@ func appendLiteral(b []byte, raw json.RawMessage) ([]byte, error) {
 }
 
 // appendList appends the elements of a JSON array as the contents of IN (…).
-func appendList(b []byte, raw json.RawMessage) ([]byte, error) {
+func (p placeholder) appendList(b []byte, raw json.RawMessage) ([]byte, error) {
 	var elements []json.RawMessage
 	err := json.Unmarshal(raw, &elements)
 	if len(elements) == 0 { // IN () is a syntax error, and NOT IN (NULL) is never true
@@ -86,7 +91,7 @@ func appendList(b []byte, raw json.RawMessage) ([]byte, error) {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b, err = appendLiteral(b, elements[i])
+		b, err = p.literal(b, elements[i])
 	}
 	return b, err
 }

@@ -78,6 +78,37 @@ func TestValues(t *testing.T) {
 	a.refuses("Error 1264", stmt("UPDATE sample SET c0 = ?", "-1"))
 }
 
+// The servers print a FLOAT with six digits. The guide recommends this cast.
+func TestCastKeepsDigitsOfFloat(t *testing.T) {
+	f := newFixture(t, "CREATE TABLE reading (id int PRIMARY KEY, level float)", "INSERT INTO reading VALUES (1, 16777215)")
+	f.open().expectRow(`{"level":16777215}`, "SELECT CAST(level AS DOUBLE) AS level FROM reading")
+}
+
+func TestTimesWithZone(t *testing.T) {
+	f := newFixture(t, "CREATE TABLE visit (id int PRIMARY KEY, note varchar(50), due datetime(3), seen timestamp NULL)")
+	a := f.open(withDSN(f.dsn + "?time_zone=%2B02:00"))
+	const utc, west, local = `"2026-01-02T23:04:05Z"`, `"2026-01-02T17:34:05.000-05:30"`, "2026-01-03 01:04:05"
+	a.write(
+		stmt("INSERT INTO visit VALUES (1, ?, ?, ?)", utc, utc, west),
+		stmt("INSERT INTO visit (`seen`, id, DUE, note) VALUES (?, LEAST(2, 9), ?, ?), (?, 3, ?, ?)", utc, west, utc, west, utc, utc),
+		stmt("INSERT INTO visit SET id = 4, seen = ?", west),
+		stmt("UPDATE visit v SET v.due = ?, note = ? WHERE id = 4 AND seen = ?", west, utc, utc),
+	)
+	a.expectRow(`{"note":`+utc+`,"due":"`+local+`.000","seen":"`+local+`"}`, "SELECT DISTINCT note, due, seen FROM visit")
+	for condition, args := range map[string][]string{
+		"due = ?": {utc}, "v.seen <= ?": {west}, "? >= v.due": {utc}, "due BETWEEN ? AND ?": {utc, west}, "? BETWEEN due AND seen": {utc},
+		"due IN (?)": {"[" + utc + "]"}, "seen IN (NULL, ?)": {west}, "COALESCE(due, seen) = CAST(? AS DATETIME(6))": {utc}, "note = ?": {utc},
+	} {
+		a.expectRow(`{"n":4}`, "SELECT count(*) AS n FROM account a JOIN visit v USING (id) WHERE "+condition, args...)
+	}
+	for _, day := range []string{"1931-05-06", "2026-05-06", "2400-02-29"} {
+		a.write(stmt("UPDATE visit SET due = ?", `"`+day+`T10:00:00.125Z"`))
+		a.expectRow(`{"due":"`+day+` 12:00:00.125"}`, "SELECT DISTINCT due FROM visit")
+	}
+	a.expectRow(`{"v":`+utc+`}`, "SELECT ? AS v", utc)
+	a.refuses("Error 1292", stmt("UPDATE visit SET due = ?", `"2026-02-30T00:00:00Z"`))
+}
+
 func TestSQLModes(t *testing.T) {
 	f := newFixture(t)
 	modes := []string{"", "TRADITIONAL", "ANSI", "NO_BACKSLASH_ESCAPES", "ANSI_QUOTES,NO_BACKSLASH_ESCAPES,PAD_CHAR_TO_FULL_LENGTH"}

@@ -164,6 +164,12 @@ func (w *worker) runStatements(ctx context.Context, s *session, operations []*op
 
 // run executes the statement. The driver reports either rows or a count, so the text decides which to request.
 func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementResult) error {
+	if st.zoned != nil {
+		var err error
+		if st.text, err = st.zoned.bind(ctx, s); err != nil {
+			return err
+		}
+	}
 	if err := s.checkSingle(ctx, st.text); err != nil {
 		return err
 	}
