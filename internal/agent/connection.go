@@ -57,15 +57,6 @@ func (c *Connection) ReadDSN() (string, error) {
 	return strings.Join(lines, "\n"), nil
 }
 
-// URL reads the DSN and parses it with ParseURL.
-func (c *Connection) URL(defaultPort string, schemes ...string) (*URL, error) {
-	text, err := c.ReadDSN()
-	if err != nil {
-		return nil, err
-	}
-	return ParseURL(CleanDSN(text), defaultPort, schemes...)
-}
-
 // UsesTLS reports whether a flag names a file for TLS. The agent must then use TLS, whatever the DSN says.
 func (c *Connection) UsesTLS() bool { return c.DSNCA != "" || c.DSNCert != "" }
 

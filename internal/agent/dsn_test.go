@@ -20,7 +20,7 @@ func TestDSNForms(t *testing.T) {
 		`url: "redis://app:a #b@cache",`:                   "app a #b| [cache:6379] | ",
 		"\ufeffDSN = redis://token@cache:6379?x=a%40b\r\n": "token | [cache:6379] | x=a%40b",
 	} {
-		u, err := (&Connection{DSN: text}).URL("6379", "redis")
+		u, err := ParseURL(CleanDSN(text), "6379", "redis")
 		if err != nil {
 			t.Errorf("%q: %v", text, err)
 		} else if got := fmt.Sprintf("%s %s| %v %s| %s", u.User, u.Password, u.Hosts, u.Path, u.Query.Encode()); got != want {
@@ -53,7 +53,7 @@ func TestBadDSNsAreRejectedWithoutThePassword(t *testing.T) {
 		"redis://cache?passwd=hunter2":          `parameter "passwd"`,
 		"redis://cache?tls=hunter2&tls=hunter2": "more than once",
 	} {
-		u, err := (&Connection{DSN: text}).URL("6379", "redis")
+		u, err := ParseURL(CleanDSN(text), "6379", "redis")
 		if err == nil {
 			err = u.CheckQuery("tls")
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"regexp"
 	"strings"
 	"time"
 
@@ -66,8 +67,16 @@ type target struct {
 	sasl sasl.Mechanism // nil without authentication
 }
 
+// bootstrapServers matches a list of host:port, as Kafka's own clients take it. The port is required, so that a
+// misplaced password is not looked up as a host.
+var bootstrapServers = regexp.MustCompile(`^(?:bootstrap[.-]servers\s*=\s*)?((?:(?:[\w.-]+|\[[^]]+\]):\d+(?:\s*,\s*)?)+(?:\?.*)?)$`)
+
 func (s *Settings) parse() (*target, error) {
-	u, err := s.URL("9092", "kafka")
+	dsn, err := s.ReadDSN()
+	if err != nil {
+		return nil, err
+	}
+	u, err := agent.ParseURL(bootstrapServers.ReplaceAllString(agent.CleanDSN(dsn), "kafka://$1"), "9092", "kafka")
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,9 @@ func TestSettings(t *testing.T) {
 		tls              bool
 	}{
 		{"kafka://k1", "k1:9092", "", false},
+		{"k1:9093", "k1:9093", "", false},
+		{"bootstrap.servers=k1:1, [::1]:2", "k1:1 [::1]:2", "", false},
+		{`BROKERS="k1:1,k2:2?tls=true"`, "k1:1 k2:2", "", true},
 		{"kafka://k1:1,k2/?tls", "k1:1 k2:9092", "", true},
 		{"kafka://u:secret@k1?sasl=SCRAM-SHA-512&tls=TRUE", "k1:9092", "SCRAM-SHA-512", true},
 		{"kafka://u:secret@k1?sasl=scram_sha_256&tls=false", "k1:9092", "SCRAM-SHA-256", false},
@@ -45,6 +48,7 @@ func TestSettings(t *testing.T) {
 		{dsn: "kafka://k1?tls=secret", want: "true or false"},
 		{dsn: "kafka://k1?tsl=true", want: "tls"},
 		{dsn: "kafka://k1?tls=false", ca: "ca.pem", want: "tls=false"},
+		{dsn: "u:secret", want: "not a URL"},
 		{dsn: "amqp://u:secret@k1", want: "kafka"},
 		{dsn: "kafka://k1", marker: "a b", want: "--marker-topic"},
 	} {

@@ -54,7 +54,7 @@ func TestAgent(t *testing.T) {
 		"writes by functions":     writesByFunctions, "standby": standby, "pooler": behindPooler, "idle session ended": idleSessionEnded,
 		"values": values, "arrays": arrays, "encodings": encodings, "definitions change": definitionsChange,
 		"declared operations": declaredOperations, "declared statements are checked": declaredStatementsAreChecked,
-		"roles": roles, "sessions": sessions, "reads count": readsCount,
+		"roles": roles, "sessions": sessions, "schema in the DSN": schemaInDSN, "reads count": readsCount,
 		"conflicts are waited out": conflictsAreWaitedOut, "conflicts do not deadlock": conflictsDoNotDeadlock,
 		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
 		"a commit overtakes prepares": commitOvertakesPrepares,

@@ -207,7 +207,7 @@ func parseURL(rest string) (string, error) {
 	if unexpanded.MatchString(name) || unexpanded.MatchString(password) {
 		return "", errUnexpanded
 	}
-	_, query, _ := strings.Cut(rest, "?")
+	location, query, _ := strings.Cut(rest, "?")
 	for parameter := range strings.SplitSeq(query, "&") {
 		name, value, _ := strings.Cut(parameter, "=")
 		value, err := url.PathUnescape(value)
@@ -218,5 +218,31 @@ func parseURL(rest string) (string, error) {
 			return "", err
 		}
 	}
-	return "postgres://" + user + rest, nil
+	if query = translateQuery(query); query != "" {
+		location += "?" + query
+	}
+	return "postgres://" + user + location, nil
+}
+
+// clientParameters configure the pool or the statement cache of Prisma or JDBC. The server would reject them.
+var clientParameters = []string{"pgbouncer", "connection_limit", "pool_timeout", "socket_timeout", "statement_cache_size", "prepareThreshold"}
+
+// translateQuery rewrites the parameters of a Prisma or JDBC URL for the driver.
+func translateQuery(query string) string {
+	var kept []string
+	parameters := strings.Split(query, "&")
+	for _, parameter := range parameters {
+		switch name, value, _ := strings.Cut(parameter, "="); {
+		case slices.Contains(clientParameters, name), value == "" && (name == "schema" || name == "currentSchema"):
+		case parameter == "schema=public" && slices.Contains(parameters, "pgbouncer=true"):
+			// PgBouncer rejects a search path at startup, and this one is the default.
+		case name == "schema": // one case-sensitive name
+			kept = append(kept, "search_path=%22"+strings.NewReplacer(`"`, "%22%22", "%22", "%22%22").Replace(value)+"%22")
+		case name == "currentSchema":
+			kept = append(kept, "search_path="+value)
+		default:
+			kept = append(kept, parameter)
+		}
+	}
+	return strings.Join(kept, "&")
 }

@@ -29,6 +29,8 @@ func TestDSN(t *testing.T) {
 		"password=b; host=h": "password=b; host=h", `host=h password='b\' #c'`: `host=h password='b\' #c'`, "host=h password='b\\'\u00a0c'": "host=h password='b\\'\u00a0c'", "password=b, host=h": "password=b, host=h", "host=h password = #b": "host=h password = #b", `host=h password=a\\b # main`: `host=h password=a\\b`,
 		"host=::1,10.0.0.1 password=a\\ b": "host=::1,10.0.0.1 password=a\\ b", "postgres://a:b%20c@h/d?application_name=a%20b&search_path=x": "postgres://a:b%20c@h/d?application_name=a%20b&search_path=x",
 		"host=h\u00a0user=a password='b\u00a0;user=c'": "host=h user=a password='b\u00a0;user=c'", "host=/run/a;b user=a": "host=/run/a;b user=a",
+		"jdbc:postgresql://h/d?currentSchema=a,b&prepareThreshold=0": "postgres://h/d?search_path=a,b", "postgres://h/d?schema=Shop&sslmode=require": "postgres://h/d?search_path=%22Shop%22&sslmode=require",
+		"postgres://h/d?schema=public&pgbouncer=true&connection_limit=1": "postgres://h/d", "postgres://h/d?schema=": "postgres://h/d",
 		"PGDSN=host=h user=a": "host=h user=a", "host=h application_name=http://x": "host=h application_name=http://x",
 	} {
 		forms[text] = want

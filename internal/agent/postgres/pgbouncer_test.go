@@ -74,6 +74,9 @@ func TestPgBouncer(t *testing.T) {
 	statements := b.Bouncer(t, "pool_mode = statement")
 	ctx, cancel := context.WithTimeout(t.Context(), deadline)
 	defer cancel()
+	if err := tryOpen(ctx, b.Bouncer(t).DSN("postgres")+"&schema=public&pgbouncer=true"); err != nil {
+		t.Errorf("Prisma's URL was rejected: %v", err)
+	}
 	for dsn, want := range map[string]string{
 		statements.DSN("postgres"): "pool_mode",
 		b.Bouncer(t).DSN("postgres") + "&options=-c%20search_path%3Dpublic": "ALTER ROLE",

@@ -67,6 +67,21 @@ func waitForIdlePool(t *testing.T, a *database) {
 	})
 }
 
+// The agent uses the schema that a Prisma or JDBC URL names.
+func schemaInDSN(t *testing.T, b *fixture) {
+	for parameter, schema := range map[string]string{"schema=Shop": `"Shop"`, "currentSchema=Shop,public": "shop"} {
+		dsn := b.database(t)
+		db := open(t, dsn)
+		mustExec(t, db, `CREATE SCHEMA `+schema)
+		if err := tryOpen(t.Context(), dsn+"&"+parameter); err != nil {
+			t.Fatalf("%s: %v", parameter, err)
+		}
+		if !queryValue[bool](t, db, `SELECT to_regclass($1) IS NOT NULL`, schema+".assent_outcome") {
+			t.Errorf("%s: the agent's tables are not in the schema %s", parameter, schema)
+		}
+	}
+}
+
 // Session state does not leak from one branch to the next.
 func sessions(t *testing.T, b *fixture) {
 	for _, pooled := range []bool{false, true} {
