@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -56,7 +57,32 @@ func readFile(path string, flags []*kong.Flag) (*file, error) {
 			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)", path, v.line, name, typed.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
 		}
 	}
+	dir, err := filepath.Abs(filepath.Dir(path))
+	if err != nil {
+		return nil, fmt.Errorf("--config: %w", err)
+	}
+	for name, v := range values {
+		values[name] = setting{expandHere(v.text, dir), v.line}
+	}
+	if section != nil {
+		expandHereBelow(section, dir)
+	}
 	return &file{path: path, values: values, agents: section}, nil
+}
+
+// herePath matches Here at the start of a path. The path may be part of a value, as in a credential or a DSN.
+var herePath = regexp.MustCompile(`(^|=\s*["']?)\$(?:CONFIG_DIR|\{CONFIG_DIR\})(/|$)`)
+
+// expandHere replaces Here with dir in every path in text.
+func expandHere(text, dir string) string {
+	return herePath.ReplaceAllString(text, "${1}"+strings.ReplaceAll(dir, "$", "$$")+"${2}")
+}
+
+func expandHereBelow(node *yaml.Node, dir string) {
+	node.Value = expandHere(node.Value, dir)
+	for _, child := range node.Content {
+		expandHereBelow(child, dir)
+	}
 }
 
 // settings parses a flat YAML mapping of scalars, in which a list represents a repeated flag. Only the
@@ -138,13 +164,6 @@ func (f *file) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, err
 	}
 	if typed.Blank(v.text) && !slices.Contains(blankDisables, flag.Name) {
 		return nil, nil //nolint:nilnil // a blank value counts as unset
-	}
-	if rest, relative := strings.CutPrefix(v.text, Here+"/"); relative {
-		dir, err := filepath.Abs(filepath.Dir(f.path))
-		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", f.path, v.line, err)
-		}
-		v.text = filepath.Join(dir, rest)
 	}
 	scratch := reflect.New(flag.Target.Type()).Elem()
 	if err := flag.Parse(kong.Scan().PushTyped(v.text, kong.FlagValueToken), scratch); err != nil {
