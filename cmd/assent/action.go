@@ -251,7 +251,11 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 			}
 		case inOutbox(t, &b) && b.Queued:
 			fmt.Fprintf(out, "\n%s is sent after the earlier messages with the order key %s.\n", name, quoteIfNeeded(b.Order))
-			fmt.Fprintf(out, "To find them: assent txn list --service %s --state outbox --oldest-first\n", quoteIfNeeded(b.Service))
+			if b.QueuedBehind != "" {
+				fmt.Fprintf(out, "To see the one that blocks it: assent txn get %s\n", shellWord(b.QueuedBehind))
+			} else {
+				fmt.Fprintf(out, "To find them: assent txn list --service %s --state outbox --oldest-first\n", quoteIfNeeded(b.Service))
+			}
 			fmt.Fprintf(out, "To cancel it: %s undone --reason ...\n", settle)
 		case inOutbox(t, &b) && !b.RetryAt.IsZero():
 			fmt.Fprintf(out, "\n%s is not due yet. To cancel it: %s undone --reason ...\n", name, settle)

@@ -52,7 +52,7 @@ func TestSearchShowsWhatHistoryLacks(t *testing.T) {
 		t.Errorf("the empty page was not skipped: %q", f.requests)
 	}
 	_, out, _ = assent(t, "", search...)
-	wantTexts(t, out, "no matching transactions history is complete since", "5 transactions of shard 1")
+	wantTexts(t, out, "no matching transactions between 20", "history is complete since", "5 transactions of shard 1")
 	if code, _, errText := assent(t, "", search...); code != exitRefused || !strings.Contains(errText, "has no history") {
 		t.Errorf("a released coordinator: exit code %d: %s", code, errText)
 	}

@@ -63,10 +63,10 @@ func setOrder(list []rest.OperationBody, text string) error {
 		if o.Action == "" || name != o.Service && name != target(o.Service, o.Action) {
 			continue
 		}
-		if o.Order != "" && o.Order != key {
-			return fmt.Errorf("%s already has the order key %q; to give operations of one action different keys, write the request as a file", target(o.Service, o.Action), o.Order)
+		if o.Order != nil && *o.Order != key {
+			return fmt.Errorf("%s already has the order key %q; to give operations of one action different keys, write the request as a file", target(o.Service, o.Action), *o.Order)
 		}
-		o.Order, found = key, true
+		o.Order, found = &key, true
 	}
 	if !found {
 		return fmt.Errorf("no --op or --after-commit names an action of %q", name)

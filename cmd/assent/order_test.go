@@ -28,6 +28,7 @@ func TestOrderKeysAndValidation(t *testing.T) {
 	o.awaits(head, "Later messages with the order key order/17 wait")
 	next := o.submits(`--op events/publish="shipped" --order events/publish=order/17`, exitOK)
 	o.awaits(next, "QUEUED events/publish: waiting for an earlier message")
+	o.awaits(next, "the one that blocks it: assent txn get "+head)
 	o.says("txn list --service events --state outbox --oldest-first", exitOK, "FAILING events/publish", "QUEUED events/publish")
 	o.says("service get events", exitOK, "QUEUED 1 behind")
 	o.says("service list", exitOK, "1 FAILING; 1 queued")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/server/rest"
 	escape "github.com/assent-tx/assent/internal/visible"
 )
@@ -112,7 +113,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row(w, "TRANSACTION", t.ID)
 	row(w, "STATE", t.State)
-	for _, label := range labelTexts(t) {
+	for _, label := range search.FormatLabels(t.Labels) {
 		row(w, "LABEL", label)
 	}
 	if t.Abort != nil {

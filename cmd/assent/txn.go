@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/typed"
@@ -220,6 +221,8 @@ func (c *txnGetCmd) Run(ctx context.Context, std *streams) error {
 
 type txnListCmd struct {
 	clientFlags
+	Text string `arg:"" optional:"" placeholder:"TEXT" help:"Text to search for: an ID or its end, labels, the value of a label, or a key."`
+
 	State       string        `placeholder:"STATE" help:"active, preparing, committing, committed, aborting, aborted, in_doubt or hazard; stuck (an undo has failed for a minute), outbox (committed, with actions still pending), failing (the latest attempt of such an action failed) or restored (undecided in the backup, and not resolved)."`
 	Service     string        `placeholder:"NAME" help:"Only transactions with a branch at this service."`
 	OlderThan   time.Duration `placeholder:"AGE" help:"Only transactions that began at least this long ago, such as 5m."`
@@ -237,10 +240,11 @@ type txnListCmd struct {
 // Help is shown by --help.
 func (*txnListCmd) Help() string {
 	return `  assent txn list --state hazard
+  assent txn list 4711
   assent txn list --label order=4711 --since 48h
   assent txn list --service bank-a --key accounts/1 --since 2026-03-01 --until 2026-03-02
 
-Lists transactions by the time in their IDs, newest first. With --label, --key, --since,
+Lists transactions by the time in their IDs, newest first. With a text, --label, --key, --since,
 --until or --id-suffix, the list includes the history, and ends with what the history lacks.
 Otherwise it has only open transactions, hazards, and those that have just ended.`
 }
@@ -249,7 +253,7 @@ Otherwise it has only open transactions, hazards, and those that have just ended
 func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	q := url.Values{"page_size": {strconv.Itoa(c.PageSize)}}
 	state := strings.NewReplacer("-", "_", " ", "_").Replace(strings.ToLower(c.State))
-	for name, value := range map[string]string{"state": state, "service": c.Service, "reason": strings.ToUpper(c.Reason), "page_token": c.PageToken, "key": c.Key, "since": c.Since, "until": c.Until, "id_suffix": c.IDSuffix} {
+	for name, value := range map[string]string{"q": c.Text, "state": state, "service": c.Service, "reason": strings.ToUpper(c.Reason), "page_token": c.PageToken, "key": c.Key, "since": c.Since, "until": c.Until, "id_suffix": c.IDSuffix} {
 		if value != "" {
 			q.Set(name, value)
 		}
@@ -264,6 +268,9 @@ func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	response, err := c.fetch(ctx, q)
 	var refused *rejection
 	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && c.searches() {
+		if c.Text != "" {
+			return &exitError{exitRefused, errors.New("this coordinator's version cannot search for text: upgrade it, or use --label, --key or --id-suffix")}
+		}
 		return &exitError{exitRefused, errNoHistory}
 	}
 	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && !c.OldestFirst && c.OlderThan == 0 && c.Reason == "" {
@@ -278,7 +285,7 @@ func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 }
 
 func (c *txnListCmd) searches() bool {
-	return len(c.Label) > 0 || c.Key+c.Since+c.Until+c.IDSuffix != ""
+	return len(c.Label) > 0 || c.Text+c.Key+c.Since+c.Until+c.IDSuffix != ""
 }
 
 // maxEmptyPages bounds how many empty pages of a search one command skips.
@@ -306,6 +313,10 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 		transactionTable(out, list)
 	case list.NextPageToken != "":
 		fmt.Fprintln(out, "no matching transactions so far")
+	case list.History != nil:
+		fmt.Fprintln(out, "no matching transactions", c.period(time.Now()))
+	case c.State == "" || c.State == "committed" || c.State == "aborted":
+		fmt.Fprintln(out, "no matching transactions are open or have just ended; to search the history, add --since 7d")
 	default:
 		fmt.Fprintln(out, "no matching transactions")
 	}
@@ -320,6 +331,18 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 		}
 		fmt.Fprintf(out, "\nmore:%s --page-token %s\n", order, shellWord(list.NextPageToken))
 	}
+}
+
+// period describes the times that a search has covered, so that a wrong date or time zone stands out.
+func (c *txnListCmd) period(now time.Time) string {
+	from, to := "the start of the history", now.Add(-c.OlderThan)
+	if until, err := typed.Moment(c.Until, now); c.Until != "" && err == nil && (c.OlderThan == 0 || until.Before(to)) {
+		to = until
+	}
+	if since, err := typed.Moment(c.Since, now); c.Since != "" && err == nil {
+		from = since.UTC().Format(time.RFC3339)
+	}
+	return "between " + from + " and " + to.UTC().Format(time.RFC3339)
 }
 
 // transactionTable prints a list. It has a column of labels only if a transaction has some.
@@ -361,7 +384,7 @@ func transactionTable(out io.Writer, list *rest.TransactionList) {
 		if !t.BeganAt.IsZero() {
 			began = t.BeganAt.Format(time.RFC3339)
 		}
-		row(w, cells(t.ID, t.State, began, strings.Join(services, ","), strings.Join(labelTexts(t), ","), strings.Join(notes, "; "))...)
+		row(w, cells(t.ID, t.State, began, strings.Join(services, ","), strings.Join(search.FormatLabels(t.Labels), ","), strings.Join(notes, "; "))...)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if pending {

@@ -28,6 +28,7 @@
 //	backup.go    collecting a snapshot of every shard
 //	hold.go      releasing a restored cluster from its hold
 //	audit.go     the audit trail of operator actions
+//	order.go     finding the message that a queued one waits for
 //	history.go   searching and exporting the history
 //	refill.go    filling the gaps of this node's archive from other nodes
 //	balance.go   moving replicas and leaders, one step at a time

@@ -17,6 +17,7 @@ const (
 	withLevel8  = "-level8"  // drop the newer fields of a registration, or not know a list state
 	withLevel9  = "-level9"  // drop order keys, validate URLs, instances and declarations
 	withLevel10 = "-level10" // drop labels and the vote and batch URLs, and prepare an own branch like an operation
+	withValue   = "-value"   // ignore the filter for a label's value
 )
 
 // The calls that a transaction's home shard executes.
@@ -214,7 +215,9 @@ func (c *Cluster) Submit(ctx context.Context, s wire.Submission) (wire.Transacti
 
 // Transaction returns the current state of a transaction.
 func (c *Cluster) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
-	return transactionCall.atHome(ctx, c, id, id)
+	t, err := transactionCall.atHome(ctx, c, id, id)
+	c.addQueueHeads(ctx, &t)
+	return t, err
 }
 
 // Rollback aborts a transaction that is not decided.

@@ -83,6 +83,7 @@ func TestWireIsWhole(t *testing.T) {
 	for _, call := range []string{"submit", "begin", "enlist", "put-service"} {
 		pinned[call+"-level10"] = true
 	}
+	pinned["search-value"] = true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {
@@ -118,6 +119,7 @@ func TestCallNames(t *testing.T) {
 		"submit-level9":       submit(wire.Operation{Action: "a", Order: "k"}, shop),
 		"submit-level10":      submitCall.nameFor(&callRequest[wire.Submission]{Request: wire.Submission{Labels: wire.Labels{"a": "b"}}, Caller: shop}),
 		"begin-level10":       beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{Labels: wire.Labels{"a": "b"}}, Caller: shop}),
+		"search-value":        searchCall.nameFor(&callRequest[searchAt]{Request: searchAt{Query: wire.SearchQuery{LabelValue: "1"}}}),
 		"begin-as":            beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{Check: &wire.Check{}}, Caller: shop}),
 		"put-service":         put(),
 		"put-service-actions": put(wire.Action{}),

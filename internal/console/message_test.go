@@ -184,7 +184,7 @@ func TestQueuedMessagesAreShownAndFreed(t *testing.T) {
 
 	b := newTab(t)
 	b.arrive(w.console+"services", "1 message behind earlier ones")
-	b.arrive(w.console+"transaction?id="+next, "queued behind an earlier one", "Order key", hostile)
+	b.arrive(w.console+"transaction?id="+next, "queued behind an earlier one", "Order key", hostile, "blocked by transaction", head[28:])
 	b.inspect("queued-message")
 	mail.answer("do", 200, `{}`)
 	b.open(w.console + "drop?branch=1&id=" + head)

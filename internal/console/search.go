@@ -1,86 +1,30 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// Text in the search box can be ambiguous: "order=ID" is a label or a log field, and "12345678" is a short id
-// or a key. The search page tries each reading, and redirects to the first that finds something. The URL of a
-// result thus names one query, which its further pages and filters keep.
+// Text in the search box can be ambiguous. The search page tries its readings, and redirects to the page of the one
+// that finds something. If a key does and so does another reading, the list shows them together.
 
-var (
-	fullID = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
-	// shortID matches the end of an id, as lists and titles display it: "Transaction …0c9f31ab".
-	shortID = regexp.MustCompile(`^(?:transaction)?[\s\p{Z}.…]*([0-9a-f]{8,12})$`)
-	// labelText matches name=value, and name:value as in the API's filter. It does not match a URL.
-	labelText = regexp.MustCompile(`^([\w.-]+)(?:\s*=\s*(.+)|:([^\s/].*))$`)
-)
-
-// reading is one interpretation of the text in the search box: the id of a transaction, or else a query.
-type reading struct {
-	id    string
-	query wire.SearchQuery
-}
-
-// readingsOf returns the possible readings of text, the most specific first.
-func readingsOf(text string, isService func(name string) bool) (list []reading) {
-	exact := strings.TrimSpace(text) // quotes can be part of a key
-	text = typed.Value(text)
-	for _, words := range [][]string{strings.Fields(text), {text}} {
-		if labels := labelsOf(words); labels != nil && (len(list) == 0 || len(list[0].query.Labels) > 1) {
-			list = append(list, reading{query: wire.SearchQuery{Labels: labels}})
-		}
+// linkTo returns the page that shows the result of one reading of the search box.
+func (v *pageRequest) linkTo(r *search.Reading) string {
+	switch {
+	case r.ID != "":
+		return link("transaction", "id", r.ID)
+	case r.LabelValue != "":
+		return link("transactions", "q", v.Sought)
 	}
-	keys := slices.Compact([]string{text, exact})
-	for _, path := range keys {
-		service, key, _ := strings.Cut(path, "/")
-		if service = strings.ToLower(service); isService(service) && lock.CheckKey(key) == nil {
-			list = append(list, reading{query: wire.SearchQuery{ListQuery: wire.ListQuery{Service: service}, Key: key}})
-		}
-	}
-	if id := typed.TransactionID(text); fullID.MatchString(id) {
-		list = append(list, reading{id: id})
-	} else if m := shortID.FindStringSubmatch(strings.ToLower(text)); m != nil {
-		list = append(list, reading{query: wire.SearchQuery{IDSuffix: m[1]}})
-	}
-	for _, key := range keys {
-		if lock.CheckKey(key) == nil {
-			list = append(list, reading{query: wire.SearchQuery{Key: key}})
-		}
-	}
-	return list
-}
-
-// labelsOf returns the labels that the words spell, or nil unless each is a valid label with its own name.
-func labelsOf(words []string) wire.Labels {
-	labels := wire.Labels{}
-	for _, word := range words {
-		if m := labelText.FindStringSubmatch(word); m != nil {
-			labels[strings.ToLower(m[1])] = typed.Value(m[2] + m[3])
-		}
-	}
-	if len(words) == 0 || len(labels) != len(words) || wire.CheckLabels(labels) != nil {
-		return nil
-	}
-	return labels
-}
-
-// link returns the page that shows the reading's result.
-func (r *reading) link() string {
-	if r.id != "" {
-		return link("transaction", "id", r.id)
-	}
-	query := url.Values{"label": labelPairs(r.query.Labels), "service": {r.query.Service}, "key": {r.query.Key}, "suffix": {r.query.IDSuffix}}
+	query := url.Values{"label": labelPairs(r.Labels), "service": {r.Service}, "key": {r.Key}, "suffix": {r.IDSuffix}}
 	maps.DeleteFunc(query, func(_ string, values []string) bool { return len(values) == 0 || values[0] == "" })
 	return "transactions?" + query.Encode()
 }
@@ -95,44 +39,52 @@ func labelPairs(labels map[string]string) (pairs []string) {
 
 func readSearch(ctx context.Context, v *pageRequest) (view, error) {
 	v.static, v.Sought = true, v.Query.Get("q")
-	readings := readingsOf(v.Sought, func(name string) bool {
-		return slices.ContainsFunc(v.snapshot.Services, func(s wire.Service) bool { return s.Name == name })
-	})
-	if len(readings) == 0 {
-		return view{}, reason.New(reason.InvalidField, "enter an id or its last 8 characters, a label such as order=4711, or a lock key",
-			"%.60q is not a transaction id, a label or a key", v.Sought)
+	readings, err := search.Parse(v.Sought)
+	if err != nil {
+		return view{}, err
 	}
-	for i := range readings {
-		if to, err := v.try(ctx, &readings[i]); to != "" || err != nil {
-			return view{redirect: to}, err
+	all := link("transactions", "q", v.Sought)
+	var byKey, empty string // empty is a page that says how far the history reaches
+	for _, r := range readings {
+		switch to, err := v.try(ctx, &r); {
+		case err != nil:
+			return view{}, err
+		case to == "":
+			if empty == "" && r.Key == "" {
+				empty = v.linkTo(&r)
+			}
+		case byKey != "":
+			return view{redirect: all}, nil
+		case r.Key != "":
+			byKey = to
+		default:
+			return view{redirect: to}, nil
 		}
 	}
-	return view{redirect: readings[0].link()}, nil // that page says how far the history reaches
+	return view{redirect: cmp.Or(byKey, empty, all)}, nil
 }
 
 // try returns the page with a reading's results, or "" if it has none.
-func (v *pageRequest) try(ctx context.Context, r *reading) (string, error) {
-	if r.id != "" {
-		if _, err := v.api.Transaction(ctx, r.id); hasReason(err, reason.NotFound) || hasReason(err, reason.IDExpired) {
+func (v *pageRequest) try(ctx context.Context, r *search.Reading) (string, error) {
+	if r.ID != "" {
+		if _, err := v.api.Transaction(ctx, r.ID); hasReason(err, reason.NotFound) || hasReason(err, reason.IDExpired) {
 			return "", nil
 		}
-		return r.link(), nil // that page reports any other error
+		return v.linkTo(r), nil // that page reports any other error
 	}
-	q := r.query
-	q.Newest, q.PageSize = true, 2
-	found, err := v.search(ctx, q)
+	found, err := search.Any(ctx, v.search, wire.SearchQuery{ListQuery: wire.ListQuery{Newest: true, PageSize: 2}}, []search.Reading{*r})
 	switch {
-	case hasReason(err, reason.UpgradePending) && q.IDSuffix != "":
-		id, err := v.completeID(ctx, q.IDSuffix)
+	case hasReason(err, reason.UpgradePending) && r.IDSuffix != "":
+		id, err := v.completeID(ctx, r.IDSuffix)
 		return link("transaction", "id", id), err
 	case hasReason(err, reason.UpgradePending): // the text may still be an id
 		return "", nil
 	case err != nil:
 		return "", err
-	case q.IDSuffix != "" && len(found.Transactions) == 1 && found.NextPageToken == "":
+	case r.IDSuffix != "" && len(found.Transactions) == 1 && found.NextPageToken == "":
 		return link("transaction", "id", found.Transactions[0].ID), nil
 	case len(found.Transactions) > 0:
-		return r.link(), nil
+		return v.linkTo(r), nil
 	}
 	return "", nil
 }

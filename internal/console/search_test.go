@@ -70,22 +70,26 @@ func TestSearchFindsLiveAndArchivedTransactions(t *testing.T) {
 		return err == nil && tx.Archived
 	})
 	bank.answer("commit", 503, "down")
-	live := w.labeled("committing", 0, wire.Labels{"order": "4711", "region": "eu west"}, op("bank-a", "accounts/1"), op("bank-b", hostile))
+	live := w.labeled("committing", 0, wire.Labels{"order": "4711", "region": "eu west", "card": "cards/7"}, op("bank-a", "accounts/1"), op("bank-b", hostile))
 	w.awaitFailures(live)
 	child := w.labeled("active", 0, wire.Labels{"parent": live, "long": strings.Repeat("W", 400)}, op("bank-b", hostile), op("bank-a", "12345678"))
 
 	for text, want := range map[string][]string{
-		` "Order = 4711" `:    {live, archived},
-		"order:4711":          {live, archived},
-		"region=eu west":      {live},
-		"order=4711 parent=1": {},
-		"note=" + hostile:     {archived},
-		"parent=" + live:      {child},
-		"bank-a/accounts/1":   {live, archived},
-		"accounts/1":          {live, archived},
-		"bank-b/" + hostile:   {child, live},
-		"12345678":            {child},
-		"bank-b/accounts/1":   {},
+		` "Order = 4711" `:              {live, archived},
+		`order=4711,region="eu west"`:   {live},
+		"bank-a=accounts/1 (exclusive)": {live, archived},
+		"eu west":                       {live},
+		"cards/7":                       {live, archived}, // a label's value and a key
+		"order:4711":                    {live, archived},
+		"region=eu west":                {live},
+		"order=4711 parent=1":           {},
+		"note=" + hostile:               {archived},
+		"parent=" + live:                {child},
+		"bank-a/accounts/1":             {live, archived},
+		"accounts/1":                    {live, archived},
+		"bank-b/" + hostile:             {child, live},
+		"12345678":                      {child},
+		"bank-b/accounts/1":             {},
 		"parent=" + live + " long=" + strings.Repeat("W", 400): {child},
 	} {
 		r := w.follow("search?q=" + url.QueryEscape(text))
@@ -124,7 +128,12 @@ func TestSearchFindsLiveAndArchivedTransactions(t *testing.T) {
 	b.listed(archived)
 
 	b.find("4711")
-	b.see("No transaction with the key 4711 was found", "enter its name too", "covers every transaction")
+	b.listed(live, archived)
+	b.fill("service", "bank-b")
+	b.click("Apply")
+	b.listed(live)
+	b.find("4712")
+	b.see("No transaction with the label or key 4712 was found", "covers every transaction")
 
 	b.find(archived)
 	b.see(archived, "comes from the history", "order=4711", "bank-a/accounts/1 exclusive")

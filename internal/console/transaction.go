@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -25,9 +26,9 @@ type branchDetail struct {
 func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	id := v.Query.Get("id")
 	switch {
-	case shortID.MatchString(strings.ToLower(id)):
+	case search.ShortID.MatchString(strings.ToLower(id)):
 		return view{redirect: link("search", "q", id)}, nil
-	case !fullID.MatchString(id):
+	case !search.FullID.MatchString(id):
 		return view{}, reason.New(reason.InvalidID, "paste one id, its last 8 characters, an Idempotency-Key or a link", "%.60q is not a valid transaction id", id)
 	}
 	t, err := v.api.Transaction(ctx, id)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/typed"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -88,15 +89,8 @@ type stateTab struct {
 func listQueryOf(v *pageRequest) (q wire.SearchQuery, err error) {
 	q.ListQuery = wire.ListQuery{Service: v.Query.Get("service"), Reason: v.Query.Get("reason"), PageToken: v.Query.Get("after"), PageSize: rowsPerPage}
 	q.Key, q.IDSuffix = v.Query.Get("key"), v.Query.Get("suffix")
-	for _, pair := range v.Query["label"] {
-		if q.Labels == nil {
-			q.Labels = map[string]string{}
-		}
-		name, value, _ := strings.Cut(pair, "=")
-		if _, twice := q.Labels[name]; twice {
-			return q, reason.New(reason.InvalidLabel, "give each label once", "label %.80q is given twice", name)
-		}
-		q.Labels[name] = value
+	if q.Labels, err = search.ExactLabels(v.Query["label"]); err != nil {
+		return q, err
 	}
 	age := func(name string) (time.Duration, error) {
 		text := v.Query.Get(name)
@@ -132,7 +126,7 @@ func describeSearch(q *wire.SearchQuery) (subject, text string) {
 		subjects = append(subjects, "the key "+text)
 	}
 	if len(q.Labels) > 0 {
-		text = strings.Join(labelPairs(q.Labels), " ")
+		text = strings.Join(search.FormatLabels(q.Labels), " ")
 		subjects = append(subjects, plural(len(q.Labels), "the label ", "the labels ")+text)
 	}
 	return strings.Join(subjects, " and "), text
@@ -149,13 +143,20 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 		Filtered: q.Service+q.Reason+v.Query.Get("age")+v.Query.Get("within") != "",
 	}
 	d.Subject, v.Sought = describeSearch(&q)
+	var readings []search.Reading
+	if text := v.Query.Get("q"); text != "" {
+		if readings, err = search.Parse(text); err != nil {
+			return view{}, err
+		}
+		d.Subject, v.Sought = "the label or key "+text, text
+	}
 	unbounded := option{"", "Any time"}
 	if d.Subject == "" {
 		unbounded.Label = "The retention"
 	}
 	d.Withins = optionTags(append([]option{unbounded}, withinOptions...), v.Query.Get("within"))
 	states := stateOptions
-	if v.static = q.Searches(); v.static { // a search has no filter for all open states at once
+	if v.static = q.Searches() || readings != nil; v.static { // a search has no filter for all open states at once
 		states = slices.DeleteFunc(slices.Clone(states), func(o option) bool { return o.Value == "open" })
 	}
 	if d.State == "" && q.Reason != "" || v.static && (d.State == "" || d.State == "open") { // these filters are mainly for ended transactions
@@ -174,8 +175,12 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 
 	var found wire.SearchPage
 	switch {
-	case q.Searches():
-		found, err = v.search(ctx, q)
+	case v.static:
+		if readings != nil {
+			found, err = search.Any(ctx, v.search, q, readings)
+		} else {
+			found, err = v.search(ctx, q)
+		}
 		if found.History.CompleteSince.Before(q.Since) { // earlier gaps are not reported
 			found.History.CompleteSince = q.Since
 		}
@@ -193,7 +198,7 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 		d.Rows = append(d.Rows, summarizeStatus(&found.Transactions[i]))
 	}
 	var counts map[string]tally
-	if !q.Searches() {
+	if !v.static {
 		counts = v.countStates(ctx, q.ListQuery)
 	}
 	for _, o := range withOption(states, d.State) {

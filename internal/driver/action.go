@@ -184,3 +184,16 @@ func describeActions(list []txn.ServiceAction) (specs []wire.Action) {
 	}
 	return specs
 }
+
+// OrderHead returns the id of the first transaction in the queue service/key, or "" if the queue is empty.
+func (n *Node) OrderHead(ctx context.Context, key string) (string, error) {
+	var id string
+	if err := n.lead(ctx, txn.OrderShard(key, n.Shards()), func(sh *shard.Shard) {
+		if head := sh.State().OrderHead(key); head != nil {
+			id = head.ID.String()
+		}
+	}); err != nil {
+		return "", err
+	}
+	return id, nil
+}

@@ -199,7 +199,7 @@ func (n *Node) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wi
 	if err == nil && rep.View != nil {
 		n.addTickets(reg, rep.View, t.StepResults)
 	}
-	limitData(&t, maxEarlierData)
+	wire.LimitData(&t, maxEarlierData)
 	return t, err
 }
 
@@ -335,6 +335,6 @@ func (n *Node) Heartbeat(ctx context.Context, id string) (wire.Transaction, erro
 		rep.Err = reason.New(reason.NotFound, "begin it with POST /v1/transactions:begin", "transaction %s not found", id)
 	}
 	t, err := n.result(&rep)
-	limitData(&t, maxEarlierData)
+	wire.LimitData(&t, maxEarlierData)
 	return t, err
 }

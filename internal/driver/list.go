@@ -106,7 +106,7 @@ func (l Lists) Transactions(ctx context.Context, q wire.ListQuery) (wire.Transac
 	if err != nil {
 		return wire.TransactionPage{}, err
 	}
-	p := wire.TransactionPage{Transactions: limitPage(append([]wire.Transaction{}, list[:min(size, len(list))]...))}
+	p := wire.TransactionPage{Transactions: wire.LimitPage(append([]wire.Transaction{}, list[:min(size, len(list))]...))}
 	if len(list) > size {
 		p.NextPageToken = list[size-1].ID
 	}
@@ -348,14 +348,14 @@ func (n *Node) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, 
 				}
 			}
 			if len(list) >= size {
-				return limitPage(list[:size]), nil
+				return wire.LimitPage(list[:size]), nil
 			}
 		}
 		if more && ctx.Err() != nil {
 			return nil, reason.New(reason.Overloaded, "filter by state or service, or allow more time", "the list request timed out")
 		}
 	}
-	return limitPage(list), nil
+	return wire.LimitPage(list), nil
 }
 
 // siftedAtOnce is how many transactions are read from the index at a time when few may match.

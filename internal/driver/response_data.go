@@ -15,7 +15,6 @@ import (
 // Limits on the bytes of payloads and results in one response.
 const (
 	maxResponseData = 28 << 20 // a response about a single transaction
-	maxPageData     = 8 << 20  // a page of a list, and each shard's part of it
 	maxEarlierData  = 64 << 10 // in addition to a step's own results, and in a heartbeat; both are frequent
 )
 
@@ -42,52 +41,6 @@ func withData(v *shard.View, unfinished bool) wire.Transaction {
 	}
 	t := convert(v)
 	addPayloads(&t, &v.Txn, unfinished)
-	limitData(&t, maxResponseData-dataBytes(t.StepResults...))
+	wire.LimitData(&t, maxResponseData-wire.DataBytes(t.StepResults...))
 	return t
-}
-
-// limitData drops the payloads and results of branches that do not fit into budget, marks those
-// branches, and returns the rest of the budget. Payloads come first: operators act on them.
-func limitData(t *wire.Transaction, budget int) int {
-	fits := func(b *wire.Branch, size int) bool {
-		if size > 0 && size > budget {
-			b.Omitted = true
-			return false
-		}
-		budget -= size
-		return true
-	}
-	for i := range t.Branches {
-		if b := &t.Branches[i]; !fits(b, dataBytes(b.Payloads...)) {
-			b.Payloads = nil
-		}
-	}
-	for i := range t.Branches {
-		b := &t.Branches[i]
-		size := dataBytes(b.Results...)
-		if len(b.Result) > 0 {
-			size += dataBytes(b.Result)
-		}
-		if !fits(b, size) {
-			b.Results, b.Result = nil, nil
-		}
-	}
-	return budget
-}
-
-// limitPage applies maxPageData to a list, from its start.
-func limitPage(list []wire.Transaction) []wire.Transaction {
-	budget := maxPageData
-	for i := range list {
-		budget = limitData(&list[i], budget)
-	}
-	return list
-}
-
-func dataBytes(values ...[]byte) (n int) {
-	const framing = 8 // quotes, comma and padding; a branch can have 65,536 tiny results
-	for _, v := range values {
-		n += len(v) + framing
-	}
-	return n
 }

@@ -47,41 +47,8 @@ func (l Lists) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage,
 	if err := cmp.Or(errs...); err != nil {
 		return wire.SearchPage{}, err
 	}
-	all := mergeParts(parts, size, q.Newest)
+	all := wire.MergeParts(parts, size, q.Newest)
 	return wire.SearchPage{TransactionPage: wire.TransactionPage{Transactions: all.Transactions, NextPageToken: all.Through}, History: all.History}, nil
-}
-
-// mergeParts returns the first size transactions of the range of ids that all parts cover. If two parts have the
-// same transaction, the earlier part's is used.
-func mergeParts(parts []wire.SearchPart, size int, newest bool) wire.SearchPart {
-	order := func(a, b string) int { // canonical ids sort like their bytes
-		if newest {
-			a, b = b, a
-		}
-		return cmp.Compare(a, b)
-	}
-	var all wire.SearchPart
-	var list []*wire.Transaction
-	for _, p := range parts {
-		all.History.Add(p.History)
-		if p.Through != "" && (all.Through == "" || order(p.Through, all.Through) < 0) {
-			all.Through = p.Through
-		}
-		for i := range p.Transactions {
-			list = append(list, &p.Transactions[i])
-		}
-	}
-	list = slices.DeleteFunc(list, func(t *wire.Transaction) bool { return all.Through != "" && order(t.ID, all.Through) > 0 })
-	slices.SortStableFunc(list, func(a, b *wire.Transaction) int { return order(a.ID, b.ID) })
-	if list = slices.CompactFunc(list, func(a, b *wire.Transaction) bool { return a.ID == b.ID }); len(list) > size {
-		list, all.Through = list[:size], list[size-1].ID
-	}
-	all.Transactions = make([]wire.Transaction, len(list))
-	for i, t := range list {
-		all.Transactions[i] = *t
-	}
-	limitPage(all.Transactions)
-	return all
 }
 
 // SearchAt returns one shard's part of a search. It reads memory before the archive, so a transaction that is
@@ -106,7 +73,7 @@ func (n *Node) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wir
 		}
 	}
 	archived.History = n.runners[at].coverage(archived.History)
-	return mergeParts([]wire.SearchPart{live, archived}, q.PageSize, q.Newest), nil
+	return wire.MergeParts([]wire.SearchPart{live, archived}, q.PageSize, q.Newest), nil
 }
 
 // narrow removes the transactions of an index page that cannot match a search, to save the shard's loop that work.
@@ -125,22 +92,12 @@ func (x *index) narrow(found []*txn.Txn, f *history.Filter) (left []*txn.Txn, be
 				return true
 			}
 		}
-		if len(f.Labels) > 0 && !hasLabels(t, f.Labels) {
+		if !f.MatchesLabels(t.Labels.All()) {
 			return true
 		}
 		// The keys of an active transaction may be changing, and only the loop may read them.
 		return f.Key != "" && x.changing[t.ID].Status != txn.Active && !hasKey(t, f.Key)
 	}), beyond
-}
-
-func hasLabels(t *txn.Txn, labels map[string]string) bool {
-	matched := 0
-	for name, value := range t.Labels.All() {
-		if labels[name] == value {
-			matched++
-		}
-	}
-	return matched == len(labels)
 }
 
 // hasKey reports whether a transaction has a key at any service.

@@ -2,9 +2,13 @@ package history
 
 import (
 	"bytes"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -14,6 +18,7 @@ import (
 // The kinds of terms. They are part of the format of an index, as is the hash.
 const (
 	termLabel   = 'l'
+	termValue   = 'v'
 	termKey     = 'k'
 	termService = 's'
 	termAborted = 'a'
@@ -36,11 +41,16 @@ func term(kind byte, texts ...string) uint32 {
 
 func suffixTerm(id string) uint32 { return term(termSuffix, id[max(len(id)-wire.MinIDSuffix, 0):]) }
 
+// normalValue returns the form in which the values of labels are compared. It is part of the format of an index.
+func normalValue(value string) string { return norm.NFC.String(strings.TrimSpace(value)) }
+
 // appendTerms appends the distinct terms of a transaction to an empty dst.
 func appendTerms(dst []uint32, t *wire.Transaction) []uint32 {
 	dst = append(dst, suffixTerm(t.ID))
 	for name, value := range t.Labels { // order does not matter: sorted below
-		dst = append(dst, term(termLabel, name, value))
+		// Older versions look up the value as it was written. Usually that is the same term.
+		normal := normalValue(value)
+		dst = append(dst, term(termLabel, name, value), term(termLabel, name, normal), term(termValue, normal))
 	}
 	for i := range t.Keys {
 		dst = append(dst, term(termKey, t.Keys[i].Key))
@@ -126,14 +136,21 @@ func (f *Filter) After() txnid.ID {
 // Within reports whether an id is within the bounds.
 func (f *Filter) Within(id txnid.ID) bool { return !id.Less(f.Low) && !f.High.Less(id) }
 
+// MatchesLabels reports whether a transaction's labels pass the filters for labels.
+func (f *Filter) MatchesLabels(labels iter.Seq2[string, string]) bool {
+	matched, hasValue := 0, f.LabelValue == ""
+	for name, value := range labels {
+		if wanted, ok := f.Labels[name]; ok && normalValue(value) == normalValue(wanted) {
+			matched++
+		}
+		hasValue = hasValue || normalValue(value) == normalValue(f.LabelValue)
+	}
+	return hasValue && matched == len(f.Labels)
+}
+
 // Matches reports whether a transaction passes all filters but the state and the bounds on ids.
 func (f *Filter) Matches(t *wire.Transaction) bool {
-	for name, value := range f.Labels { // order does not matter: all must match
-		if got, ok := t.Labels[name]; !ok || got != value {
-			return false
-		}
-	}
-	if !strings.HasSuffix(t.ID, f.IDSuffix) || !f.Admits(t, f.now) {
+	if !f.MatchesLabels(maps.All(t.Labels)) || !strings.HasSuffix(t.ID, f.IDSuffix) || !f.Admits(t, f.now) {
 		return false
 	}
 	if f.Key != "" { // a step can lock a key of a service at which the transaction has no branch
@@ -147,9 +164,16 @@ func (f *Filter) MayBeArchived() bool {
 	return !f.Hazard && (f.State == "" || f.State == "committed" || f.State == "aborted")
 }
 
-// terms returns terms that every matching record has.
-func (f *Filter) terms() (terms []uint32) {
+// terms returns terms that every matching record of a segment has. An index without normal values finds a label
+// only as it was written, and a value alone by reading the records.
+func (f *Filter) terms(g *segment) (terms []uint32) {
+	if f.LabelValue != "" && g.NormalValues {
+		terms = append(terms, term(termValue, normalValue(f.LabelValue)))
+	}
 	for name, value := range f.Labels { // order does not matter: the rarest is used
+		if g.NormalValues {
+			value = normalValue(value)
+		}
 		terms = append(terms, term(termLabel, name, value))
 	}
 	if f.IDSuffix != "" {

@@ -3,6 +3,7 @@ package history
 import (
 	"os"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/wire"
@@ -21,5 +22,11 @@ func TestReleasedArchiveIsReadAndContinued(t *testing.T) {
 	ids, _ := f.searchAll(wire.SearchQuery{Labels: wire.Labels{"order": "42"}}, 10)
 	if want := []string{sample(0, 42).ID.String()}; !slices.Equal(ids, want) {
 		t.Errorf("search by label = %q, want %q", ids, want)
+	}
+	for _, n := range []uint64{42, 125, 205} { // in the released index, in a new one, and in the open segment
+		ids, _ := f.searchAll(wire.SearchQuery{LabelValue: strconv.FormatUint(n, 10)}, 10)
+		if want := []string{sample(0, n).ID.String()}; !slices.Equal(ids, want) {
+			t.Errorf("search for the value %d = %q, want %q", n, ids, want)
+		}
 	}
 }

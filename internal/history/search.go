@@ -64,7 +64,7 @@ func (s *Store) Get(ctx context.Context, shard uint32, id txnid.ID) (found *Reco
 // Search returns a shard's first records that match a filter, at most f.PageSize of them.
 func (s *Store) Search(ctx context.Context, shard uint32, f *Filter) (part wire.SearchPart, err error) {
 	err = s.read(ctx, shard, func(v *view, r *reader) {
-		q := &search{Filter: f, terms: f.terms(), low: f.Low, high: f.High, budget: max(MaxExamined/int(s.cfg.Shards), minExamined)}
+		q := &search{Filter: f, low: f.Low, high: f.High, budget: max(MaxExamined/int(s.cfg.Shards), minExamined)}
 		if f.MayBeArchived() {
 			q.run(ctx, v, r)
 		}
@@ -88,7 +88,6 @@ type match struct {
 // read enough records, it narrows the range of ids for the page, and then still has to visit that range in the rest.
 type search struct {
 	*Filter
-	terms     []uint32
 	low, high txnid.ID
 	budget    int
 	matches   []match  // in the order of the page
@@ -126,7 +125,7 @@ func (q *search) run(ctx context.Context, v *view, r *reader) {
 }
 
 func (q *search) visit(r *reader) {
-	c := r.candidates(q.terms, q.low, q.high)
+	c := r.candidates(q.terms(r.segment), q.low, q.high)
 	var previous txnid.ID
 	for n := range c.to - c.from {
 		i := c.from + n

@@ -40,6 +40,9 @@ type summary struct {
 	Count           uint32
 	Size            uint32 // of the file of records
 	Terms           uint32 // entries in the index of terms
+	// NormalValues is true if the terms include the normalValue of each label. Older versions pad the header
+	// with zeros here, and ignore the field.
+	NormalValues bool
 }
 
 // segment is a run of records with consecutive numbers. It is immutable once a view has it: an append publishes a
@@ -95,7 +98,7 @@ func blocks(size uint64) uint64 { return (size + 4095) &^ 4095 }
 // note adds a record, whose frame has the given length, to the index of an open segment.
 func (g *segment) note(r *Record, frameLength int) {
 	if g.Count == 0 {
-		g.FirstMs, g.MinID, g.MaxID = r.ArchivedMs, r.ID, r.ID
+		g.FirstMs, g.MinID, g.MaxID, g.NormalValues = r.ArchivedMs, r.ID, r.ID, true
 	}
 	if r.ID.Less(g.MinID) {
 		g.MinID = r.ID

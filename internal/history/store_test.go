@@ -614,3 +614,19 @@ func TestReadsWhileSegmentsExpire(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 }
+
+func TestLabelValuesAreNormalized(t *testing.T) {
+	f := open(t, nil)
+	r := sample(0, 1)
+	r.Transaction.Labels["city"] = " Malmo\u0308"
+	f.Add(0, 1, r.ArchivedMs, source{r})
+	f.add(0, 2, 250)
+	f.restart(func() {})
+	for _, value := range []string{"Malm\u00f6", " Malmo\u0308"} {
+		for _, q := range []wire.SearchQuery{{Labels: wire.Labels{"city": value}}, {LabelValue: value}} {
+			if ids, _ := f.searchAll(q, 10); !slices.Equal(ids, []string{r.ID.String()}) {
+				t.Errorf("%+v finds %q, want %s", q, ids, r.ID)
+			}
+		}
+	}
+}

@@ -43,11 +43,14 @@ func TestFailingMessageBlocksOnlyItsOrderKey(t *testing.T) {
 		}
 		return tx
 	}
-	commit(event("flaky", "order/17", 0))
+	head := commit(event("flaky", "order/17", 0))
 	var want []string
 	var last rest.Transaction
 	for n := 1; n <= 20; n++ { // enough for both shards to be homes
 		last, want = commit(event("publish", "order/17", n)), append(want, fmt.Sprint(n))
+		a.await(head.ID, func() any {
+			return ask[rest.Transaction](a, "GET /v1/transactions/"+last.ID, "").Branches[0].QueuedBehind
+		})
 	}
 	commit(event("publish", "order/18", 100))
 	a.await("[100]", func() any { return a.received("/publish") })

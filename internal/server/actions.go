@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -54,10 +55,28 @@ func (names *operationNames) resolve(b *rest.OperationBody, i int, op *wire.Oper
 	return nil
 }
 
+// emptyOrderLogSeconds is the shortest interval between two warnings about an empty order key.
+const emptyOrderLogSeconds = 60
+
+// warnOfEmptyOrder logs an empty order key, which usually comes from an unset variable. It cannot be rejected,
+// because some clients send it for none.
+func (s *Server) warnOfEmptyOrder(id string, op *wire.Operation) {
+	if !op.EmptyOrder {
+		return
+	}
+	if now, last := time.Now().Unix(), s.emptyOrderAt.Load(); now-last >= emptyOrderLogSeconds && s.emptyOrderAt.CompareAndSwap(last, now) {
+		s.log.Warn("an action has an empty order key, so it is delivered in no particular order", "transaction", id,
+			"service", op.Service, "action", op.Action, "hint", `give "order" a value, or omit it`)
+	}
+}
+
 // action validates the action fields of an operation and copies them to op. Whether the action has a
 // compensation (undo) is determined by the registry, not here.
 func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
-	op.Action, op.AfterCommit, op.Order = b.Action, b.When == "after_commit", b.Order
+	op.Action, op.AfterCommit = b.Action, b.When == "after_commit"
+	if b.Order != nil {
+		op.Order, op.EmptyOrder = *b.Order, *b.Order == "" && b.Action != ""
+	}
 	if b.Action == "" {
 		var field string
 		switch {
@@ -67,7 +86,7 @@ func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
 			field = "delay"
 		case b.Attempts != nil:
 			field = "attempts"
-		case b.Order != "":
+		case op.Order != "":
 			field = "order"
 		default:
 			return nil

@@ -141,6 +141,8 @@ func TestBadInput(t *testing.T) {
 		{"search by an empty label", "GET", "/v1/transactions?label=order:", ``, 400, "INVALID_LABEL", "label"},
 		{"search by two values", "GET", "/v1/transactions?label=order:1&label=order:2", ``, 400, "INVALID_LABEL", "label"},
 		{"search by an oversized label", "GET", "/v1/transactions?label=order:" + strings.Repeat("x", 512), ``, 400, "INVALID_LABEL", "labels"},
+		{"search by blank text", "GET", "/v1/transactions?q=%20", ``, 400, "INVALID_FIELD", "q"},
+		{"search by text and a key", "GET", "/v1/transactions?q=1&key=k", ``, 400, "INVALID_FIELD", "q"},
 		{"search by a bad key", "GET", "/v1/transactions?key=a//b", ``, 400, "INVALID_KEY", "key"},
 		{"search by a bad time", "GET", "/v1/transactions?since=yesterday", ``, 400, "INVALID_TIME", "since"},
 		{"search by an empty range", "GET", "/v1/transactions?since=1h&until=2h", ``, 400, "INVALID_TIME", "until"},

@@ -237,7 +237,7 @@ func (r *recorder) Submit(_ context.Context, s wire.Submission) (wire.Transactio
 func (r *recorder) Transaction(_ context.Context, id string) (wire.Transaction, error) {
 	t := fullTransaction()
 	t.Branches = append(t.Branches, wire.Branch{
-		ID: "3", Service: "mail", State: "pending", Action: "send", When: "after_commit", Order: "order/17", Queued: true,
+		ID: "3", Service: "mail", State: "pending", Action: "send", When: "after_commit", Order: "order/17", Queued: true, QueuedBehind: someID,
 		Payloads: [][]byte{[]byte(`{"to":1}`)}, Result: []byte(`"sent"`), RetryAt: someTime,
 	})
 	return t, r.record("Transaction", id)

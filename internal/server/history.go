@@ -11,6 +11,7 @@ import (
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/typed"
 	"github.com/assent-tx/assent/internal/wire"
@@ -37,27 +38,25 @@ var historyMethods = []method{
 
 // searchFilters are the filters that extend a list to the history, as the client wrote them.
 type searchFilters struct {
-	labels                      []string
-	key, since, until, idSuffix string
+	labels                            []string
+	text, key, since, until, idSuffix string
 }
 
-// query parses the filters, and adds them to those of a list.
-func (f *searchFilters) query(list wire.ListQuery, now time.Time) (q wire.SearchQuery, err error) {
-	q = wire.SearchQuery{ListQuery: list, Key: f.key, IDSuffix: strings.ToLower(f.idSuffix)}
-	for _, text := range f.labels {
-		at := strings.IndexAny(text, ":=") // a name contains neither
-		if at < 0 {
-			return q, reason.InField(reason.New(reason.InvalidLabel, "write name:value or name=value", "%.80q has no value", text), "label")
-		}
-		name, value := text[:at], text[at+1:]
-		if other, twice := q.Labels[name]; twice && other != value {
-			return q, reason.InField(reason.New(reason.InvalidLabel, "search for each value separately: all labels must match", "%.80q has two values", name), "label")
-		}
-		if q.Labels == nil {
-			q.Labels = map[string]string{}
-		}
-		q.Labels[name] = value
+// readings parses the filters that can be ambiguous.
+func (f *searchFilters) readings(service string) ([]search.Reading, error) {
+	if f.text == "" {
+		return search.ParseFilters(f.labels, service, f.key)
 	}
+	if len(f.labels) > 0 || f.key+f.idSuffix != "" {
+		return nil, reason.InField(reason.New(reason.InvalidField, "omit either the text or those filters", "a search text cannot be combined with label, key or id_suffix"), "q")
+	}
+	readings, err := search.Parse(f.text)
+	return readings, reason.InField(err, "q")
+}
+
+// query parses the other filters, and adds them to those of a list.
+func (f *searchFilters) query(list wire.ListQuery, now time.Time) (q wire.SearchQuery, err error) {
+	q = wire.SearchQuery{ListQuery: list, IDSuffix: strings.ToLower(f.idSuffix)}
 	if q.Since, err = parseMoment(f.since, "since", now); err != nil {
 		return q, err
 	}
@@ -85,21 +84,8 @@ func parseMoment(text, field string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// checkSearchQuery validates all filters of a list or search.
+// checkSearchQuery validates the result of searchFilters.query.
 func (l *Limits) checkSearchQuery(q *wire.SearchQuery) error {
-	for name, value := range q.Labels {
-		if err := wire.CheckLabel(name, value); err != nil {
-			return reason.InField(err, "label")
-		}
-	}
-	if err := wire.CheckLabels(q.Labels); err != nil { // no transaction can have more
-		return err
-	}
-	if q.Key != "" {
-		if err := checkKeyFilter(q.Key); err != nil {
-			return err
-		}
-	}
 	if n := len(q.IDSuffix); n > 0 && (n < wire.MinIDSuffix || n > wire.MaxIDSuffix || strings.Trim(q.IDSuffix, "0123456789abcdef") != "") {
 		return reason.InField(reason.New(reason.InvalidField, "specify the end of the id", "%.40q is not %d to %d hexadecimal digits", q.IDSuffix, wire.MinIDSuffix, wire.MaxIDSuffix), "id_suffix")
 	}

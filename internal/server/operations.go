@@ -34,7 +34,7 @@ func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) 
 	if err := noUnknown(m, fmt.Sprintf("operations[%d]", i)); err != nil {
 		return b, err
 	}
-	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName(), Order: m.GetOrder()}
+	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName(), Order: optional(m.GetOrder())}
 	if m.GetAttempts() != 0 {
 		b.Attempts = proto.Uint32(m.GetAttempts())
 	}

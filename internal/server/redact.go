@@ -58,6 +58,12 @@ func withoutOtherIDs(t wire.Transaction) wire.Transaction {
 	if w := t.WaitsFor; w != nil {
 		t.WaitsFor = &wire.LockWait{Key: w.Key, Mode: w.Mode}
 	}
+	if slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.QueuedBehind != "" }) {
+		t.Branches = each(t.Branches, func(b wire.Branch) wire.Branch {
+			b.QueuedBehind = ""
+			return b
+		})
+	}
 	if t.Abort == nil || !slices.Contains(coordinatorAborts, t.Abort.Reason) {
 		return t
 	}

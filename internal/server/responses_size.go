@@ -57,7 +57,7 @@ func sizeOfTransaction(t *rest.Transaction) int {
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		n += branchBytes + len(b.Service) + len(b.LastError) + len(b.Resolution)
-		n += len(b.Action) + len(b.Order) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
+		n += len(b.Action) + len(b.Order) + len(b.QueuedBehind) + len(b.Result) + sizeOfTexts(b.Results) + sizeOfTexts(b.Payloads)
 	}
 	for name, value := range t.Labels {
 		n += len(name) + len(value) + 6

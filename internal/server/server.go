@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -56,6 +57,8 @@ type Server struct {
 	hosts       *Hosts
 	tls         *TLS
 	idleWorkers chan func() // see spawn
+
+	emptyOrderAt atomic.Int64 // Unix time of the latest warnOfEmptyOrder
 
 	logins Logins
 	rates  *rates

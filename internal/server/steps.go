@@ -135,6 +135,9 @@ func (s *Server) enlistOperations(ctx context.Context, p params, b *rest.EnlistB
 	if err != nil {
 		return wire.Transaction{}, err
 	}
+	for i := range step.Operations {
+		s.warnOfEmptyOrder(p.id, &step.Operations[i].Operation)
+	}
 	return s.coordinator.Enlist(ctx, p.id, step)
 }
 

@@ -12,6 +12,7 @@ import (
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/auth/access"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -35,7 +36,7 @@ var transactionMethods = []method{
 	},
 	{
 		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions",
-		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason", "label", "key", "since", "until", "id_suffix"},
+		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason", "label", "key", "since", "until", "id_suffix", "q"},
 		serve: bind(listRequestOfURL, listRequestOfMessage, (*Server).listTransactions, transactionsJSON, transactionsProto),
 	},
 	{
@@ -86,6 +87,7 @@ func (s *Server) submit(ctx context.Context, sub *wire.Submission) (submitted, e
 	}
 	out := submitted{Transaction: t}
 	for i := range sub.Operations {
+		s.warnOfEmptyOrder(t.ID, &sub.Operations[i])
 		service := sub.Operations[i].Service
 		if n := s.coordinator.LockPartitions(service); n > 1 {
 			if out.partitions == nil {
@@ -223,7 +225,7 @@ type listRequest struct {
 func listRequestOfURL(r *request) (q listRequest, err error) {
 	get := r.query.Get
 	q.ListQuery = wire.ListQuery{State: get("state"), Service: get("service"), PageToken: get("page_token"), Reason: get("reason")}
-	q.search = searchFilters{labels: r.query["label"], key: get("key"), since: get("since"), until: get("until"), idSuffix: get("id_suffix")}
+	q.search = searchFilters{text: get("q"), labels: r.query["label"], key: get("key"), since: get("since"), until: get("until"), idSuffix: get("id_suffix")}
 	if q.PageSize, err = r.pageSize(); err != nil {
 		return q, err
 	}
@@ -245,7 +247,7 @@ func listRequestOfMessage(m *assentv1.ListTransactionsRequest) (listRequest, err
 			State: m.GetState(), Service: m.GetService(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken(), Newest: m.GetNewestFirst(),
 			OlderThan: age.Duration, Reason: m.GetReason(),
 		},
-		searchFilters{labels: m.GetLabel(), key: m.GetKey(), since: m.GetSince(), until: m.GetUntil(), idSuffix: m.GetIdSuffix()},
+		searchFilters{text: m.GetQ(), labels: m.GetLabel(), key: m.GetKey(), since: m.GetSince(), until: m.GetUntil(), idSuffix: m.GetIdSuffix()},
 	}, err
 }
 
@@ -263,8 +265,12 @@ func (s *Server) listTransactions(ctx context.Context, _ params, r listRequest) 
 	if err != nil {
 		return transactionList{}, err
 	}
-	if q.Searches() {
-		page, err := s.coordinator.Search(ctx, q)
+	if q.Searches() || len(r.search.labels) > 0 || r.search.text+r.search.key != "" {
+		readings, err := r.search.readings(q.Service)
+		if err != nil {
+			return transactionList{}, err
+		}
+		page, err := search.Any(ctx, s.coordinator.Search, q, readings)
 		return transactionList{page.TransactionPage, &page.History}, err
 	}
 	page, err := s.coordinator.Transactions(ctx, q.ListQuery)
@@ -379,7 +385,7 @@ func branchJSON(b *wire.Branch, depth int) rest.Branch {
 		ID: b.ID, Service: b.Service, State: b.State, Vote: b.Vote, Operations: b.Operations, Attempts: b.Attempts,
 		LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt), Action: b.Action, When: b.When, FailingSince: rest.TimeOf(b.FailingSince),
 		Results: results, Payloads: payloads, Result: result, ResultsOmitted: b.Withheld || b.Omitted || !resultsOK || !payloadsOK || !resultOK,
-		Order: b.Order, Queued: b.Queued, Own: b.Own,
+		Order: b.Order, Queued: b.Queued, QueuedBehind: b.QueuedBehind, Own: b.Own,
 	}
 	if s := b.Settlement; s != nil {
 		out.Settlement = &rest.Settlement{Outcome: s.Outcome, Reason: s.Reason, At: rest.TimeOf(s.At)}
@@ -416,7 +422,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 			Operations: b.Operations, Attempts: b.Attempts, LastError: utf8Only(b.LastError),
 			Hazard: outcomes.values[b.Hazard], Resolution: utf8Only(b.Resolution), RetryAt: timestamp(b.RetryAt), Payloads: b.Payloads,
 			Action: b.Action, When: whens.values[b.When], Result: b.Result, ResultsOmitted: b.Withheld || b.Omitted, FailingSince: timestamp(b.FailingSince),
-			Order: b.Order, Queued: b.Queued, Own: b.Own,
+			Order: b.Order, Queued: b.Queued, QueuedBehind: b.QueuedBehind, Own: b.Own,
 		}
 		if s := b.Settlement; s != nil {
 			out.Branches[i].Settlement = &assentv1.Settlement{Outcome: outcomes.values[s.Outcome], Reason: utf8Only(s.Reason), At: timestamp(s.At)}

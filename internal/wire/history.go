@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"cmp"
+	"slices"
+	"time"
+)
 
 // SearchQuery selects among live and archived transactions. Every filter that is set must match. It is a
 // request of its own rather than part of ListQuery, because an older node would ignore unknown filters.
@@ -8,6 +12,8 @@ type SearchQuery struct {
 	ListQuery
 
 	Labels map[string]string `json:"Labels,omitzero"`
+	// LabelValue is the value of a label with any name.
+	LabelValue string `json:"LabelValue,omitzero"`
 	// Key is a declared lock key, without its service. If Service is set, the key must be of that service.
 	Key string `json:"Key,omitzero"`
 	// Since (inclusive) and Until (exclusive) are compared with the timestamp in the id.
@@ -25,7 +31,7 @@ const (
 
 // Searches reports whether the query has a filter that a plain list lacks.
 func (q *SearchQuery) Searches() bool {
-	return len(q.Labels) > 0 || q.Key != "" || !q.Since.IsZero() || !q.Until.IsZero() || q.IDSuffix != ""
+	return len(q.Labels) > 0 || q.LabelValue != "" || q.Key != "" || !q.Since.IsZero() || !q.Until.IsZero() || q.IDSuffix != ""
 }
 
 // SearchPage is one page of a search, ordered by id. The work for a page is bounded, so a page may be short
@@ -79,6 +85,39 @@ type SearchPart struct {
 	// Through is the id up to which Transactions has every match. It is empty if there are no further matches.
 	Through string   `json:"Through,omitzero"`
 	History Coverage `json:"History"`
+}
+
+// MergeParts returns the first size transactions of the range of ids that all parts cover. If two parts have the
+// same transaction, the earlier part's is used.
+func MergeParts(parts []SearchPart, size int, newest bool) SearchPart {
+	order := func(a, b string) int { // canonical ids sort like their bytes
+		if newest {
+			a, b = b, a
+		}
+		return cmp.Compare(a, b)
+	}
+	var all SearchPart
+	var list []*Transaction
+	for _, p := range parts {
+		all.History.Add(p.History)
+		if p.Through != "" && (all.Through == "" || order(p.Through, all.Through) < 0) {
+			all.Through = p.Through
+		}
+		for i := range p.Transactions {
+			list = append(list, &p.Transactions[i])
+		}
+	}
+	list = slices.DeleteFunc(list, func(t *Transaction) bool { return all.Through != "" && order(t.ID, all.Through) > 0 })
+	slices.SortStableFunc(list, func(a, b *Transaction) int { return order(a.ID, b.ID) })
+	if list = slices.CompactFunc(list, func(a, b *Transaction) bool { return a.ID == b.ID }); len(list) > size {
+		list, all.Through = list[:size], list[size-1].ID
+	}
+	all.Transactions = make([]Transaction, len(list))
+	for i, t := range list {
+		all.Transactions[i] = *t
+	}
+	LimitPage(all.Transactions)
+	return all
 }
 
 // ExportRange requests one shard's part of a page of an export.

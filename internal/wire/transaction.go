@@ -30,6 +30,7 @@ type Operation struct {
 	Delay       time.Duration `json:"Delay,omitzero"`       // measured from the commit
 	Attempts    uint32        `json:"Attempts,omitzero"`    // limit before the decision; 0 means retry until the timeout
 	Order       string        `json:"Order,omitzero"`       // after-commit actions with the same service and key are delivered in commit order
+	EmptyOrder  bool          `json:"-"`                    // the client sent an empty order key, which the API warns about
 }
 
 // Submission is a one-shot transaction.
@@ -174,6 +175,7 @@ type Branch struct {
 	FailingSince time.Time `json:"FailingSince,omitzero"` // when an after-commit action first failed under this leader
 	Order        string    `json:"Order,omitzero"`        // the order key of an after-commit action
 	Queued       bool      `json:"Queued,omitzero"`       // it waits for an earlier action with the same order key
+	QueuedBehind string    `json:"-"`                     // the other transaction that heads its queue; added by the node that serves the client
 
 	Omitted  bool `json:"Omitted,omitzero"` // results or payloads were left out to bound the size of the response
 	Withheld bool `json:"-"`                // the API removed data that the caller may not see

@@ -2456,9 +2456,11 @@ type ListTransactionsRequest struct {
 	OlderThan *durationpb.Duration `protobuf:"bytes,6,opt,name=older_than,proto3" json:"older_than,omitempty"`
 	// Only transactions that were aborted for this reason, such as LOCK_TIMEOUT. Absent: all.
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Only transactions that have all of these labels, each written as name:value.
+	// Only transactions that have all of these labels, each written as name:value, or as the
+	// command line prints them.
 	Label []string `protobuf:"bytes,8,rep,name=label,proto3" json:"label,omitempty"`
 	// Only transactions that have exactly this key among their keys; with service, at that service.
+	// Without service, it may also be written as service=key or service/key.
 	Key string `protobuf:"bytes,9,opt,name=key,proto3" json:"key,omitempty"`
 	// Only transactions whose id has this time or a later one: a time in RFC 3339, a date in UTC, or an
 	// age such as "48h".
@@ -2466,7 +2468,10 @@ type ListTransactionsRequest struct {
 	// Only transactions whose id has an earlier time, written like since.
 	Until string `protobuf:"bytes,11,opt,name=until,proto3" json:"until,omitempty"`
 	// Only transactions whose id ends with these 8 to 12 hexadecimal digits.
-	IdSuffix      string `protobuf:"bytes,12,opt,name=id_suffix,proto3" json:"id_suffix,omitempty"`
+	IdSuffix string `protobuf:"bytes,12,opt,name=id_suffix,proto3" json:"id_suffix,omitempty"`
+	// Only transactions that match this text as an id, the end of an id, labels, the value of a label,
+	// or a key. Not allowed with label, key or id_suffix.
+	Q             string `protobuf:"bytes,13,opt,name=q,proto3" json:"q,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2581,6 +2586,13 @@ func (x *ListTransactionsRequest) GetUntil() string {
 func (x *ListTransactionsRequest) GetIdSuffix() string {
 	if x != nil {
 		return x.IdSuffix
+	}
+	return ""
+}
+
+func (x *ListTransactionsRequest) GetQ() string {
+	if x != nil {
+		return x.Q
 	}
 	return ""
 }
@@ -3913,7 +3925,10 @@ type Branch struct {
 	// The action waits for an earlier one with the same order key.
 	Queued bool `protobuf:"varint,20,opt,name=queued,proto3" json:"queued,omitempty"`
 	// The client prepares this branch itself.
-	Own           bool `protobuf:"varint,21,opt,name=own,proto3" json:"own,omitempty"`
+	Own bool `protobuf:"varint,21,opt,name=own,proto3" json:"own,omitempty"`
+	// The transaction whose action is first in the queue, if that is another one. Only in
+	// GetTransaction, for callers with the role read. Absent if it could not be looked up.
+	QueuedBehind  string `protobuf:"bytes,22,opt,name=queued_behind,proto3" json:"queued_behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4093,6 +4108,13 @@ func (x *Branch) GetOwn() bool {
 		return x.Own
 	}
 	return false
+}
+
+func (x *Branch) GetQueuedBehind() string {
+	if x != nil {
+		return x.QueuedBehind
+	}
+	return ""
 }
 
 // How an operator ended a branch.
@@ -7169,7 +7191,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x13.assent.v1.LockModeR\x04mode\"'\n" +
 	"\x15GetTransactionRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xf0\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xfe\x02\n" +
 	"\x17ListTransactionsRequest\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1c\n" +
@@ -7187,7 +7209,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05since\x18\n" +
 	" \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\v \x01(\tR\x05until\x12\x1c\n" +
-	"\tid_suffix\x18\f \x01(\tR\tid_suffix\"\xb6\x01\n" +
+	"\tid_suffix\x18\f \x01(\tR\tid_suffix\x12\f\n" +
+	"\x01q\x18\r \x01(\tR\x01q\"\xb6\x01\n" +
 	"\x18ListTransactionsResponse\x12:\n" +
 	"\ftransactions\x18\x01 \x03(\v2\x16.assent.v1.TransactionR\ftransactions\x12(\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\x124\n" +
@@ -7296,7 +7319,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x14\n" +
-	"\x05retry\x18\x04 \x01(\bR\x05retry\"\xd3\x05\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\"\xf9\x05\n" +
 	"\x06Branch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12,\n" +
@@ -7327,7 +7350,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rfailing_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x14\n" +
 	"\x05order\x18\x13 \x01(\tR\x05order\x12\x16\n" +
 	"\x06queued\x18\x14 \x01(\bR\x06queued\x12\x10\n" +
-	"\x03own\x18\x15 \x01(\bR\x03own\"~\n" +
+	"\x03own\x18\x15 \x01(\bR\x03own\x12$\n" +
+	"\rqueued_behind\x18\x16 \x01(\tR\rqueued_behind\"~\n" +
 	"\n" +
 	"Settlement\x12,\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x12.assent.v1.OutcomeR\aoutcome\x12\x16\n" +

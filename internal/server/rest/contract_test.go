@@ -111,6 +111,7 @@ var bodies = map[string]struct {
 		Since     string `json:"since"`
 		Until     string `json:"until"`
 		IDSuffix  string `json:"id_suffix"`
+		Q         string `json:"q"`
 	}{}, nil},
 
 	"HistoryCoverage":         {HistoryCoverage{}, nil},

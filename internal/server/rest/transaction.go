@@ -24,7 +24,7 @@ type OperationBody struct {
 	When     string   `json:"when,omitzero"`
 	Delay    Duration `json:"delay,omitzero"`
 	Attempts *uint32  `json:"attempts,omitzero"`
-	Order    string   `json:"order,omitzero"`
+	Order    *string  `json:"order,omitzero"`
 }
 
 // ResolveBody is the body of POST /v1/transactions/{id}/resolve.
@@ -106,6 +106,7 @@ type Branch struct {
 	FailingSince Time   `json:"failing_since,omitzero"`
 	Order        string `json:"order,omitzero"`
 	Queued       bool   `json:"queued,omitzero"` // it waits for an earlier action with the same order key
+	QueuedBehind string `json:"queued_behind,omitzero"`
 	Own          bool   `json:"own,omitzero"`
 }
 

@@ -68,6 +68,7 @@ var Table = map[string]Package{
 	"internal/test/sim/exhaust":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
 
 	"internal/declare":     {Ring: Quiet, Imports: []string{"internal/lock", "internal/reason", "internal/wire"}},
+	"internal/search":      {Ring: Quiet, Imports: []string{"internal/lock", "internal/reason", "internal/typed", "internal/wire"}},
 	"internal/wire":        {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
 	"internal/server/rest": {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
 	"internal/replog":      {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
@@ -98,14 +99,14 @@ var Table = map[string]Package{
 	"internal/server": {Ring: Edge, Imports: []string{
 		"internal/server/rest", "internal/wire", "internal/reason", "internal/trace", "internal/txnid", "api/assent/v1",
 		"internal/auth/access", "internal/auth/login", "internal/findings",
-		"internal/console",
+		"internal/console", "internal/search",
 		"internal/backup", // the format of the backup response
 		"internal/listen",
 		"internal/lock", // key validation
 		"internal/typed", "internal/visible",
 	}},
 
-	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/rm", "internal/typed", "internal/visible", "internal/wire"}},
+	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/rm", "internal/search", "internal/typed", "internal/visible", "internal/wire"}},
 
 	"internal/node": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/driver", "internal/cluster/peer", "internal/auth/pki", "internal/replog", "internal/server",
