@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Clients encode times as in RFC 3339, but MySQL does not understand the zone Z, and MariaDB understands no zone: a
+// Clients encode times as in RFC 3339, but MariaDB understands no zone, and MySQL only some, in some places: a
 // write fails, and a comparison ignores the zone. The agent converts such an argument only where a DATETIME or
 // TIMESTAMP is expected, because a text column must get the text unchanged. The servers do not report the types of
 // placeholders, so it finds the column in the statement and looks up its type.
@@ -29,7 +29,7 @@ type zonedStatement struct {
 
 func hasZonedTime(arg json.RawMessage) bool { return arg[0] != '{' && zonedTime.Match(arg) }
 
-// bind returns the statement's text, with its times in a form that the session's server understands.
+// bind returns the statement's text, with its times in the session's time zone.
 func (z *zonedStatement) bind(ctx context.Context, s *session) (string, error) {
 	var columns [][]string
 	looked := false
@@ -45,14 +45,14 @@ func (z *zonedStatement) bind(ctx context.Context, s *session) (string, error) {
 			looked = true
 		}
 		if d.isTime(columns) {
-			z.placeholders[i].literal = s.appendTime
+			z.placeholders[i].literal = appendTime
 		}
 	}
 	return bind(z.sql, z.placeholders, z.args)
 }
 
 // appendTime is like appendLiteral, but converts a time with a zone to the session's time zone.
-func (s *session) appendTime(b []byte, raw json.RawMessage) ([]byte, error) {
+func appendTime(b []byte, raw json.RawMessage) ([]byte, error) {
 	m := zonedTime.FindStringSubmatch(string(raw))
 	if m == nil || len(m[0]) != len(raw) {
 		return appendLiteral(b, raw)
@@ -60,9 +60,6 @@ func (s *session) appendTime(b []byte, raw json.RawMessage) ([]byte, error) {
 	t, err := time.Parse(time.RFC3339, m[1]+"T"+m[2]+m[3])
 	if err != nil {
 		return appendLiteral(b, raw) // the server reports it
-	}
-	if !s.mariaDB {
-		return fmt.Appendf(b, "'%s %s%s'", m[1], m[2], t.Format("-07:00")), nil
 	}
 	// CONVERT_TZ silently does nothing outside the range of TIMESTAMP, so convert the same day of a year within
 	// it. Weekdays, on which daylight saving time depends, repeat every 28 years.
