@@ -66,6 +66,8 @@ type Call struct {
 
 	action *Action         // the Participant's definition of Action
 	result json.RawMessage // undo: the result of the do, if the coordinator has seen it
+
+	reservation *reservation // see AsReservation
 }
 
 // Mismatch returns why the call's operations do not match its count and digest, or "" if they do.

@@ -101,7 +101,7 @@ func (p *Participant) leavePrepared(ctx context.Context, tx *sql.Tx, c *Call, st
 	return operations, true, err
 }
 
-// finishOther handles a commit or rollback of a branch that is not prepared.
+// finishOther handles a commit or rollback from the branch's row: that of a reservation, or of a branch that is not prepared.
 func (p *Participant) finishOther(ctx context.Context, tx *sql.Tx, c *Call) (o Outcome, write bool, err error) {
 	r, err := p.readRow(ctx, tx, p.queries.lock, c)
 	if err != nil {
@@ -123,6 +123,9 @@ func (p *Participant) finishOther(ctx context.Context, tx *sql.Tx, c *Call) (o O
 	}
 	state := r.state
 	switch {
+	case r.state == statePrepared && p.cfg.Reservations != nil:
+		o, err = p.endReservation(ctx, tx, c, r)
+		return o, true, err
 	case r.state == statePrepared && r.stale(c) == nil:
 		return "", false, errRaced // the branch was prepared concurrently
 	case r.state == stateReadOnly && c.Phase == PhaseRollback:
@@ -185,12 +188,21 @@ func (p *Participant) Status(ctx context.Context, c *Call) (Outcome, error) {
 // InDoubt lists prepared branches. See Resource.
 func (p *Participant) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]InDoubt, error) {
 	ctx = p.mayOverflow(ctx, PhaseStatus)
-	if p.prepared != nil {
-		return p.prepared.inDoubt(ctx, transaction, branch, limit)
+	if p.prepared == nil {
+		return p.preparedRows(ctx, p.queries.inDoubt, transaction, transaction, branch, p.scopeBase, p.scopeBase+1<<scopeBits-1, limit)
 	}
+	page, err := p.prepared.inDoubt(ctx, transaction, branch, limit)
+	if err != nil || p.cfg.Reservations == nil {
+		return page, err
+	}
+	return p.withReservations(ctx, page, transaction, branch, limit)
+}
+
+// preparedRows runs a form of queries.inDoubt.
+func (p *Participant) preparedRows(ctx context.Context, query string, args ...any) ([]InDoubt, error) {
 	var list []InDoubt
 	err := p.onPrimary(ctx, func(conn *sql.Conn) error {
-		rows, err := conn.QueryContext(ctx, p.queries.inDoubt, transaction, transaction, branch, p.scopeBase, p.scopeBase+1<<scopeBits-1, limit)
+		rows, err := conn.QueryContext(ctx, query, args...)
 		if err != nil {
 			return err
 		}

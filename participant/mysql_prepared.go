@@ -177,7 +177,7 @@ func (x *xaBranches) conclude(ctx context.Context, tx *sql.Tx, c *Call, _ string
 			return false, err
 		}
 	}
-	if c.OnePhase || r.state == stateReadOnly {
+	if c.OnePhase || r.state == stateReadOnly || c.reservation != nil {
 		return true, nil
 	}
 	t, _ := x.active.Load(tx)
@@ -252,6 +252,8 @@ func (x *xaBranches) list(ctx context.Context) (list []InDoubt, err error) {
 		return rows.Err()
 	})
 	switch {
+	case isMySQLError(err, mysqlXAFatal) && x.p.cfg.Reservations.only():
+		return nil, nil // this account cannot have prepared any
 	case isMySQLError(err, mysqlXAFatal):
 		return nil, known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err))
 	case err != nil:

@@ -74,6 +74,9 @@ type Config struct {
 	// open branch.
 	OpenIdle time.Duration
 
+	// Reservations is for the SQL agents.
+	Reservations *Reservations
+
 	Limits         Limits        // limits of the HTTP binding
 	ForgetInterval time.Duration // time between rounds of deleting forgotten outcome rows; default: 1s
 	Logger         *slog.Logger  // default: slog.Default()
@@ -135,6 +138,9 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		cfg.Logger.Warn("the start is waiting for the database; if a statement such as VACUUM FULL is waiting to lock one of Assent's tables, cancel it, "+
 			"since it may be waiting for a prepared branch", "service", cfg.Service)
 	}).Stop()
+	if cfg.Reservations.only() && cfg.Dialect.prepared {
+		cfg.Dialect.check = checkPostgres // without max_prepared_transactions
+	}
 	var mysql *mysqlServer
 	if !cfg.Dialect.mysql {
 		err = cfg.Dialect.check(ctx, cfg.DB)

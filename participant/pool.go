@@ -52,14 +52,19 @@ func (s *poolShares) current(cfg *Config) (poolSlots, bool) {
 }
 
 // takeCallSlot waits until c may use a connection. Calls that run no new work need no slot, and an open branch has
-// its own.
+// its own. A reservation takes one only if it runs alone.
 func (p *Participant) takeCallSlot(ctx context.Context, c *Call) (release func(), err error) {
 	works := c.Phase == PhaseDo || c.Phase == PhaseUndo ||
-		c.Phase == PhasePrepare && len(c.Operations) > 0 && !p.open.has(c) && (p.prepared == nil || !p.prepared.holds(c))
+		c.Phase == PhasePrepare && len(c.Operations) > 0 && c.reservation == nil && !p.open.has(c) && (p.prepared == nil || !p.prepared.holds(c))
 	if works {
-		if slots, bounded := p.shares.current(&p.cfg); bounded {
-			return takeSlot(ctx, slots.calls, slots.shared)
-		}
+		return p.takeWorkSlot(ctx)
+	}
+	return func() {}, nil
+}
+
+func (p *Participant) takeWorkSlot(ctx context.Context) (release func(), err error) {
+	if slots, bounded := p.shares.current(&p.cfg); bounded {
+		return takeSlot(ctx, slots.calls, slots.shared)
 	}
 	return func() {}, nil
 }

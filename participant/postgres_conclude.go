@@ -45,7 +45,7 @@ func (n *native) conclude(ctx context.Context, tx *sql.Tx, c *Call, mark string,
 		}
 		text += "; " + update
 	}
-	if c.OnePhase || r.state == stateReadOnly {
+	if c.OnePhase || r.state == stateReadOnly || c.reservation != nil {
 		if _, err := tx.ExecContext(ctx, text); err != nil {
 			return false, &prepareError{err}
 		}

@@ -18,6 +18,13 @@ func (p *Participant) Prepare(ctx context.Context, c *Call) (Vote, error) {
 		if err := p.checkCall(ctx, c); err != nil {
 			return Vote{}, err
 		}
+		if c.reservation != nil {
+			release, err := p.takeWorkSlot(ctx)
+			if err != nil {
+				return Vote{}, err
+			}
+			defer release()
+		}
 		if p.prepared != nil {
 			return p.prepared.prepare(ctx, c)
 		}
@@ -91,6 +98,9 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 	}
 	policy := p.working
 	policy.branch, policy.claimsRow = c, true
+	if c.reservation != nil {
+		policy.options, policy.branch = p.bookkeeping.options, nil
+	}
 	err = p.transact(ctx, policy, func(tx *sql.Tx) (bool, error) {
 		v, ended = Vote{}, nil
 		mark, inserted, below, err := p.claimRow(ctx, tx, c, r)
@@ -147,7 +157,9 @@ func (p *Participant) work(ctx context.Context, c *Call) (v Vote, ended *row, er
 // preparedRow returns the branch's row for a yes vote.
 func (p *Participant) preparedRow(c *Call) row {
 	r := newRow(c, statePrepared)
-	if c.OnePhase || p.prepared != nil { // a prepared transaction's row is invisible until it commits
+	if c.reservation != nil && !c.OnePhase {
+		r.operations = []json.RawMessage{c.reservation.record}
+	} else if c.OnePhase || p.prepared != nil { // a prepared transaction's row is invisible until it commits
 		r.state = stateCommitted
 		r.operations = nil // never passed to a handler again, and perhaps too large for one statement
 	}
@@ -221,9 +233,12 @@ func (p *Participant) handle(ctx context.Context, tx *sql.Tx, c *Call) ([]json.R
 	b := c.branch(c.Operations)
 	var results []json.RawMessage
 	var err error
-	if p.runsActions {
+	switch {
+	case p.runsActions:
 		results, err = c.action.perform(ctx, tx, c)
-	} else {
+	case c.reservation != nil:
+		results, err = p.reserve(ctx, tx, c)
+	default:
 		results, err = p.preparer.Prepare(ctx, tx, b)
 	}
 	if err != nil && !errors.Is(err, ReadOnly) {

@@ -60,7 +60,7 @@ func pageAfter(list []InDoubt, transaction string, branch uint32, limit int) []I
 func checkNothingReserved(dialect string) func(context.Context, *sql.DB) error {
 	return func(ctx context.Context, db *sql.DB) error {
 		var reserved bool
-		if err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE state = 'prepared')`).Scan(&reserved); err != nil {
+		if err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE state = 'prepared' AND NOT `+isReservation+`)`).Scan(&reserved); err != nil {
 			return fmt.Errorf("look for reserved branches: %w", err)
 		}
 		if reserved {

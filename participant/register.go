@@ -297,7 +297,7 @@ func served(ctx context.Context, endpoint string) bool {
 type acceptance struct {
 	named   bool // the coordinator lists it as a named instance
 	reduced bool // it lacks the fields of withoutLevel9
-	older   bool // it lacks the fields of withoutLevel10
+	older   bool // it lacks the fields of withoutLevel10 or withoutLevel11
 	pending bool // its declared operations do not apply to every transaction yet
 }
 
@@ -331,8 +331,13 @@ func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, ser
 // newest first. It stops with an error rather than register what is in place already.
 func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registrationState) (acceptance, error) {
 	accepted, err := r.registerOnce(ctx, nodes, service)
-	tooNew := func() bool {
-		return isRejected(err, discovery.ReasonUnknownField) || isRejected(err, discovery.ReasonUpgradePending)
+	tooNew := func() bool { return isTooNew(err) }
+	if older, losses := r.withoutLevel11(); len(losses) > 0 && (tooNew() || rejectsModeOrType(err)) {
+		if accepted, err = older.registerCompatible(ctx, nodes, service, now); err == nil && !now.registered {
+			nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
+		}
+		accepted.older = true
+		return accepted, err
 	}
 	if !tooNew() {
 		return accepted, err

@@ -219,7 +219,9 @@ func (g *Registrar) maintain(ctx context.Context) error {
 	case resend:
 		accepted, err = g.current.registerCompatible(ctx, g.nodes, g.service, now)
 	case g.accepted.older && !now.draining: // everything else is in place
-		accepted, err = g.current.registerOnce(ctx, g.nodes, g.service)
+		if accepted, err = g.current.registerOnce(ctx, g.nodes, g.service); rejectsModeOrType(err) {
+			return nil
+		}
 	default:
 		return nil
 	}

@@ -49,7 +49,7 @@ func (c *databaseFlags) open(ctx context.Context, std *streams, databases config
 	if err != nil {
 		return nil, &exitError{exitUsage, err}
 	}
-	settings.Credentials = c.Credentials
+	settings.Credentials, settings.FinishOnly = c.Credentials, true
 	return agent.Open(ctx, settings, "", nil, newLogger(std.err, "text", "error"))
 }
 

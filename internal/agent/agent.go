@@ -55,7 +55,7 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 		},
 	})
 	backend, err := s.Database.Open(ctx, &Environment{
-		Service: s.Service, MaxInFlight: s.MaxInFlight, Logger: log, Metrics: a.metrics, Registerer: registerer,
+		Service: s.Service, MaxInFlight: s.MaxInFlight, FinishOnly: s.FinishOnly, Logger: log, Metrics: a.metrics, Registerer: registerer,
 		RequestSweep:     a.requestSweep,
 		SyncRegistration: a.registrar.Sync, OperationsPending: a.OperationsPending, UnchangedOperations: a.UnchangedOperations,
 	})

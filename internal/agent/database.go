@@ -49,7 +49,8 @@ type OperationsReport struct {
 // Environment is what an agent provides to its database.
 type Environment struct {
 	Service     string
-	MaxInFlight int // maximum concurrent calls from the coordinator
+	MaxInFlight int  // maximum concurrent calls from the coordinator
+	FinishOnly  bool // see Settings.FinishOnly
 	Logger      *slog.Logger
 	Metrics     *Metrics              // where the database counts its votes and executions
 	Registerer  prometheus.Registerer // for the database's own metrics, once it is open

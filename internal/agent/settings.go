@@ -29,6 +29,8 @@ type Settings struct {
 	Protection
 	// OwnNode replaces Coordinator and Credentials when the agent runs in a node's process.
 	OwnNode *discovery.Config `kong:"-" json:"-"`
+	// FinishOnly is set by the commands that end branches, and begin none.
+	FinishOnly bool `kong:"-" json:"-"`
 
 	Instance       string        `group:"registration" placeholder:"NAME" help:"Name of this instance, among the agents that serve the same service (default: the host and port at which it is reached)."`
 	RequireKeys    bool          `group:"registration" only:"branches" help:"Reject operations that declare no lock key."`

@@ -23,6 +23,9 @@ type database struct {
 	db     *sql.DB
 	worker *worker
 	log    *slog.Logger
+
+	groups       *sql.DB // the connection of reservations' groups
+	reservations *sqlagent.Reservations
 }
 
 var _ agent.Database = (*database)(nil)
@@ -57,7 +60,7 @@ func newDatabase(c connector, s *sqlagent.Sessions, env *agent.Environment, log 
 	db.SetMaxIdleConns(max(s.MaxConnections, minConnections))
 	db.SetConnMaxIdleTime(5 * time.Minute)
 	kills.SetMaxOpenConns(1)
-	return &database{db: db, log: log, worker: &worker{
+	return &database{db: db, groups: sql.OpenDB(c), log: log, worker: &worker{
 		killer:  killer{db: kills, timeout: s.StatementTimeout, log: log},
 		engines: engineCheck{log: log},
 		metrics: sqlagent.NewMetrics(env.Metrics),
@@ -80,9 +83,11 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	config := s.Config(env, d.db)
 	config.PoolSize = d.db.Stats().MaxOpenConnections // a hard limit: no application shares this pool
 	config.Dialect, config.Preparer, config.LockTimeout = participant.MySQLPrepared(), d.worker, lockTimeout
+	d.reservations = sqlagent.NewReservations(env, &config, d.worker.catalog, &engine{worker: d.worker, groups: d.groups}, d.worker.metrics)
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
 	}
+	d.reservations.Start(d.Participant)
 	if err := d.worker.catalog.Start(ctx, d); err != nil {
 		return err
 	}
@@ -125,6 +130,19 @@ func (d *database) registerMetrics(r prometheus.Registerer) error {
 	)...)
 }
 
+// Prepare implements participant.Resource.
+func (d *database) Prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
+	if v, reserves, err := d.reservations.Prepare(ctx, c); reserves {
+		return v, err
+	}
+	return d.Participant.Prepare(ctx, c)
+}
+
+// Finish implements participant.Resource.
+func (d *database) Finish(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
+	return participant.Carry(ctx, d.Participant, c, func(ctx context.Context) (participant.Outcome, error) { return d.reservations.Finish(ctx, c) })
+}
+
 // Execute handles the calls that run operations before the prepare.
 func (d *database) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {
 	x, err := d.Participant.Execute(ctx, c)
@@ -161,10 +179,11 @@ func (d *database) Rebind(ctx context.Context, from, to string) error {
 // Close implements agent.Backend.
 func (d *database) Close() {
 	d.worker.catalog.Close()
+	d.reservations.Close()
 	if d.Participant != nil {
 		d.Participant.Close()
 	}
-	if err := errors.Join(d.db.Close(), d.worker.killer.db.Close()); err != nil {
+	if err := errors.Join(d.db.Close(), d.groups.Close(), d.worker.killer.db.Close()); err != nil {
 		d.log.Warn("failed to close the connections", "error", err)
 	}
 }

@@ -47,6 +47,7 @@ const (
 	codeSessionKilled      = 3169 // MySQL
 	codeXARetry            = 3197 // MySQL
 	codeLockNoWait         = 3572 // MySQL
+	codeCheckViolated      = 3819 // MySQL
 	codeIdleTimeout        = 4031 // MySQL
 )
 
@@ -54,6 +55,12 @@ const (
 func hasCode(err error, codes ...uint16) bool {
 	var server *gomysql.MySQLError
 	return errors.As(err, &server) && slices.Contains(codes, server.Number)
+}
+
+// violatesConstraint reports whether the data has caused err: a constraint, or SIGNAL in a trigger.
+func violatesConstraint(err error) bool {
+	var server *gomysql.MySQLError
+	return errors.As(err, &server) && (slices.Contains([]string{"23", "45"}, string(server.SQLState[:2])) || server.Number == codeCheckViolated)
 }
 
 func isReadOnly(err error) bool {

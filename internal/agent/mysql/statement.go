@@ -36,6 +36,11 @@ func decode(ctx context.Context, catalog *sqlagent.Catalog, payload []byte, inde
 	if err != nil {
 		return nil, err
 	}
+	return parseOperation(decoded, index)
+}
+
+// parseOperation checks and binds the statements of the operation at index in its branch. Its error is a no vote.
+func parseOperation(decoded *sqlagent.Operation, index int) (_ *operation, err error) {
 	op := &operation{Operation: decoded, index: index, statements: make([]statement, len(decoded.Statements))}
 	for i := range op.statements {
 		if op.statements[i], err = parseStatement(&decoded.Statements[i]); err != nil {
@@ -44,6 +49,8 @@ func decode(ctx context.Context, catalog *sqlagent.Catalog, payload []byte, inde
 	}
 	return op, nil
 }
+
+func (st *statement) returnsRows(s *session) bool { return st.query || st.returning && s.mariaDB }
 
 // mayWrite reports whether the operation's text shows that it writes or locks rows.
 func (op *operation) mayWrite() bool {

@@ -120,12 +120,8 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	if len(operations) == 0 {
 		return nil, nil
 	}
-	for _, op := range operations {
-		for i := range op.statements {
-			if err := w.engines.check(ctx, s, op.statements[i].targets); err != nil {
-				return nil, &sqlagent.StatementError{Operation: op.index, Statement: i, Err: err}
-			}
-		}
+	if err := w.checkEngines(ctx, s, operations); err != nil {
+		return nil, err
 	}
 	results, failure := w.runStatements(ctx, s, operations)
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
@@ -146,6 +142,17 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	default:
 		return results, err
 	}
+}
+
+func (w *worker) checkEngines(ctx context.Context, s *session, operations []*operation) error {
+	for _, op := range operations {
+		for i := range op.statements {
+			if err := w.engines.check(ctx, s, op.statements[i].targets); err != nil {
+				return &sqlagent.StatementError{Operation: op.index, Statement: i, Err: err}
+			}
+		}
+	}
+	return nil
 }
 
 func (w *worker) runStatements(ctx context.Context, s *session, operations []*operation) ([]sqlagent.Result, error) {
@@ -173,7 +180,7 @@ func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementR
 	if err := s.checkSingle(ctx, st.text); err != nil {
 		return err
 	}
-	if st.query || st.returning && s.mariaDB {
+	if st.returnsRows(s) {
 		rows, err := s.QueryContext(ctx, st.text, nil)
 		if err != nil {
 			return err

@@ -29,6 +29,9 @@ type database struct {
 	textCache textCache
 	log       *slog.Logger
 
+	groups       *pgxpool.Pool // the connection of reservations' groups
+	reservations *sqlagent.Reservations
+
 	stallChecks *rate.Limiter // see stalled.go
 }
 
@@ -70,17 +73,25 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		return nil, err
 	}
 	d := &database{stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1), db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
-	if d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout)); err != nil {
+	single := conf.Copy()
+	single.MinConns, single.MinIdleConns, single.MaxConns, single.AfterRelease = 0, 0, 1, nil
+	if d.groups, err = pgxpool.NewWithConfig(ctx, single); err == nil {
+		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout))
+	}
+	if err != nil {
 		d.Close()
 		return nil, err
 	}
 	cfg := s.Config(env, d.db)
-	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), &worker{d.metrics, d.catalog}
+	w := &worker{d.metrics, d.catalog}
+	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), w
+	d.reservations = sqlagent.NewReservations(env, &cfg, d.catalog, &engine{w, d.groups}, d.metrics.Metrics)
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	// Not SetMaxOpenConns: at that limit, database/sql would pass a session to the next caller without resetSession.
 	cfg.PoolSize = s.MaxConnections
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
+		d.reservations.Start(d.Participant)
 		err = d.allowOwnBranches(ctx)
 	}
 	if err == nil {
@@ -124,7 +135,7 @@ func (d *database) warnAboutSettings(ctx context.Context, s *Settings, maxInFlig
 		d.log.Warn("the lock timeout or the statement timeout is not above the server's deadlock_timeout: branches in a deadlock vote no instead of being retried",
 			"lock_timeout", s.LockTimeout, "statement_timeout", s.StatementTimeout, "deadlock_timeout", limit)
 	}
-	if slots < maxInFlight {
+	if slots < maxInFlight && !d.catalog.OnlyReserves() {
 		d.log.Warn("max_prepared_transactions is below the maximum number of concurrent calls: branches beyond it vote no",
 			"max_prepared_transactions", slots, "max_in_flight", maxInFlight)
 	}
@@ -170,6 +181,10 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 // Close implements agent.Database.
 func (d *database) Close() {
 	d.catalog.Close()
+	d.reservations.Close()
+	if d.groups != nil {
+		d.groups.Close()
+	}
 	if d.Participant != nil {
 		d.Participant.Close()
 	}

@@ -21,6 +21,10 @@ import (
 
 // Prepare implements participant.Resource.
 func (d *database) Prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
+	if v, reserves, err := d.reservations.Prepare(ctx, c); reserves {
+		d.resetPoolOnStandby(err)
+		return v, err
+	}
 	return participant.Carry(ctx, d.Participant, c, func(ctx context.Context) (participant.Vote, error) { return d.prepare(ctx, c) })
 }
 
@@ -62,7 +66,7 @@ func (d *database) finish(ctx context.Context, c *participant.Call) (participant
 	if sql, ok := d.CommitScript(c); ok && d.commit(ctx, sql) {
 		return participant.OutcomeCommitted, nil
 	}
-	o, err := d.Participant.Finish(ctx, c)
+	o, err := d.reservations.Finish(ctx, c)
 	d.resetPoolOnStandby(err)
 	if err != nil && d.stallChecks.Allow() {
 		d.endStalledSessions(ctx, stalledAfter)
@@ -264,13 +268,16 @@ func preparedName(ctx context.Context, pg *pgconn.PgConn, sql string) (string, e
 	if name, ok := known[sql]; ok {
 		return name, nil
 	}
-	// Derive the name from the text, because a pooler may have
-	// lent the server session to another process.
-	digest := sha256.Sum256([]byte(sql))
-	name := "assent_" + hex.EncodeToString(digest[:16])
+	name := statementName(sql)
 	if _, err := pg.Prepare(ctx, name, sql, nil); err != nil {
 		return "", err
 	}
 	known[sql] = name
 	return name, nil
+}
+
+// statementName derives the name from the text, because a pooler may have lent the server session to another process.
+func statementName(sql string) string {
+	digest := sha256.Sum256([]byte(sql))
+	return "assent_" + hex.EncodeToString(digest[:16])
 }

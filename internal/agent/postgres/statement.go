@@ -59,12 +59,19 @@ func (s *session) RewriteQuery(ctx context.Context, conn *pgx.Conn, _ string, _ 
 // before a column's type changed would keep using the old type. With this protocol the server also rejects
 // several statements in one string, which could include a COMMIT.
 func runStatement(ctx context.Context, conn *pgx.Conn, s *sqlagent.Statement, r *sqlagent.StatementResult) error {
-	args, err := arguments(ctx, conn, s)
+	args, err := arguments(ctx, conn, s, nil)
 	if err != nil {
 		return err
 	}
 	pg := conn.PgConn()
-	rows := pg.ExecParams(ctx, s.SQL, args, nil, nil, nil)
+	if err = readResult(pg.ExecParams(ctx, s.SQL, args, nil, nil, nil), r); err == nil && !usesUTF8(pg) {
+		return sqlagent.Reject(sqlagent.ClassStatement, "it changes client_encoding, which would corrupt text in transit")
+	}
+	return err
+}
+
+// readResult reads the rows of a statement, or else their count.
+func readResult(rows *pgconn.ResultReader, r *sqlagent.StatementResult) error {
 	refused := readRows(rows, r)
 	tag, err := rows.Close()
 	switch {
@@ -72,8 +79,6 @@ func runStatement(ctx context.Context, conn *pgx.Conn, s *sqlagent.Statement, r 
 		return err
 	case refused != nil:
 		return refused
-	case !usesUTF8(pg):
-		return sqlagent.Reject(sqlagent.ClassStatement, "it changes client_encoding, which would corrupt text in transit")
 	case r.RowCount == 0: // no rows were returned
 		r.RowCount = tag.RowsAffected()
 	}

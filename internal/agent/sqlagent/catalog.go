@@ -3,6 +3,7 @@ package sqlagent
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -42,6 +43,10 @@ type Catalog struct {
 	log      *slog.Logger
 	versions atomic.Pointer[versions]
 	valid    prometheus.Gauge
+
+	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
+	reserves     atomic.Bool // an operation of some file has reserved
+	groupMetrics groupMetrics
 
 	requestSweep   func(context.Context) // has the coordinator read DisabledOperations
 	fetchUnchanged func(context.Context) ([]string, error)
@@ -115,7 +120,9 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 		return nil, err
 	}
 	c.logWarnings(file.warnings)
-	c.loaded = file.text
+	c.loaded, c.groupMetrics = file.text, newGroupMetrics()
+	c.onlyReserves = !c.allowSQL && file.operations.countReserving() == len(file.operations)
+	c.reserves.Store(file.operations.countReserving() > 0)
 	c.versions.Store(&versions{current: file.operations})
 	return c, nil
 }
@@ -173,6 +180,10 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	if err != nil {
 		return err
 	}
+	if c.onlyReserves && file.countReserving() < len(file) {
+		return errors.New("it adds the first operation with statements: restart the agent, which then checks that the server allows prepared transactions")
+	}
+	c.reserves.CompareAndSwap(false, file.countReserving() > 0)
 	c.logWarnings(warnings)
 	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
@@ -220,10 +231,28 @@ func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Oper
 	case !named:
 		return orVote(nil, fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`, c.versions.Load().current.names()))
 	}
+	switch in, err := c.invoke(ctx, name, fields, index); {
+	case err != nil:
+		return nil, err
+	case in.reserves(): // Reservations.Prepare has taken every branch that can run it
+		return nil, refuseMixed(name)
+	default:
+		return in.args.bind(in.statements), nil
+	}
+}
+
+// invoke returns the version of a declared operation that may run now. Its errors are like those of Resolve.
+func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payload, index int) (invocation, error) {
+	orVote := func(in invocation, err error) (invocation, error) {
+		if err != nil {
+			err = No(ClassPayload, "operations[%d]: %v", index, err)
+		}
+		return in, err
+	}
 	v := c.versions.Load()
 	if t := v.current[name]; t != nil {
 		if cause := t.disabled.Load(); cause != nil {
-			return nil, No(ClassStatement, "operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
+			return invocation{}, No(ClassStatement, "operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
 		}
 	}
 	switch old := v.previous[name]; {
@@ -240,7 +269,7 @@ func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Oper
 			return op, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: the agent is waiting for the coordinator to apply its declared operations", participant.ErrOverloaded)
+	return invocation{}, fmt.Errorf("%w: the agent is waiting for the coordinator to apply its declared operations", participant.ErrOverloaded)
 }
 
 // isUnchanged reports whether the change that was pending at the start leaves an operation as it is. A positive result
@@ -259,6 +288,9 @@ func (c *Catalog) isUnchanged(ctx context.Context, name string) bool {
 	return slices.Contains(names, name)
 }
 
+// modeNames omits the default.
+var modeNames = map[wire.LockMode]string{wire.Shared: "shared", wire.Commute: "commute"}
+
 // Declare adds the operations of the latest file to a registration.
 func (c *Catalog) Declare(r participant.Registration) participant.Registration {
 	if c == nil {
@@ -268,23 +300,22 @@ func (c *Catalog) Declare(r participant.Registration) participant.Registration {
 	for name, t := range c.versions.Load().current {
 		d := participant.Declaration{Params: t.Params}
 		for _, l := range t.Locks {
-			lock := participant.LockTemplate{Key: l.Key}
-			if l.Mode == wire.Shared {
-				lock.Mode = "shared"
-			}
-			d.Locks = append(d.Locks, lock)
+			d.Locks = append(d.Locks, participant.LockTemplate{Key: l.Key, Mode: modeNames[l.Mode]})
 		}
 		r.Operations[name] = d
 	}
 	return r
 }
 
+// OnlyReserves reports whether the agent needs no prepared transactions.
+func (c *Catalog) OnlyReserves() bool { return c != nil && c.onlyReserves }
+
 // Collectors returns the catalog's metrics.
 func (c *Catalog) Collectors() []prometheus.Collector {
 	if c == nil {
 		return nil
 	}
-	return []prometheus.Collector{c.valid}
+	return []prometheus.Collector{c.valid, c.groupMetrics.groups, c.groupMetrics.grouped, c.groupMetrics.alone}
 }
 
 // Close stops watching the file.

@@ -39,7 +39,7 @@ func (c *Catalog) checkFile(ctx context.Context, file operationsFile) error {
 }
 
 func (c *Catalog) checkOperation(ctx context.Context, name string, t *template) error {
-	for _, s := range t.statements {
+	for _, s := range t.allStatements {
 		if err := s.check(ctx, name, c.check); err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func (c *Catalog) checkOperation(ctx context.Context, name string, t *template) 
 }
 
 func (s *templateStatement) check(ctx context.Context, operation string, check CheckFunc) error {
-	if err := check(ctx, &s.Statement); err != nil {
+	if err := check(ctx, &arguments(nil).bind([]templateStatement{*s}).Statements[0]); err != nil {
 		return fmt.Errorf("line %d: operation %s: %w", s.line, operation, err)
 	}
 	return nil
@@ -65,7 +65,7 @@ func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFu
 		return report, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {
-		for _, statement := range file.operations[name].statements {
+		for _, statement := range file.operations[name].allStatements {
 			checking, cancel := context.WithTimeout(ctx, checkTimeout)
 			err := statement.check(checking, name, check)
 			cancel()

@@ -22,15 +22,54 @@ type operationsFile map[string]*template
 // template is a declared operation.
 type template struct {
 	wire.Declaration
-	params     []param
-	statements []templateStatement
-	disabled   atomic.Pointer[string] // why the server rejects one of the statements; nil if it does not
+	params        []param
+	statements    []templateStatement    // what the prepare runs: statements or reserve
+	definition    *definition            // nil unless the operation reserves
+	allStatements []templateStatement    // statements, and then those of definition
+	disabled      atomic.Pointer[string] // why the server rejects one of the statements; nil if it does not
 }
 
+// templateStatement is a statement of the file. Its JSON is part of a stored definition.
 type templateStatement struct {
-	Statement          // every argument is null
-	params    []string // the parameter of each argument
-	line      int
+	SQL    string       `json:"sql"`
+	Params []string     `json:"args,omitempty"` // the parameter of each argument
+	Lists  []bool       `json:"lists,omitempty"`
+	Expect *Expectation `json:"expect,omitempty"`
+	line   int
+}
+
+// arguments has what the database gets for each parameter.
+type arguments map[string]json.RawMessage
+
+// bind returns the statements with their arguments. A missing one is null.
+func (a arguments) bind(statements []templateStatement) *Operation {
+	op := &Operation{Statements: make([]Statement, len(statements))}
+	for i, s := range statements {
+		args := make([]json.RawMessage, len(s.Params))
+		for j, param := range s.Params {
+			if args[j] = a[param]; args[j] == nil {
+				args[j] = json.RawMessage(null)
+			}
+		}
+		op.Statements[i] = Statement{SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists}
+	}
+	return op
+}
+
+// invocation is a declared operation with its arguments.
+type invocation struct {
+	*template
+	args arguments
+}
+
+// countReserving returns the number of operations that reserve.
+func (f operationsFile) countReserving() (n int) {
+	for _, t := range f {
+		if t.reserves() {
+			n++
+		}
+	}
+	return n
 }
 
 func didYouMean(name string, params map[string]string) string {
@@ -43,36 +82,28 @@ func didYouMean(name string, params map[string]string) string {
 // names lists the operations for an error message.
 func (f operationsFile) names() string { return strings.Join(slices.Sorted(maps.Keys(f)), ", ") }
 
-// expand returns the statements of the operation that a payload names, with its parameters as arguments.
-func (f operationsFile) expand(name string, payload declare.Payload) (*Operation, error) {
+// expand returns the operation that a payload names, with its arguments.
+func (f operationsFile) expand(name string, payload declare.Payload) (invocation, error) {
 	t := f[name]
 	if t == nil {
-		return nil, fmt.Errorf("%.64q is not an operation of this service, which has: %s", name, f.names())
+		return invocation{}, fmt.Errorf("%.64q is not an operation of this service, which has: %s", name, f.names())
 	}
-	values := make(map[string]json.RawMessage, len(t.Params))
+	values := make(arguments, len(t.Params))
 	for i := range t.params {
 		p := &t.params[i]
 		value, err := p.argument(payload[p.name])
 		if err != nil {
-			return nil, fmt.Errorf("%s: parameter %q %w", name, p.name, err)
+			return invocation{}, fmt.Errorf("%s: parameter %q %w", name, p.name, err)
 		}
 		values[p.name] = value
 	}
 	// Ignoring a field would silently drop part of the request, such as one that only a newer file knows.
 	for _, field := range slices.Sorted(maps.Keys(payload)) {
 		if field != "op" && values[field] == nil {
-			return nil, fmt.Errorf("%s has no parameter %.64q%s", name, field, didYouMean(field, t.Params))
+			return invocation{}, fmt.Errorf("%s has no parameter %.64q%s", name, field, didYouMean(field, t.Params))
 		}
 	}
-	op := &Operation{Statements: make([]Statement, len(t.statements))}
-	for i, s := range t.statements {
-		op.Statements[i] = s.Statement
-		op.Statements[i].Args = make([]json.RawMessage, len(s.params))
-		for j, param := range s.params {
-			op.Statements[i].Args[j] = values[param]
-		}
-	}
-	return op, nil
+	return invocation{t, values}, nil
 }
 
 // sameDeclaration reports whether the coordinator derives the same locks for both. nil equals nothing.

@@ -1,7 +1,6 @@
 package sqlagent
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -70,6 +69,9 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		Params     yaml.Node   `yaml:"params"`
 		Locks      []yaml.Node `yaml:"locks"`
 		Statements []yaml.Node `yaml:"statements"`
+		Reserve    []yaml.Node `yaml:"reserve"`
+		Confirm    []yaml.Node `yaml:"confirm"`
+		Cancel     []yaml.Node `yaml:"cancel"`
 	}
 	if err := yamlfile.DecodePart(node, fmt.Sprintf("operation %.64q", name.Value), &fields); err != nil {
 		return nil, err
@@ -103,26 +105,48 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		if err != nil {
 			return nil, err
 		}
+		if lock.Mode == wire.Commute && len(fields.Statements) > 0 {
+			return nil, fmt.Errorf("line %d: commute needs an operation with reserve, confirm and cancel: statements keep their rows locked until the commit", fields.Locks[i].Line)
+		}
 		t.Locks = append(t.Locks, lock)
 		if err := checkSoFar(fields.Locks[i].Line); err != nil {
 			return nil, err
 		}
 	}
-	var op Operation
-	for i := range fields.Statements {
-		s, err := p.statement(&fields.Statements[i], t.Params)
+	reserving := slices.Concat(fields.Reserve, fields.Confirm, fields.Cancel)
+	if len(reserving) > 0 && len(fields.Statements) > 0 {
+		return nil, fmt.Errorf("line %d: operation %s has statements in line %d, so it cannot also have reserve, confirm or cancel: use one form", reserving[0].Line, name.Value, fields.Statements[0].Line)
+	}
+	if t.allStatements, err = p.statements(name, slices.Concat(fields.Statements, reserving), t.Params); err != nil {
+		return nil, err
+	}
+	if t.statements = t.allStatements[:len(fields.Statements)+len(fields.Reserve)]; len(reserving) == 0 {
+		return t, nil
+	}
+	ending := t.allStatements[len(t.statements):]
+	t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
+	return t, t.definition.seal()
+}
+
+// statements reads all statements of an operation.
+func (p *parser) statements(name *yaml.Node, nodes []yaml.Node, params map[string]string) (list []templateStatement, err error) {
+	checkSoFar := func(line int) error {
+		if err := arguments(nil).bind(list).checkLimits(); err != nil {
+			return fmt.Errorf("line %d: operation %s: %w", line, name.Value, err)
+		}
+		return nil
+	}
+	for i := range nodes {
+		s, err := p.statement(&nodes[i], params)
 		if err != nil {
 			return nil, err
 		}
-		t.statements, op.Statements = append(t.statements, s), append(op.Statements, s.Statement)
-		if err := op.checkLimits(); err != nil {
-			return nil, fmt.Errorf("line %d: operation %s: %w", s.line, name.Value, err)
+		list = append(list, s)
+		if err := checkSoFar(s.line); err != nil {
+			return nil, err
 		}
 	}
-	if len(t.statements) == 0 {
-		return nil, fmt.Errorf("line %d: operation %s: %w", name.Line, name.Value, op.checkLimits())
-	}
-	return t, nil
+	return list, checkSoFar(name.Line)
 }
 
 // lock reads a lock template: a key alone, which is locked exclusively, or a key and a mode.
@@ -147,8 +171,10 @@ func (p *parser) lock(node *yaml.Node) (lock wire.DeclaredLock, err error) {
 		lock.Mode = wire.Exclusive
 	case "shared":
 		lock.Mode = wire.Shared
+	case "commute":
+		lock.Mode = wire.Commute
 	default:
-		err = fmt.Errorf("line %d: the mode of a lock must be exclusive or shared", node.Line)
+		err = fmt.Errorf("line %d: the mode of a lock must be exclusive, shared or commute", node.Line)
 	}
 	return lock, err
 }
@@ -171,7 +197,7 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 	if err := yamlfile.DecodePart(node, "a statement", &fields); err != nil {
 		return s, err
 	}
-	s.params, s.line = fields.Args, node.Line
+	s.Params, s.line = fields.Args, node.Line
 	if s.SQL, err = checkedText(&fields.SQL, `"sql"`, p.checkSQL); err != nil {
 		return s, err
 	}
@@ -180,7 +206,7 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 		if !declared {
 			return s, fmt.Errorf("line %d: args names %.64q, which is not among the operation's params%s; write constants in the SQL", node.Line, name, didYouMean(name, params))
 		}
-		s.Args, s.Lists = append(s.Args, json.RawMessage(null)), append(s.Lists, kind.List)
+		s.Lists = append(s.Lists, kind.List)
 	}
 	switch {
 	case fields.Expect.IsZero():

@@ -17,18 +17,23 @@ type StatementResult struct {
 	LastInsertID uint64            `json:"last_insert_id,omitempty"` // the first key that MySQL generated
 	Rows         []json.RawMessage `json:"rows,omitempty"`
 
-	columns []string
-	bytes   int // size of the operation's rows so far
+	countOnly bool // the rows are not needed, so no limit applies to them
+	columns   []string
+	bytes     int // size of the operation's rows so far
 }
 
 // Run calls execute for each statement of op, checks the expectations, and encodes the results. index is the
 // operation's position in its branch. A statement's failure is returned as a *StatementError.
 func (op *Operation) Run(index int, execute func(statement int, r *StatementResult) error) (Result, error) {
+	return op.run(index, true, execute)
+}
+
+func (op *Operation) run(index int, encode bool, execute func(statement int, r *StatementResult) error) (Result, error) {
 	results := make([]StatementResult, len(op.Statements))
 	bytes, hasRows := 0, false
 	for i, s := range op.Statements {
 		r := &results[i]
-		r.bytes = bytes
+		r.bytes, r.countOnly = bytes, !encode
 		err := execute(i, r)
 		if err == nil && s.Expect != nil && r.RowCount != *s.Expect.Rows {
 			err = s.Expect.unmet(r.RowCount)
@@ -38,6 +43,9 @@ func (op *Operation) Run(index int, execute func(statement int, r *StatementResu
 		}
 		bytes = r.bytes
 		hasRows = hasRows || r.Rows != nil || r.LastInsertID != 0
+	}
+	if !encode {
+		return Result{}, nil
 	}
 	encoded, err := json.Marshal(struct {
 		Statements []StatementResult `json:"statements"`
@@ -49,7 +57,7 @@ func (op *Operation) Run(index int, execute func(statement int, r *StatementResu
 // keys of a JSON object.
 func (r *StatementResult) SetColumns(names []string) error {
 	for i, name := range names {
-		if slices.Contains(names[:i], name) {
+		if slices.Contains(names[:i], name) && !r.countOnly {
 			return Reject(ClassResult, "it returns two columns named %q: give them distinct names with AS", name)
 		}
 	}
@@ -59,6 +67,9 @@ func (r *StatementResult) SetColumns(names []string) error {
 
 // AddRow adds a row. value returns the JSON of a column. AddRow fails if the result exceeds its limits.
 func (r *StatementResult) AddRow(value func(column int) []byte) error {
+	if r.RowCount++; r.countOnly {
+		return nil
+	}
 	row := []byte{'{'}
 	for i, name := range r.columns {
 		if i > 0 {
@@ -67,7 +78,6 @@ func (r *StatementResult) AddRow(value func(column int) []byte) error {
 		row = append(append(append(row, Quote(name)...), ':'), value(i)...)
 	}
 	row = append(row, '}')
-	r.RowCount++
 	r.bytes += len(row)
 	if r.RowCount > maxResultRows || r.bytes > maxResultBytes {
 		return Reject(ClassResult, "it returns more than %d rows or %d bytes", maxResultRows, maxResultBytes)

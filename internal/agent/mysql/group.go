@@ -1,0 +1,253 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// These bound one request of a group. The server cannot bound a lock wait below a second, so the killer does.
+const (
+	groupPatience = 100 * time.Millisecond
+	callPatience  = 2 * time.Millisecond // more for each call
+)
+
+// engine implements sqlagent.Engine.
+type engine struct {
+	worker     *worker
+	groups     *sql.DB  // one connection
+	configured *session // the last session that RunGroup has set up
+}
+
+// parseSteps returns the steps as operations. Its error is a no vote.
+func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
+	operations = make([]*operation, len(steps))
+	for i, step := range steps {
+		if operations[i], err = parseOperation(step.Operation, step.Index); err != nil {
+			return nil, err
+		}
+	}
+	return operations, nil
+}
+
+// RunAlone implements sqlagent.Engine.
+func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, steps []sqlagent.Step) (results []sqlagent.Result, err error) {
+	operations, err := parseSteps(steps)
+	if err != nil {
+		return nil, err
+	}
+	err = onSession(ctx, tx, func(s *session) (err error) {
+		if err = beginBranch(ctx, s, false, slices.ContainsFunc(operations, (*operation).readsLastInsertID)); err == nil {
+			results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
+		}
+		return err
+	})
+	return results, classify(err)
+}
+
+// A deadlock ends the transaction. Without autocommit, nothing that follows can then commit by itself.
+const groupSession = `SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;
+	SET autocommit = 0, innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, @assent_wait_timeout = @@session.wait_timeout`
+
+// groupTx implements sqlagent.GroupTx.
+type groupTx struct {
+	worker  *worker
+	killer  killer
+	session *session
+	begin   string // the statements that begin the transaction, until they are sent
+	tries   int
+}
+
+// RunGroup implements sqlagent.Engine.
+func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) error {
+	conn, err := e.groups.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return conn.Raw(func(driverConn any) (err error) {
+		s := driverConn.(*session)                             //nolint:forcetypeassert // connector opens nothing else
+		defer func() { s.tainted = s.tainted || err != nil }() // closing the connection rolls back
+		if s != e.configured {
+			if err := s.exec(ctx, groupSession); err != nil {
+				return err
+			}
+			e.configured = s
+		}
+		tx := &groupTx{worker: e.worker, killer: e.worker.killer, session: s}
+		tx.begin = fmt.Sprintf(`SET wait_timeout = %.0f; START TRANSACTION; `, sqlagent.GroupIdleLimit.Seconds())
+		return f(tx)
+	})
+}
+
+var errNotJoinable = errors.New("a statement needs a request of its own")
+
+// Try implements sqlagent.GroupTx.
+func (tx *groupTx) Try(ctx context.Context, work []*sqlagent.Work) error {
+	operations, joinable := make([][]*operation, len(work)), true
+	for i, w := range work {
+		var err error
+		if operations[i], err = parseSteps(w.Steps); err != nil {
+			return errors.New(err.Error()) // it is no vote, because the branch may have an earlier one
+		}
+		joinable = joinable && canJoin(w, operations[i])
+	}
+	if !joinable && len(work) > 1 {
+		return errNotJoinable
+	}
+	// With one name for all, a request that failed before its savepoint would undo earlier work.
+	tx.tries++
+	savepoint := fmt.Sprint("SAVEPOINT assent_", tx.tries)
+	var failure error
+	sent := false
+	tx.killer.timeout = groupPatience + time.Duration(len(work))*callPatience
+	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
+		if failure = tx.worker.checkEngines(ctx, tx.session, slices.Concat(operations...)); failure != nil {
+			return errors.New(failure.Error()) // as above
+		}
+		begin := tx.begin + savepoint
+		if tx.begin, sent = "", true; joinable {
+			failure = tx.runJoined(ctx, begin, work, operations)
+		} else {
+			failure = tx.runEach(ctx, begin, work[0], operations[0])
+		}
+		return failure
+	})
+	if err == nil {
+		return nil
+	}
+	if sent {
+		if err := tx.session.exec(ctx, "ROLLBACK TO "+savepoint); err != nil { // as after a deadlock
+			return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost, err)
+		}
+	}
+	var inStatement *sqlagent.StatementError
+	switch {
+	case errors.Is(err, errStatementTimeout), hasCode(err, codeLockTimeout):
+		return errors.Join(sqlagent.ErrBlocked, failure)
+	case errors.As(err, &inStatement) && (sqlagent.VoteFor(err) != nil || violatesConstraint(err)):
+		return classify(err)
+	}
+	return err
+}
+
+// canJoin reports whether a call's statements can share a request with others.
+func canJoin(w *sqlagent.Work, operations []*operation) bool {
+	for i, op := range operations {
+		for _, st := range op.statements {
+			// Only the response to a single statement has its generated key. For the semicolon, see session.checkSingle.
+			mayGenerateKey := w.Steps[i].NeedsRows && slices.ContainsFunc(st.targets, func(t target) bool { return t.events&onInsert != 0 })
+			if mayGenerateKey || st.lastInsertID || st.zoned != nil || strings.Contains(st.text, ";") {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// runEach runs one call with a request for each statement.
+func (tx *groupTx) runEach(ctx context.Context, begin string, w *sqlagent.Work, operations []*operation) error {
+	row, err := tx.session.queryRow(ctx, begin+"; "+w.Row.SQL+"; SELECT ROW_COUNT(), LAST_INSERT_ID(0)")
+	if err == nil && row[0] != "1" {
+		return sqlagent.ErrRowState
+	}
+	w.Results = make([]sqlagent.Result, len(operations))
+	for i := 0; i < len(operations) && err == nil; i++ {
+		w.Results[i], err = w.Steps[i].Run(func(statement int, r *sqlagent.StatementResult) error {
+			return operations[i].statements[statement].run(ctx, tx.session, r)
+		})
+	}
+	return err
+}
+
+// runJoined runs calls in one request. The driver skips the responses that have no rows, so a query reports the row count
+// of each such statement.
+func (tx *groupTx) runJoined(ctx context.Context, begin string, work []*sqlagent.Work, operations [][]*operation) error {
+	const count = "SELECT ROW_COUNT()"
+	texts := []string{begin}
+	for i, w := range work {
+		texts = append(texts, w.Row.SQL, count)
+		for _, op := range operations[i] {
+			for _, st := range op.statements {
+				if texts = append(texts, st.text); !st.returnsRows(tx.session) {
+					texts = append(texts, count)
+				}
+			}
+		}
+	}
+	rows, err := tx.session.QueryContext(ctx, strings.Join(texts, "\n;"), nil) // the line break ends a comment
+	if err != nil {
+		return err
+	}
+	sets := rows.(driver.RowsNextResultSet) //nolint:forcetypeassert // the driver's rows are
+	for i := 0; i < len(work) && err == nil; i++ {
+		if i > 0 {
+			err = sets.NextResultSet()
+		}
+		if err == nil {
+			err = tx.readWork(sets, work[i], operations[i])
+		}
+	}
+	// Close would also skip the remaining results, but ignores ctx while it does.
+	for more := err != nil; more; {
+		more = sets.NextResultSet() == nil
+	}
+	return cmp.Or(err, rows.Close())
+}
+
+// readWork reads the results of one call, of which the first is current.
+func (tx *groupTx) readWork(sets driver.RowsNextResultSet, w *sqlagent.Work, operations []*operation) error {
+	readCount := func(into *int64) error {
+		return eachRow(sets, func(values []driver.Value) error {
+			*into, _ = values[0].(int64)
+			return nil
+		})
+	}
+	var changed int64
+	err := readCount(&changed)
+	if err == nil && changed != 1 {
+		return sqlagent.ErrRowState
+	}
+	w.Results = make([]sqlagent.Result, len(operations))
+	for i := 0; i < len(operations) && err == nil; i++ {
+		w.Results[i], err = w.Steps[i].Run(func(statement int, r *sqlagent.StatementResult) error {
+			if err := sets.NextResultSet(); err != nil {
+				return err
+			}
+			if st := &operations[i].statements[statement]; st.returnsRows(tx.session) {
+				return st.readRows(sets, r)
+			}
+			return readCount(&r.RowCount)
+		})
+	}
+	return err
+}
+
+// Commit implements sqlagent.GroupTx. If a trigger or function has changed a setting, later calls may have run under
+// it, so all run again alone. That also reports a write that cannot be undone.
+func (tx *groupTx) Commit(ctx context.Context, closing []participant.Statement) error {
+	s := tx.session
+	if tx.begin != "" { // no call has run
+		return s.exec(ctx, "ROLLBACK")
+	}
+	killed := s.tainted
+	s.tainted = false
+	if _, err := s.inspect(ctx, false); s.tainted {
+		return cmp.Or(err, errors.New("the work has changed the session, or written outside the transaction"))
+	}
+	s.tainted = killed
+	var text strings.Builder
+	for _, statement := range closing {
+		text.WriteString(statement.SQL + "; ")
+	}
+	return s.exec(ctx, text.String()+"COMMIT; SET wait_timeout = @assent_wait_timeout")
+}

@@ -1,0 +1,298 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// engine implements sqlagent.Engine.
+type engine struct {
+	worker *worker
+	groups *pgxpool.Pool // one connection
+}
+
+// RunAlone implements sqlagent.Engine.
+func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, steps []sqlagent.Step) ([]sqlagent.Result, error) {
+	results := make([]sqlagent.Result, len(steps))
+	err := onSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		for i, step := range steps {
+			results[i], err = step.Run(func(statement int, r *sqlagent.StatementResult) error {
+				if err := checkText(&step.Statements[statement]); err != nil {
+					return sqlagent.Reject(sqlagent.ClassStatement, "%v", err)
+				}
+				return runStatement(ctx, conn, &step.Statements[statement], r)
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return dropTemporaryObjects(ctx, conn)
+	})
+	if err != nil {
+		return nil, e.worker.classify(ctx, tx, err)
+	}
+	return results, nil
+}
+
+// groupSettings restores the session's role, and sets a group's short timeouts. Work that exceeds them runs alone.
+var groupSettings = fmt.Sprintf(`SELECT set_config('session_authorization', NULL, false), set_config('role', NULL, false), set_config('client_encoding', 'UTF8', false),
+	set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true), set_config('idle_in_transaction_session_timeout', '%d', true)`,
+	sqlagent.GroupIdleLimit.Milliseconds())
+
+const (
+	resetSettings    = `RESET ALL`
+	checkConstraints = `SET CONSTRAINTS ALL IMMEDIATE`
+	deferConstraints = `SET CONSTRAINTS ALL DEFERRED`
+	setSavepoint     = `SAVEPOINT assent_try`
+	keepWork         = `RELEASE assent_try`
+	undoWork         = `ROLLBACK TO assent_try`
+
+	// groupStatements is the CustomData key for the statements that a session has prepared for groups.
+	groupStatements = "assent group statements"
+)
+
+// groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
+type groupTx struct {
+	conn     *pgx.Conn
+	prepared map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
+	current  map[string]bool                         // the prepared statements that this transaction has found up to date
+	pending  []string                                // statements that the next pipeline must begin with
+}
+
+// RunGroup implements sqlagent.Engine.
+func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) error {
+	conn, err := e.groups.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	pg := conn.Conn().PgConn()
+	tx := &groupTx{conn: conn.Conn(), current: map[string]bool{}, pending: []string{`BEGIN ISOLATION LEVEL READ COMMITTED`, groupSettings, checkConstraints, setSavepoint}}
+	if tx.prepared, _ = pg.CustomData()[groupStatements].(map[string]*pgconn.StatementDescription); tx.prepared == nil {
+		tx.prepared = map[string]*pgconn.StatementDescription{}
+		pg.CustomData()[groupStatements] = tx.prepared
+	}
+	if err = f(tx); err != nil || len(tx.prepared) > maxTexts {
+		drop(pg)
+	}
+	return err
+}
+
+func lost(cause error) error { return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost, cause) }
+
+// Try implements sqlagent.GroupTx.
+func (tx *groupTx) Try(ctx context.Context, work []*sqlagent.Work) error {
+	err := tx.try(ctx, work)
+	switch {
+	case len(tx.pending) > 0: // nothing was sent
+	case err == nil:
+		tx.pending = []string{keepWork, setSavepoint}
+	default:
+		tx.pending = []string{undoWork}
+	}
+	var inStatement *sqlagent.StatementError
+	switch state := sqlState(err); {
+	case err == nil, errors.Is(err, sqlagent.ErrGroupLost):
+		return err
+	case tx.conn.IsClosed(), state == readOnlyTransaction, state == "0A000", strings.HasPrefix(state, "42"): // or a prepared statement is outdated
+		return lost(err)
+	case state == lockNotAvailable, state == canceled, state == deadlock:
+		return fmt.Errorf("%w: %w", sqlagent.ErrBlocked, err)
+	case errors.As(err, &inStatement) && (strings.HasPrefix(state, "23") || strings.HasPrefix(state, "P0")): // a constraint, or RAISE
+		return sqlagent.No(sqlagent.ClassStatement, "%v", err)
+	case sqlagent.VoteFor(err) != nil:
+		return sqlagent.VoteFor(err)
+	}
+	return err
+}
+
+func (tx *groupTx) try(ctx context.Context, work []*sqlagent.Work) error {
+	args, unverified, err := tx.prepareWork(ctx, work)
+	if err != nil {
+		return err
+	}
+	err = tx.exchange(ctx, func(p *pgconn.Pipeline) {
+		for _, text := range unverified {
+			p.SendPrepare("", text, nil)
+		}
+		for _, w := range work {
+			tx.send(p, w.Row.SQL, w.Row.Params)
+			before, after := around(w)
+			tx.sendAll(p, before)
+			for _, step := range w.Steps {
+				for i := range step.Statements {
+					tx.send(p, step.Statements[i].SQL, args[0])
+					args = args[1:]
+				}
+			}
+			tx.sendAll(p, after)
+		}
+	}, func(p *pgconn.Pipeline) error {
+		if err := tx.verify(p, unverified); err != nil {
+			return err
+		}
+		for _, w := range work {
+			if err := readWork(p, w); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	for _, text := range unverified {
+		tx.current[text] = err == nil // undoing the work releases the locks that keep the tables as they are
+	}
+	return err
+}
+
+// around returns the statements that separate one call's work from the others'. A group checks constraints after each
+// statement, which for a single statement is the same as at the end of its branch.
+func around(w *sqlagent.Work) (before, after []string) {
+	statements := 0
+	for _, step := range w.Steps {
+		statements += len(step.Statements)
+	}
+	switch statements {
+	case 0:
+		return nil, nil
+	case 1:
+		return nil, []string{resetSettings, groupSettings}
+	}
+	return []string{deferConstraints}, []string{checkConstraints, resetSettings, groupSettings}
+}
+
+// prepareWork prepares the statements that are new to the session. It returns the arguments of each of the steps'
+// statements, and the texts that this transaction has yet to verify.
+func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args [][][]byte, unverified []string, err error) {
+	for _, w := range work {
+		for _, text := range [...]string{w.Row.SQL, resetSettings, groupSettings} {
+			if err := tx.prepare(ctx, text); err != nil {
+				return nil, nil, err
+			}
+		}
+		for _, step := range w.Steps {
+			for i := range step.Statements {
+				s := &step.Statements[i]
+				values, err := tx.prepareStatement(ctx, s)
+				if err != nil { // not wrapped: it is no vote, because the branch may have an earlier one
+					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
+				}
+				if args = append(args, values); !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
+					unverified = append(unverified, s.SQL)
+				}
+			}
+		}
+	}
+	return args, unverified, nil
+}
+
+// lostOrBlocked returns err if it concerns more than its statement, and otherwise nil.
+func lostOrBlocked(err error) error {
+	if errors.Is(err, sqlagent.ErrGroupLost) || sqlState(err) == lockNotAvailable {
+		return err
+	}
+	return nil
+}
+
+func (tx *groupTx) prepareStatement(ctx context.Context, s *sqlagent.Statement) (args [][]byte, err error) {
+	if tx.prepared[s.SQL] == nil {
+		if err = checkText(s); err == nil {
+			err = tx.prepare(ctx, s.SQL)
+		}
+	}
+	if err == nil && slices.Contains(s.Lists, true) { // arguments may query the server
+		err = tx.flush(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return arguments(ctx, tx.conn, s, tx.prepared[s.SQL].ParamOIDs)
+}
+
+func (tx *groupTx) prepare(ctx context.Context, text string) error {
+	if tx.prepared[text] != nil {
+		return nil
+	}
+	if err := tx.flush(ctx); err != nil { // the lock timeout must apply
+		return err
+	}
+	name := ""
+	if tx.conn.PgConn().CustomData()[throughPooler] == nil {
+		name = statementName(text)
+	}
+	description, err := tx.conn.PgConn().Prepare(ctx, name, text, nil)
+	if err == nil {
+		tx.prepared[text] = description
+	}
+	return err
+}
+
+// verify reads the fresh descriptions of prepared statements. One that was prepared before a column's type changed
+// keeps the old type for its parameter, and could truncate a value.
+func (tx *groupTx) verify(p *pgconn.Pipeline, texts []string) error {
+	for _, text := range texts {
+		result, err := p.GetResults()
+		if err != nil {
+			return err
+		}
+		if fresh, ok := result.(*pgconn.StatementDescription); !ok || !slices.Equal(fresh.ParamOIDs, tx.prepared[text].ParamOIDs) {
+			return lost(errors.New("the type of a column has changed"))
+		}
+	}
+	return nil
+}
+
+func readWork(p *pgconn.Pipeline, w *sqlagent.Work) error {
+	if tag, err := skipResults(p, 1); err != nil {
+		return err
+	} else if tag.RowsAffected() != 1 {
+		return sqlagent.ErrRowState
+	}
+	before, after := around(w)
+	_, err := skipResults(p, len(before))
+	w.Results = make([]sqlagent.Result, len(w.Steps))
+	for i := 0; i < len(w.Steps) && err == nil; i++ {
+		w.Results[i], err = w.Steps[i].Run(func(_ int, r *sqlagent.StatementResult) error {
+			rows, err := nextResult(p)
+			if err != nil {
+				return err
+			}
+			return readResult(rows, r)
+		})
+	}
+	if err == nil {
+		_, err = skipResults(p, len(after))
+	}
+	return err
+}
+
+// Commit implements sqlagent.GroupTx.
+func (tx *groupTx) Commit(ctx context.Context, closing []participant.Statement) error {
+	for _, s := range closing {
+		if err := tx.prepare(ctx, s.SQL); err != nil {
+			return err
+		}
+	}
+	return tx.exchange(ctx, func(p *pgconn.Pipeline) {
+		for _, s := range closing {
+			tx.send(p, s.SQL, s.Params)
+		}
+		tx.sendAll(p, []string{`DISCARD TEMP`, `COMMIT`})
+	}, func(p *pgconn.Pipeline) error {
+		tag, err := skipResults(p, len(closing)+2)
+		if err == nil && (tag.String() != "COMMIT" || tx.conn.IsClosed()) { // see OnNotice in configureSessions
+			return errors.New("the server did not confirm the commit")
+		}
+		return err
+	})
+}

@@ -1,0 +1,77 @@
+package sqlagent
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+// blockedPatience is how long other calls wait for a blocked key, from the moment that it was found to be blocked.
+const blockedPatience = 250 * time.Millisecond
+
+var errKeyBlocked = fmt.Errorf("%w: another database session has locked a row that the branch needs", participant.ErrOverloaded)
+
+// blockedKeys has the keys whose rows another session has locked. One call waits for each in the database. Other calls
+// with that key soon fail and are retried, or they would take every connection and every call slot of the service.
+type blockedKeys struct {
+	mu   sync.Mutex
+	keys map[string]*blockage
+}
+
+type blockage struct {
+	keys  []string
+	since time.Time
+	ended chan struct{}
+}
+
+// block marks keys that are not blocked yet. The caller must unblock them.
+func (b *blockedKeys) block(keys []string) *blockage {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.keys == nil {
+		b.keys = map[string]*blockage{}
+	}
+	blocked := &blockage{keys, time.Now(), make(chan struct{})}
+	for _, key := range keys {
+		b.keys[key] = blocked
+	}
+	return blocked
+}
+
+func (b *blockedKeys) unblock(blocked *blockage) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, key := range blocked.keys {
+		delete(b.keys, key)
+	}
+	close(blocked.ended)
+}
+
+// find returns what blocks one of the keys, or nil.
+func (b *blockedKeys) find(keys []string) *blockage {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, key := range keys {
+		if blocked := b.keys[key]; blocked != nil {
+			return blocked
+		}
+	}
+	return nil
+}
+
+// await waits briefly if one of the keys is blocked.
+func (b *blockedKeys) await(ctx context.Context, keys []string) error {
+	blocked := b.find(keys)
+	if blocked == nil {
+		return ctx.Err()
+	}
+	select {
+	case <-blocked.ended:
+		return nil
+	case <-time.After(blockedPatience - time.Since(blocked.since)):
+		return errKeyBlocked
+	}
+}

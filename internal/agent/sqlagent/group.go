@@ -1,0 +1,273 @@
+package sqlagent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+const (
+	// maxGroupCalls stays below the 64 subtransactions that PostgreSQL tracks in shared memory.
+	maxGroupCalls = 60
+	// maxMemberBytes bounds the size of a group. A larger branch runs alone.
+	maxMemberBytes = 32 << 10
+	// maxBlockedMembers bounds how often one group waits for a lock. Its remaining calls then run alone.
+	maxBlockedMembers = 3
+	// groupTimeout detects a dead connection.
+	groupTimeout = 5 * time.Second
+
+	// GroupIdleLimit is when the server should end the group of a frozen agent, which holds the rows of many branches.
+	GroupIdleLimit = 3 * time.Second
+)
+
+// GroupTx is a local transaction at read committed that runs the work of several calls.
+type GroupTx interface {
+	// Try runs the work in order, in as few round trips as it can, and sets its results. Nothing that one changes in
+	// the session may reach the next. After an error it undoes all of this work, but not that of earlier calls of Try.
+	//
+	// For a single Work, the error wraps ErrBlocked if it would have had to wait, and is from No if the statements refuse
+	// the branch as they would alone.
+	Try(ctx context.Context, work []*Work) error
+	// Commit runs the statements, and commits if all of them succeed.
+	Commit(ctx context.Context, closing []participant.Statement) error
+}
+
+// Errors of GroupTx.Try.
+var (
+	ErrBlocked   = errors.New("the work is waiting for a lock, or is slow")
+	ErrGroupLost = errors.New("the group's transaction cannot continue")
+	ErrRowState  = errors.New("the branch's row is not in the expected state")
+)
+
+// Work is what one call does in a group.
+type Work struct {
+	Row     participant.Statement // must change one row; otherwise the error is ErrRowState
+	Steps   []Step
+	Results []Result // of each step
+}
+
+// member is a call on its way through a group. The group owns it from when it is queued until left is closed.
+type member struct {
+	Work
+	call       *participant.Call
+	plan       plan
+	wasRefused bool // it is the decision of a branch that voted no
+	keys       []string
+	left       chan struct{}
+
+	done      bool // the group has committed it
+	vote      participant.Vote
+	refusal   error
+	blockedOn *blockage // it must wait alone for these keys
+	postponed bool      // another call waits for one of its keys
+}
+
+func (m *member) prepares() bool { return m.call.Phase == participant.PhasePrepare }
+
+// groups runs the calls that are waiting in one local transaction, so that they share its round trips, its row locks
+// and its sync. It never waits to fill a group: the next one forms while this one runs.
+type groups struct {
+	sdk     *participant.Participant
+	engine  Engine
+	log     *slog.Logger
+	metrics groupMetrics
+	blocked blockedKeys
+
+	queue   chan *member // unbuffered, so that a call can give up until a group has taken it
+	stopped <-chan struct{}
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	refusing bool // the last group that had prepares refused one
+}
+
+type groupMetrics struct{ groups, grouped, alone prometheus.Counter }
+
+func newGroupMetrics() groupMetrics {
+	counter := func(name, help string) prometheus.Counter {
+		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+	}
+	return groupMetrics{
+		counter("assent_agent_groups_total", "Local transactions that committed a group of reservations' calls."),
+		counter("assent_agent_grouped_calls_total", "Calls that those groups committed."),
+		counter("assent_agent_group_fallbacks_total", "Calls that left a group to run alone, for example because of a locked row."),
+	}
+}
+
+func startGroups(sdk *participant.Participant, engine Engine, catalog *Catalog) *groups {
+	ctx, stop := context.WithCancel(context.Background())
+	g := &groups{sdk: sdk, engine: engine, log: catalog.log, metrics: catalog.groupMetrics, queue: make(chan *member), stopped: ctx.Done(), stop: stop}
+	g.running.Go(func() {
+		for {
+			select {
+			case first := <-g.queue:
+				g.commit(ctx, g.withWaiting(first))
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return g
+}
+
+func (g *groups) close() {
+	g.stop()
+	g.running.Wait()
+}
+
+// run runs a call in a group, or else calls alone. The caller must hold the branch's turn, so a group never has two
+// calls of one branch.
+func (g *groups) run(ctx context.Context, m *member, alone func() error) error {
+	if m.plan.bytes() > maxMemberBytes || !g.sdk.CanGroup(m.call) {
+		return alone()
+	}
+	if !m.wasRefused {
+		m.keys = m.plan.keys()
+	}
+	for first := true; first || m.postponed; first = false {
+		if err := g.blocked.await(ctx, m.keys); err != nil {
+			return err
+		}
+		m.left, m.postponed = make(chan struct{}), false
+		// The wait ignores ctx. If a rollback has canceled it, reserving and canceling in groups costs less than a tombstone alone.
+		select {
+		case g.queue <- m:
+			<-m.left
+		case <-g.stopped:
+		case <-time.After(groupTimeout):
+		}
+	}
+	if m.done {
+		return nil
+	}
+	if m.blockedOn != nil {
+		defer g.blocked.unblock(m.blockedOn)
+	}
+	g.metrics.alone.Inc()
+	return alone()
+}
+
+func (g *groups) withWaiting(first *member) []*member {
+	members := []*member{first}
+	for len(members) < maxGroupCalls {
+		select {
+		case m := <-g.queue:
+			members = append(members, m)
+		default:
+			return members
+		}
+	}
+	return members
+}
+
+// commit runs one group.
+func (g *groups) commit(ctx context.Context, members []*member) {
+	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
+	defer cancel()
+	// All instances lock rows in the order of their keys, which makes deadlocks rare.
+	slices.SortStableFunc(members, func(a, b *member) int { return slices.Compare(a.keys, b.keys) })
+	run := groupRun{script: g.sdk.NewGroupScript(), blocked: &g.blocked}
+	for _, m := range members {
+		if m.prepares() {
+			m.Row = run.script.Reserve(m.call)
+		} else {
+			m.Row = run.script.End(m.call, m.wasRefused)
+		}
+	}
+	err := g.engine.RunGroup(ctx, func(tx GroupTx) error {
+		for rest := members; len(rest) > 0; {
+			n := len(rest)
+			if next := slices.IndexFunc(rest, (*member).prepares); g.refusing && next >= 0 { // trying them together would be wasted
+				n = max(next, 1)
+			}
+			if err := run.try(ctx, tx, rest[:n]); err != nil {
+				return err
+			}
+			rest = rest[n:]
+		}
+		return tx.Commit(ctx, run.script.Closing())
+	})
+	if err != nil {
+		g.log.Debug("a group has failed; its calls run alone", "calls", len(members), "error", err)
+	} else {
+		g.metrics.groups.Inc()
+		g.metrics.grouped.Add(float64(len(run.finished)))
+		for _, m := range run.finished {
+			m.done = true
+		}
+	}
+	if slices.ContainsFunc(members, (*member).prepares) {
+		g.refusing = slices.ContainsFunc(members, func(m *member) bool { return m.refusal != nil })
+	}
+	for _, m := range members {
+		close(m.left)
+	}
+}
+
+// groupRun is the progress of one group.
+type groupRun struct {
+	script   *participant.GroupScript
+	blocked  *blockedKeys
+	finished []*member // their results hold if the group commits
+	waits    int
+}
+
+// try runs members together. If that fails, it runs each by itself, so none runs more than twice, and none sees the
+// work of one that has failed.
+func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) error {
+	members, work := make([]*member, 0, len(candidates)), make([]*Work, 0, len(candidates))
+	for _, m := range candidates {
+		if m.postponed = r.blocked.find(m.keys) != nil; !m.postponed {
+			members, work = append(members, m), append(work, &m.Work)
+		}
+	}
+	if len(members) == 0 || r.waits >= maxBlockedMembers {
+		return nil
+	}
+	var no *voteError
+	switch m, err := members[0], tx.Try(ctx, work); {
+	case err == nil:
+		for _, m := range members {
+			if m.prepares() {
+				m.vote = r.script.Accept(m.call, m.plan.voteResults(m.Results))
+			}
+		}
+		r.finished = append(r.finished, members...)
+	case errors.Is(err, ErrGroupLost):
+		return err
+	case len(members) > 1:
+		for i := range members {
+			if err := r.try(ctx, tx, members[i:i+1]); err != nil {
+				return err
+			}
+		}
+	case errors.Is(err, ErrBlocked):
+		r.waits++
+		m.blockedOn = r.blocked.block(m.keysOf(err))
+	case errors.As(err, &no) && m.prepares():
+		m.vote, m.refusal = r.script.Refuse(m.call, no), no
+		r.finished = append(r.finished, m)
+	}
+	return nil
+}
+
+// keysOf returns the keys that the statement which failed with err probably uses.
+func (m *member) keysOf(err error) (keys []string) {
+	var at *StatementError
+	if !errors.As(err, &at) { // it waited for its outcome row
+		return nil
+	}
+	for _, step := range m.Steps {
+		if step.Index == at.Operation && at.Statement < len(step.source) {
+			keys = append(keys, m.plan[step.Index].keys(step.source[at.Statement].Params)...)
+		}
+	}
+	return keys
+}

@@ -1,0 +1,193 @@
+package sqlagent
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/declare"
+	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/participant"
+)
+
+// definition is how the reservations of one version of an operation end. It is stored in the database as JSON, so its
+// format must stay readable.
+type definition struct {
+	Name    string              `json:"name"`
+	Confirm []templateStatement `json:"confirm,omitempty"`
+	Cancel  []templateStatement `json:"cancel,omitempty"`
+
+	encoded json.RawMessage
+	version string
+}
+
+// seal derives the version from the statements.
+func (d *definition) seal() (err error) {
+	d.encoded, err = json.Marshal(d)
+	digest := sha256.Sum256(d.encoded)
+	d.version = hex.EncodeToString(digest[:12])
+	return err
+}
+
+// ending returns the statements that a decision runs, and their key in the file.
+func (d *definition) ending(phase participant.Phase) (statements []templateStatement, key string) {
+	if phase == participant.PhaseRollback {
+		return d.Cancel, "cancel"
+	}
+	return d.Confirm, "confirm"
+}
+
+// reserved is one operation in the record of a reservation, which is a list of these. Its format must stay readable.
+type reserved struct {
+	Version string    `json:"version"`
+	Args    arguments `json:"args"`
+}
+
+// plan is the operations of a branch that reserves.
+type plan []invocation
+
+// Step is the statements that one operation runs in one phase.
+type Step struct {
+	*Operation
+	Index int // the operation's position in its branch
+	// NeedsRows is false if only the row counts of the statements matter.
+	NeedsRows bool
+
+	source []templateStatement
+}
+
+// Run is Operation.Run for the step.
+func (s Step) Run(execute func(statement int, r *StatementResult) error) (Result, error) {
+	return s.run(s.Index, s.NeedsRows, execute)
+}
+
+// plan returns the operations of a branch that reserves. It returns neither a plan nor an error for any other branch.
+// Its errors are like those of Resolve.
+func (c *Catalog) plan(ctx context.Context, payloads []json.RawMessage) (plan, error) {
+	if c == nil || !c.reserves.Load() {
+		return nil, nil
+	}
+	v, fields, reserves := c.versions.Load(), make([]declare.Payload, len(payloads)), false
+	for i, payload := range payloads {
+		var err error
+		if fields[i], err = declare.Fields(payload); err != nil {
+			return nil, No(ClassPayload, "operations[%d]: the payload %v", i, err)
+		}
+		name, _ := fields[i].Op()
+		reserves = reserves || v.current[name].reserves() || v.previous[name].reserves()
+	}
+	if !reserves {
+		return nil, nil
+	}
+	var p plan
+	for i := range fields {
+		if name, named := fields[i].Op(); named {
+			in, err := c.invoke(ctx, name, fields[i], i)
+			if err != nil {
+				return nil, err
+			}
+			if in.reserves() {
+				p = append(p, in)
+			}
+		}
+	}
+	if len(p) > 0 && len(p) < len(payloads) {
+		return nil, refuseMixed(p[0].definition.Name)
+	}
+	return p, nil
+}
+
+func refuseMixed(name string) error {
+	return No(ClassPayload, `%s reserves, so it cannot run before the commit ("when":"now"), or beside an operation with statements at this service: `+
+		"use separate transactions, or make the other operations reserve too", name)
+}
+
+// record returns what the branch's row must keep for its confirm or cancel.
+func (p plan) record() json.RawMessage {
+	record := make([]reserved, len(p))
+	for i, in := range p {
+		record[i] = reserved{in.definition.version, arguments{}}
+		for _, s := range in.allStatements[len(in.statements):] {
+			for _, name := range s.Params {
+				record[i].Args[name] = in.args[name]
+			}
+		}
+	}
+	encoded, _ := json.Marshal(record) //nolint:errchkjson // the arguments are valid JSON
+	return encoded
+}
+
+// reserveSteps returns the work of the prepare: one step for each operation, and in one phase the confirms after those.
+func (p plan) reserveSteps(onePhase bool) []Step {
+	steps := make([]Step, len(p))
+	for i, in := range p {
+		// With commute, rows would show the reservations of other transactions.
+		steps[i] = Step{Operation: in.args.bind(in.statements), Index: i, NeedsRows: !in.commutes(), source: in.statements}
+	}
+	if onePhase {
+		steps = append(steps, p.endSteps(participant.PhaseCommit)...)
+	}
+	return steps
+}
+
+// endSteps returns the work of a decision. Cancels run in reverse order.
+func (p plan) endSteps(phase participant.Phase) []Step {
+	steps := make([]Step, len(p))
+	for i, in := range p {
+		statements, _ := in.definition.ending(phase)
+		steps[i] = Step{Operation: in.args.bind(statements), Index: i, source: statements}
+	}
+	if phase == participant.PhaseRollback {
+		slices.Reverse(steps)
+	}
+	return steps
+}
+
+// voteResults returns the results to send with the vote, given those of reserveSteps.
+func (p plan) voteResults(results []Result) []json.RawMessage {
+	for i, in := range p {
+		if in.commutes() {
+			results[i] = Result{Encoded: json.RawMessage(null)}
+		}
+	}
+	return VoteResults(results[:len(p)])
+}
+
+// keys returns the branch's lock keys in order. They only guide scheduling, so one spelling of each is enough.
+func (p plan) keys() (keys []string) {
+	for _, in := range p {
+		keys = append(keys, in.keys(nil)...)
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// keys returns the keys of the operation that contain one of the given parameters, or all of them if none does.
+func (in invocation) keys(params []string) (keys []string) {
+	for _, lock := range in.Locks {
+		if len(params) > 0 && !slices.ContainsFunc(params, func(name string) bool { return strings.Contains(lock.Key, "{"+name+"}") }) {
+			continue
+		}
+		key := ""
+		for rest := lock.Key; rest != ""; {
+			var literal, name string
+			literal, rest, _ = strings.Cut(rest, "{")
+			name, rest, _ = strings.Cut(rest, "}")
+			key += literal + string(in.args[name])
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 && len(params) > 0 {
+		return in.keys(nil)
+	}
+	return keys
+}
+
+func (t *template) reserves() bool { return t != nil && t.definition != nil }
+
+func (t *template) commutes() bool {
+	return slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Commute })
+}

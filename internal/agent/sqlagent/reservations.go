@@ -1,0 +1,202 @@
+package sqlagent
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/participant"
+)
+
+// Engine runs the statements of reservations on one kind of server.
+type Engine interface {
+	// RunAlone runs steps in a local transaction of the SDK. Its errors are those of a participant.Preparer.
+	RunAlone(ctx context.Context, tx *sql.Tx, steps []Step) ([]Result, error)
+	// RunGroup calls f with a new local transaction, which it rolls back unless f has committed it. It must not wait
+	// for a connection that anything else can take. Only one call runs at a time.
+	RunGroup(ctx context.Context, f func(GroupTx) error) error
+}
+
+// Reservations runs the branches whose operations reserve.
+//
+//	call ──► the branch's turn ──► group (group.go) ──► response, once the group is durable
+//	                    │            │ anything unusual
+//	                    ▼            ▼
+//	             alone, through the SDK
+//
+// A group handles only the first prepare of a branch, and the decision of a branch that this process has prepared. The
+// SDK handles every case from the branch's row, so falling back to it is always safe, even after an unknown outcome.
+type Reservations struct {
+	sdk     *participant.Participant
+	catalog *Catalog
+	engine  Engine
+	metrics Metrics
+
+	groups  *groups
+	open    openPlans
+	stored  sync.Map // when each version of a definition was last stored
+	storing singleflight.Group
+}
+
+// NewReservations adds reservations to the SDK's configuration. Call Start with the participant.
+func NewReservations(env *agent.Environment, cfg *participant.Config, catalog *Catalog, engine Engine, metrics Metrics) *Reservations {
+	r := &Reservations{catalog: catalog, engine: engine, metrics: metrics}
+	cfg.Reservations = &participant.Reservations{End: r.endAlone, Only: env.FinishOnly || catalog.OnlyReserves()}
+	return r
+}
+
+// Start begins to run groups, until Close.
+func (r *Reservations) Start(sdk *participant.Participant) {
+	if r.sdk = sdk; r.catalog != nil {
+		r.groups = startGroups(sdk, r.engine, r.catalog)
+	}
+}
+
+// Close stops the groups. It must precede the participant's Close, which waits for their calls.
+func (r *Reservations) Close() {
+	if r != nil && r.groups != nil {
+		r.groups.close()
+	}
+}
+
+// Prepare votes on a branch that reserves. For any other branch it does nothing, and handled is false.
+func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v participant.Vote, handled bool, err error) {
+	if c.Executed > 0 {
+		return v, false, nil
+	}
+	p, unfit := r.catalog.plan(ctx, c.Operations)
+	if p == nil && unfit == nil {
+		return v, false, nil
+	}
+	steps := p.reserveSteps(c.OnePhase)
+	c = c.AsReservation(p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
+		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
+		results, err := []Result(nil), unfit
+		if err == nil {
+			results, err = r.engine.RunAlone(ctx, tx, steps)
+		}
+		if r.metrics.CountVote(err, false); err != nil {
+			return nil, err
+		}
+		return p.voteResults(results), nil
+	})
+	v, err = participant.Carry(ctx, r.sdk, c, func(ctx context.Context) (participant.Vote, error) {
+		if err := r.storeDefinitions(ctx, p); err != nil {
+			return participant.Vote{}, err
+		}
+		m := &member{call: c, plan: p, Work: Work{Steps: steps}}
+		alone := func() (err error) {
+			m.vote, err = r.sdk.Prepare(ctx, c)
+			return err
+		}
+		var err error
+		if _, repeated := r.open.get(c); repeated || unfit != nil {
+			err = alone()
+		} else {
+			err = r.groups.run(ctx, m, alone)
+		}
+		if m.done {
+			r.metrics.CountVote(m.refusal, false)
+		}
+		// After a vote from the SDK, the row may be that of another instance, which had another file.
+		if m.done && !c.OnePhase {
+			r.open.put(c, openPlan{plan: p, refused: m.refusal != nil})
+		}
+		return m.vote, err
+	})
+	return v, true, err
+}
+
+// restoreInterval is how often a definition in use is stored again, in case the database has been restored without it.
+const restoreInterval = 10 * time.Second
+
+func (r *Reservations) storeDefinitions(ctx context.Context, p plan) error {
+	for _, in := range p {
+		d := in.definition
+		if at, known := r.stored.Load(d.version); known && time.Since(at.(time.Time)) < restoreInterval {
+			continue
+		} else if known && !r.stored.CompareAndSwap(d.version, at, time.Now()) { // one call is enough
+			continue
+		}
+		_, err, _ := r.storing.Do(d.version, func() (any, error) {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), groupTimeout) // other calls wait for it too
+			defer cancel()
+			return nil, r.sdk.StoreDefinition(ctx, d.version, d.encoded)
+		})
+		if err != nil {
+			return err
+		}
+		r.stored.Store(d.version, time.Now())
+	}
+	return nil
+}
+
+// Finish commits or rolls back any branch. Call it within participant.Carry.
+func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome participant.Outcome, err error) {
+	open, known := r.open.get(c)
+	if !known {
+		return r.sdk.Finish(ctx, c)
+	}
+	m := &member{call: c, plan: open.plan, wasRefused: open.refused}
+	if !open.refused {
+		m.Steps = open.plan.endSteps(c.Phase)
+	}
+	if outcome = participant.OutcomeCommitted; c.Phase == participant.PhaseRollback {
+		outcome = participant.OutcomeRolledBack
+	}
+	err = r.groups.run(ctx, m, func() (err error) {
+		outcome, err = r.sdk.Finish(ctx, c)
+		return err
+	})
+	// A decision that fails for another cause than a lock stays out of later groups.
+	if err == nil || m.blockedOn == nil && !errors.Is(err, errKeyBlocked) {
+		r.open.remove(c)
+	}
+	if err != nil {
+		return "", err
+	}
+	return outcome, nil
+}
+
+// endAlone implements participant.Reservations.End. It needs no operations file.
+func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, phase participant.Phase, encoded json.RawMessage) error {
+	var record []reserved
+	if err := json.Unmarshal(encoded, &record); err != nil {
+		return fmt.Errorf("read the reservation: %w", err)
+	}
+	p := make(plan, len(record))
+	for i, entry := range record {
+		d, err := r.loadDefinition(ctx, tx, entry.Version)
+		if err != nil {
+			return err
+		}
+		p[i] = invocation{&template{definition: d}, entry.Args}
+	}
+	for _, step := range p.endSteps(phase) {
+		if _, err := r.engine.RunAlone(ctx, tx, []Step{step}); err != nil {
+			d := p[step.Index].definition
+			_, key := d.ending(phase)
+			return fmt.Errorf("the %s of %s failed: %w", key, d.Name, err)
+		}
+	}
+	return nil
+}
+
+func (r *Reservations) loadDefinition(ctx context.Context, tx *sql.Tx, version string) (*definition, error) {
+	encoded, err := r.sdk.Definition(ctx, tx, version)
+	if err != nil {
+		return nil, err
+	}
+	d := new(definition)
+	if err := json.Unmarshal(encoded, d); err != nil {
+		return nil, fmt.Errorf("read the stored statements of version %s: %w", version, err)
+	}
+	return d, nil
+}
