@@ -6,8 +6,8 @@ set -euo pipefail
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
 . "$(dirname "$0")/common.sh"
 case ${1:-} in
-  "") boot=3.5.16 ;;
-  --boot4) boot=4.2.0 ;;
+  "") boot=3.5.16 profiles=lint ;;
+  --boot4) boot=4.2.0 profiles=lint,boot4 ;;
   *) echo "usage: test.sh [--boot4]" >&2; exit 2 ;;
 esac
 
@@ -50,7 +50,7 @@ check() {
 }
 
 rm -rf ./*/target # so that the type checker sees every file
-check maven package -Plint -Dtested-boot.version=$boot
+check maven package -P$profiles -Dtested-boot.version=$boot
 [ ! -e "$tmp/failed" ]
 
 { check conform participant SpringProgram; check conform client SpringProgram; } &

@@ -32,6 +32,12 @@
       <version>3.3.0</version>
       <optional>true</optional>
     </dependency>
+    <dependency>
+      <groupId>com.zaxxer</groupId>
+      <artifactId>HikariCP</artifactId>
+      <version>6.3.3</version>
+      <optional>true</optional>
+    </dependency>
   </dependencies>
 
   <build>

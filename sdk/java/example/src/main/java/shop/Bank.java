@@ -20,7 +20,7 @@ class Bank {
     }
   }
 
-  @AssentAction
+  @AssentAction(external = true)
   public void receipt(Receipt receipt) {
     System.out.println("receipt for " + receipt.to());
   }

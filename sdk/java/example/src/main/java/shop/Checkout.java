@@ -14,11 +14,11 @@ class Checkout {
     this.orders = orders;
   }
 
-  @AssentTransactional(locks = "orders/#{#order.id}")
-  public void place(Order order) {
-    orders.save(order);
+  @AssentTransactional(locks = "orders/#{#id}")
+  public void place(long id, int account, long price, String email) {
+    orders.save(new Order(id, account, price, email));
     Tx tx = Tx.current();
-    tx.defer("bank", new Debit(order.account(), order.price()), exclusive("accounts/" + order.account()));
-    tx.afterCommit("bank", "receipt", new Receipt(order.email()));
+    tx.defer("bank", new Debit(account, price), exclusive("accounts/" + account));
+    tx.afterCommit("bank", "receipt", new Receipt(email));
   }
 }

@@ -19,20 +19,4 @@ class Order {
     this.price = price;
     this.email = email;
   }
-
-  public long id() {
-    return id;
-  }
-
-  int account() {
-    return account;
-  }
-
-  long price() {
-    return price;
-  }
-
-  String email() {
-    return email;
-  }
 }

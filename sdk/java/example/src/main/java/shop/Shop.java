@@ -14,7 +14,7 @@ public class Shop {
       accounts.save(new Account(1, 100));
       for (long id = 1; id <= 2; id++) {
         try {
-          context.getBean(Checkout.class).place(new Order(id, 1, 70, "ada@example.com"));
+          context.getBean(Checkout.class).place(id, 1, 70, "ada@example.com");
           System.out.println("order " + id + ": committed");
         } catch (AbortedException e) {
           System.out.println("order " + id + ": " + e.reason());

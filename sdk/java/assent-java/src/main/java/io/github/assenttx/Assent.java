@@ -139,7 +139,8 @@ public final class Assent {
           throw failure;
         }
         // The function may have seen the conflict only as the failure of a service that it called.
-        if (tries == options.tries || !attempt.awaitUndos(aborted, options.deadline == null ? null : deadline)) {
+        if (tries == options.tries || !options.repeatable.getAsBoolean()
+            || !attempt.awaitUndos(aborted, options.deadline == null ? null : deadline)) {
           AbortedException abort = aborted.toException();
           abort.addSuppressed(failure);
           throw abort;
@@ -171,16 +172,17 @@ public final class Assent {
 
   /**
    * Runs a function as an own branch of the caller's transaction, and prepares it. Respond to the caller only once this has returned.
-   * If the function fails, the transaction cannot commit, even if the caller ignores the response.
+   * If the join or the function fails, the transaction cannot commit, even if the caller ignores the response.
    *
    * @param headers returns a header of the request by its name, or null
-   * @param options the locks and the deadline; the caller has set everything else
+   * @param options the locks, the isolation level and the deadline; the caller has set everything else
    * @throws NoTransactionException if the request has no {@code Assent-Transaction} header
    * @throws IllegalStateException if this service has already joined the transaction
    */
   public <T extends @Nullable Object, E extends Throwable> T join(Headers headers, TxOptions options, Work<T, E> work) throws E {
-    Tx.checkNotNested();
-    if (own == null) {
+    if (own == null || Tx.find().isPresent()) {
+      refuseJoin(headers);
+      Tx.checkNotNested();
       throw new IllegalStateException("joining needs a database: see Assent.Builder.own");
     }
     String id = headers.get(Tx.HEADER);
@@ -188,6 +190,19 @@ public final class Assent {
       throw new NoTransactionException("the request has no " + Tx.HEADER + " header: its sender must add the transaction's headers");
     }
     return new Attempt(session(null), Ids.check(id), options.nextDeadline(RUN_TIMEOUT), payloads).join(options, own, work);
+  }
+
+  /** Aborts the transaction that a request names, if any, because this service will not join it. A failure is only logged. */
+  public void refuseJoin(Headers headers) {
+    String id = headers.get(Tx.HEADER);
+    if (id != null && Ids.isValid(id)) {
+      RefusedJoin.abort(session(null), id, own);
+    }
+  }
+
+  /** Returns whether any endpoint is ready for transactions. It waits up to two seconds for each. */
+  public boolean isReady() {
+    return nodes.anyReady();
   }
 
   /** Looks up a transaction. If the coordinator has no record of it, the request is rejected with NOT_FOUND or ID_EXPIRED. */

@@ -14,8 +14,10 @@ import org.jspecify.annotations.Nullable;
 final class Attempt {
   private static final Duration ROLLBACK_TIMEOUT = Duration.ofSeconds(10);
   private static final Duration COMPLETION_TIMEOUT = Duration.ofSeconds(1);
-  private static final Duration UNDO_TIMEOUT = Duration.ofSeconds(90);
-  private static final long UNDO_POLL_MILLIS = 100;
+  private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
+  /** How long a decided transaction's undos or own branch are awaited, unless the caller has set a deadline. */
+  private static final Duration SETTLE_TIMEOUT = Duration.ofSeconds(90);
+  private static final long POLL_MILLIS = 100;
 
   private final Session session;
   private final String id;
@@ -23,6 +25,8 @@ final class Attempt {
   private final Payloads payloads;
   private final AtomicInteger stepNumbers = new AtomicInteger();
 
+  /** The step key of the join, or null if the transaction began here. */
+  private volatile @Nullable String joinKey;
   private int openSteps;
   private boolean closed;
   /** Set once a step may have taken effect without its caller knowing. The transaction must then not commit. */
@@ -50,13 +54,12 @@ final class Attempt {
   /** Runs the function and commits. The local transaction has ended when this throws, because a rollback would wait for it. */
   <T extends @Nullable Object, E extends Throwable> T run(TxOptions options, @Nullable OwnDatabase own, Assent.Work<T, E> work) throws E {
     startHeartbeats(options.idleTimeout);
-    try (LocalWork local = own == null ? null : enter(own, options.locks, true)) {
-      T result = new Tx(this, payloads, local, false).call(work);
-      checkHealthy();
-      if (local != null) {
-        prepare(local, true);
+    try (LocalWork local = own == null ? null : enter(own, options)) {
+      T result = perform(local, work);
+      Transaction committed = commit(local);
+      if (own != null && local != null) {
+        runHooks(local, own.service(), committed, options.deadline == null ? Deadline.after(SETTLE_TIMEOUT) : deadline);
       }
-      commit(local);
       return result;
     } finally {
       stopHeartbeats();
@@ -64,40 +67,57 @@ final class Attempt {
   }
 
   <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, Assent.Work<T, E> work) throws E {
-    LocalWork local = enter(own, options.locks, false);
-    try (local) {
-      T result = new Tx(this, payloads, local, true).call(work);
-      prepare(local, false);
-      return result;
+    joinKey = "own/" + own.service();
+    LocalWork entered = null;
+    try (LocalWork local = enter(own, options)) {
+      entered = local;
+      return perform(local, work);
     } catch (Throwable failure) {
-      if (local.maybePrepared()) { // any other failure makes the agent vote no
-        rollBack(failure);
+      // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps.
+      if (aborted == null && (entered == null || entered.maybePrepared() || stepNumbers.get() > 0)) {
+        RefusedJoin.abort(session, id, own);
       }
       throw failure;
     }
   }
 
-  private LocalWork enter(OwnDatabase own, List<Lock> locks, boolean initiator) {
-    String joined = own.service() + " has already joined transaction " + id + ", and can do so only once";
-    try {
-      Json operation = Json.object("service", own.service(), "when", "own", "locks", Lock.encode(locks, null));
-      Json step = initiator ? Json.object("step", nextStep(), "operations", List.of(operation))
-          : Json.object("step_key", "own/" + own.service(), "operations", List.of(operation));
-      Json ticket = operate(step, 1).get(0);
-      LocalWork local = own.database().begin(initiator, deadline);
-      if (local == null) {
-        throw new AssentException("no connection to the database of " + own.service() + " became free in time", null);
+  /** Runs the function, and prepares the own branch. */
+  private <T extends @Nullable Object, E extends Throwable> T perform(@Nullable LocalWork local, Assent.Work<T, E> work) throws E {
+    T result = new Tx(this, payloads, local).<T, E>call(tx -> {
+      T value = work.call(tx);
+      checkHealthy();
+      if (local != null) {
+        flush(local); // while the Tx is valid, because before-commit hooks may take steps
       }
+      return value;
+    });
+    checkHealthy();
+    if (local != null) {
+      prepare(local);
+    }
+    return result;
+  }
+
+  /** Takes a connection, and then the keys. The coordinator cannot see a wait for a connection, so it could not resolve that deadlock. */
+  private LocalWork enter(OwnDatabase own, TxOptions options) {
+    String joined = own.service() + " has already joined transaction " + id + ", and can do so only once";
+    List<Json> branch = List.of(Json.object("service", own.service(), "when", "own", "locks", Lock.encode(options.locks, null)));
+    Json step = joinKey == null ? nextStep("operations", branch) : Json.object("step_key", joinKey, "operations", branch);
+    try {
+      LocalWork local = connect(own, options);
       try {
-        local.enter("enter_own", ticket);
+        local.enter("enter_own", operate(step, 1).get(0));
         return local;
-      } catch (SQLException | RuntimeException e) {
+      } catch (Throwable e) {
         local.close();
         throw e;
       }
     } catch (RejectedException e) {
       throw e.reason().equals("STEP_CONFLICT") ? new IllegalStateException(joined) : e;
     } catch (SQLException e) {
+      if (Sql.lacksTables(e)) {
+        throw new AssentException(Sql.TABLES_MISSING + ". Also check that the agent of " + own.service() + " uses this database", e);
+      }
       throw switch (String.valueOf(e.getSQLState())) {
         case "AS003" -> explainEnd(e);
         case "AS004" -> new IllegalStateException(joined, e);
@@ -106,6 +126,41 @@ final class Attempt {
         default -> new AssentException("cannot begin the own branch of " + own.service() + ": " + Sql.message(e), e);
       };
     }
+  }
+
+  private LocalWork connect(OwnDatabase own, TxOptions options) throws SQLException {
+    LocalWork local = null;
+    Watchdog watchdog = new Watchdog(deadline, this::hasEnded);
+    try {
+      local = own.database().begin(joinKey == null ? Admission.Kind.INITIATOR : Admission.Kind.JOIN, options.isolation, deadline);
+    } catch (SQLException | RuntimeException e) {
+      if (!watchdog.hasFired()) {
+        throw e;
+      }
+    } finally {
+      watchdog.stop();
+    }
+    if (local == null) {
+      checkHealthy();
+      throw new AssentException("no connection to the database of " + own.service() + " became free in time", null);
+    }
+    return local;
+  }
+
+  /** Returns whether the transaction is known to take no more steps. */
+  private boolean hasEnded() {
+    try {
+      Transaction view = session.get(id, Deadline.after(LOOKUP_TIMEOUT));
+      noteAbort(view);
+      return !view.state().equals("active");
+    } catch (NoResponseException | AssentException e) {
+      return aborted != null || isForgotten(e);
+    }
+  }
+
+  /** Only an ended transaction without a hazard is forgotten. */
+  private static boolean isForgotten(Exception lookup) {
+    return lookup instanceof RejectedException e && (e.reason().equals("NOT_FOUND") || e.reason().equals("ID_EXPIRED"));
   }
 
   private AssentException explainEnd(SQLException cause) {
@@ -118,16 +173,28 @@ final class Attempt {
     return known == null ? new AssentException(Sql.message(cause), cause) : known.toException();
   }
 
-  private static void prepare(LocalWork local, boolean hooksCanRun) {
+  private void flush(LocalWork local) {
     try {
-      local.prepare(local.seal(null, hooksCanRun).get("prepare").string());
+      local.flush(joinKey == null);
     } catch (SQLException e) {
-      String cause = "25P02".equals(e.getSQLState()) ? "the function ignored an error of its local transaction" : Sql.message(e);
-      throw new AssentException("cannot prepare the own branch: " + cause, e);
+      throw cannotPrepare(e);
     }
   }
 
-  private void commit(@Nullable LocalWork local) {
+  private static void prepare(LocalWork local) {
+    try {
+      local.prepare(local.seal(null).get("prepare").string());
+    } catch (SQLException e) {
+      throw cannotPrepare(e);
+    }
+  }
+
+  private static AssentException cannotPrepare(SQLException e) {
+    String cause = "25P02".equals(e.getSQLState()) ? "the function ignored an error of its local transaction" : Sql.message(e);
+    return new AssentException("cannot prepare the own branch: " + cause, e);
+  }
+
+  private Transaction commit(@Nullable LocalWork local) {
     if (deadline.hasPassed()) {
       throw new AssentException("transaction " + id + " is rolled back, because its deadline passed or its thread was interrupted", null);
     }
@@ -150,13 +217,35 @@ final class Attempt {
     }
     if (!decided.state().equals("committed")) {
       try {
-        session.post(id, "/commit", Json.object("wait", "completed"), Deadline.after(COMPLETION_TIMEOUT));
+        return Transaction.of(session.post(id, "/commit", Json.object("wait", "completed"), Deadline.after(COMPLETION_TIMEOUT)));
       } catch (NoResponseException | AssentException e) {
         Assent.LOG.log(Level.DEBUG, () -> "transaction " + id + " is committed, but not yet acknowledged: " + e.getMessage());
       }
     }
-    if (local != null) {
+    return decided;
+  }
+
+  /** Hooks expect to see the branch's rows, so the decision is not enough: the agent must have committed them. */
+  private void runHooks(LocalWork local, String service, Transaction view, Deadline until) {
+    if (!local.hasHooks() || awaitCommit(service, view, until)) {
       local.decided(true);
+    } else {
+      Assent.LOG.log(Level.ERROR, "HOOKS_SKIPPED: transaction " + id + " is committed, but the agent of " + service + " has not confirmed "
+          + "its branch, so the after-commit hooks do not run: check the agent, and use Tx.afterCommit for work that must not be lost");
+    }
+  }
+
+  private boolean awaitCommit(String service, Transaction view, Deadline until) {
+    try {
+      while (!view.hasBranch(service, "committed")) {
+        if (view.hasBranch(service, "hazard") || view.state().equals("committed") || !until.sleep(POLL_MILLIS)) {
+          return view.state().equals("committed") && !view.hazard();
+        }
+        view = session.get(id, until);
+      }
+      return true;
+    } catch (NoResponseException | AssentException e) {
+      return isForgotten(e);
     }
   }
 
@@ -180,21 +269,21 @@ final class Attempt {
 
   /** Waits until nothing of the aborted transaction is in effect, so that a retry cannot overtake an undo. Returns false if it gives up. */
   boolean awaitUndos(Transaction view, @Nullable Deadline limit) {
-    Deadline until = limit == null ? Deadline.after(UNDO_TIMEOUT) : limit;
+    Deadline until = limit == null ? Deadline.after(SETTLE_TIMEOUT) : limit;
     try {
-      while (!view.hazard() && view.branches().stream().anyMatch(Transaction.Branch::awaitsUndo) && until.sleep(UNDO_POLL_MILLIS)) {
+      while (!view.hazard() && view.branches().stream().anyMatch(Transaction.Branch::awaitsUndo) && until.sleep(POLL_MILLIS)) {
         view = session.get(id, until);
       }
       return !view.hazard() && !until.hasPassed();
-    } catch (RejectedException e) { // only an ended transaction without a hazard is forgotten
-      return e.reason().equals("NOT_FOUND") || e.reason().equals("ID_EXPIRED");
-    } catch (NoResponseException e) {
-      return false;
+    } catch (NoResponseException | RejectedException e) {
+      return isForgotten(e);
     }
   }
 
-  int nextStep() {
-    return stepNumbers.incrementAndGet();
+  /** Returns the body of the next step. A join that is retried after a crash repeats its step keys, and so adds nothing twice. */
+  Json nextStep(String member, @Nullable List<Json> values) {
+    int number = stepNumbers.incrementAndGet();
+    return joinKey == null ? Json.object("step", number, member, values) : Json.object("step_key", joinKey + "/" + number, member, values);
   }
 
   List<Json> operate(Json body, int count) {
@@ -223,6 +312,11 @@ final class Attempt {
       return response;
     } catch (NoResponseException e) {
       throw poison(String.valueOf(e.getMessage()));
+    } catch (RejectedException e) {
+      if (e.reason().equals("STEP_CONFLICT")) { // an earlier join took another step in its place
+        poison(String.valueOf(e.getMessage()));
+      }
+      throw e;
     } finally {
       endStep();
     }

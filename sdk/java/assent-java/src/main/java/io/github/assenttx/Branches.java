@@ -53,6 +53,10 @@ final class Branches {
       try {
         reply = step.take();
       } catch (SQLException | RuntimeException e) {
+        if (e instanceof SQLException error && Sql.lacksTables(error)) {
+          Assent.LOG.log(Level.ERROR, Sql.TABLES_MISSING, e);
+          return Participant.Response.error(503, Sql.TABLES_MISSING);
+        }
         Assent.LOG.log(Level.WARNING, "cannot serve a call from the coordinator", e);
         return Participant.Response.error(503, "the database is unavailable, see the participant's log");
       }
@@ -73,7 +77,7 @@ final class Branches {
   }
 
   private Json attempt(String key, String token, Json request, Work work) throws SQLException {
-    LocalWork local = database.begin(false, Deadline.after(ADMISSION_TIMEOUT));
+    LocalWork local = database.begin(Admission.Kind.PARTICIPANT, null, Deadline.after(ADMISSION_TIMEOUT));
     if (local == null) {
       return Json.object("status", 503, "body", Participant.Response.error(503, "all connections are busy").body());
     }
@@ -100,7 +104,8 @@ final class Branches {
 
   private Json complete(LocalWork local, String key, boolean action, List<Json> results) throws SQLException {
     boolean empty = results.stream().allMatch(Json::isNull);
-    Json reply = local.seal(empty ? null : Json.of(results), action);
+    local.flush(action);
+    Json reply = local.seal(empty ? null : Json.of(results));
     if (reply.get("prepare").isNull()) {
       local.commit();
       return reply;

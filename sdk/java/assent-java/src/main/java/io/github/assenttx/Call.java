@@ -1,17 +1,19 @@
 package io.github.assenttx;
 
 import java.sql.Connection;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /** The context in which a participant's operation, action or undo runs. */
 public final class Call {
-  private final LocalWork local;
+  /** Null behind an {@link ExternalCall}, which offers no connection. */
+  private final @Nullable LocalWork local;
   private final String key;
   private final String token;
   private final Json result;
   private final Payloads payloads;
 
-  Call(LocalWork local, String key, String token, Json result, Payloads payloads) {
+  Call(@Nullable LocalWork local, String key, String token, Json result, Payloads payloads) {
     this.local = local;
     this.key = key;
     this.token = token;
@@ -21,7 +23,7 @@ public final class Call {
 
   /** Returns the connection of the branch. Work on any other connection is outside the transaction. */
   public Connection db() {
-    return local.handle();
+    return Objects.requireNonNull(local).handle();
   }
 
   public String transactionId() {

@@ -7,46 +7,36 @@ import java.io.InputStream;
 import java.io.UncheckedIOException;
 import java.lang.System.Logger.Level;
 import java.lang.reflect.Method;
-import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /**
  * A PostgreSQL database in which branches run. Create one for each connection pool, and share it between the client and the participant:
- * it keeps one connection free for commits, which branches that wait for a prepared row depend on.
+ * it keeps their branches from taking the connections that they need of each other.
  */
-public final class Database {
+public final class Database implements AutoCloseable {
   private static final int ASSUMED_POOL_SIZE = 10;
 
   private final DataSource source;
   private final LocalTransaction.Factory transactions;
   private final int poolSize;
   private final Isolation isolation;
-  /** Admits branches, which leave a connection for commits. */
-  private final Semaphore branches;
-  /** Admits the branches of transactions that begin here. They leave a connection for the operations and joins that they wait for. */
-  private final Semaphore initiators;
+  private final Admission admission;
+  private volatile @Nullable Reserve reserve;
 
   /** The isolation level of branches. */
   public enum Isolation { READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE }
 
   private Database(DataSource source, LocalTransaction.Factory transactions, int poolSize, Isolation isolation) {
-    if (poolSize < 3) {
-      throw new IllegalArgumentException("the pool needs at least 3 connections, because two are kept free for other branches and commits");
-    }
     this.source = source;
     this.transactions = transactions;
     this.poolSize = poolSize;
     this.isolation = isolation;
-    this.branches = new Semaphore(poolSize - 1, true);
-    this.initiators = new Semaphore(poolSize - 2, true);
+    this.admission = new Admission(poolSize);
   }
 
   /** Runs branches on plain JDBC connections. */
@@ -85,58 +75,65 @@ public final class Database {
   }
 
   /** Begins the local transaction of a branch, or returns null if the pool stays full for that long. */
-  @Nullable LocalWork begin(boolean initiator, Deadline deadline) throws SQLException {
-    List<Semaphore> held = new ArrayList<>();
-    LocalWork local = null;
-    try {
-      for (Semaphore permits : initiator ? List.of(initiators, branches) : List.of(branches)) {
-        if (!permits.tryAcquire(deadline.millisLeft(), TimeUnit.MILLISECONDS)) {
-          return null;
-        }
-        held.add(permits);
-      }
-      local = new LocalWork(transactions.begin(), isolation, held);
-      return local;
-    } catch (InterruptedException e) {
-      Thread.currentThread().interrupt();
+  @Nullable LocalWork begin(Admission.Kind kind, @Nullable Isolation level, Deadline deadline) throws SQLException {
+    Runnable release = admission.acquire(kind, deadline);
+    if (release == null) {
       return null;
-    } finally {
-      if (local == null) {
-        held.forEach(Semaphore::release);
-      }
+    }
+    try {
+      return new LocalWork(transactions.begin(), level == null ? isolation : level, release);
+    } catch (Throwable failure) {
+      release.run();
+      throw failure;
     }
   }
 
-  /** Installs the schema, checks the server, and returns the identity of the data and its cluster. */
-  Json setUp(Json request) {
+  /** Installs the schema, checks the server, sets connections aside for a participant, and returns the data's identity and cluster. */
+  synchronized Json setUp(String service, boolean prepared, boolean actions) {
     try (InputStream schema = Objects.requireNonNull(Database.class.getResourceAsStream("postgres.sql"), "postgres.sql")) {
       execute(List.of(new String(schema.readAllBytes(), UTF_8)));
-      return call("setup", request);
+      Json data = call("setup", Json.object("service", service, "prepared", prepared, "actions", actions));
+      admission.addParticipant();
+      if (prepared && reserve == null) {
+        reserve = Reserve.open(source);
+      }
+      return data;
     } catch (IOException e) {
       throw new UncheckedIOException(e);
     } catch (SQLException e) {
-      String hint = "42501".equals(e.getSQLState()) ? "; have an administrator run the output of `assent schema postgres`" : "";
+      String hint = "42501".equals(e.getSQLState()) ? "; have an administrator run the output of `assent schema postgres --role ROLE`" : "";
       throw new AssentException("cannot set up the database: " + Sql.message(e) + hint, e);
     }
   }
 
   /** Calls a function of the schema in autocommit mode. */
   Json call(String function, Json... arguments) throws SQLException {
-    try (Connection connection = source.getConnection()) {
-      connection.setAutoCommit(true);
-      return Sql.call(connection, "", function, arguments);
-    }
+    return run(connection -> Sql.call(connection, "", function, arguments));
   }
 
   /** Runs statements in autocommit mode. */
   void execute(List<String> statements) throws SQLException {
     if (!statements.isEmpty()) {
-      try (Connection connection = source.getConnection()) {
-        connection.setAutoCommit(true);
+      run(connection -> {
         for (String statement : statements) {
           Sql.execute(connection, statement);
         }
-      }
+        return true;
+      });
+    }
+  }
+
+  private <T> T run(Reserve.Use<T> use) throws SQLException {
+    Reserve reserved = reserve;
+    return reserved == null ? Reserve.borrow(source, use) : reserved.run(use);
+  }
+
+  /** Releases the connections that a participant keeps for commits. The application's pool stays open. */
+  @Override
+  public synchronized void close() {
+    if (reserve != null) {
+      reserve.close();
+      reserve = null;
     }
   }
 }

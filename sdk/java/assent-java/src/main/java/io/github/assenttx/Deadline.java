@@ -1,6 +1,7 @@
 package io.github.assenttx;
 
 import java.time.Duration;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 
 /** A moment on the monotonic clock. An interrupt of the current thread counts as its end. */
@@ -15,6 +16,16 @@ record Deadline(long nanos) {
 
   boolean hasPassed() {
     return millisLeft() == 0;
+  }
+
+  /** Takes a permit, unless the deadline passes first. */
+  boolean acquire(Semaphore permits) {
+    try {
+      return permits.tryAcquire(millisLeft(), TimeUnit.MILLISECONDS);
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+      return false;
+    }
   }
 
   /** Sleeps, but not beyond the deadline, and returns whether any time is left. */

@@ -12,7 +12,7 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /** A registered operation, action, undo or validation, with the type of its payload. */
-record Handler<P>(Type payloadType, Participant.ResultHandler<P> code, List<Lock> locks) {
+record Handler<P>(Type payloadType, Participant.ResultHandler<P> code, List<Lock> locks, boolean external) {
   private static final Pattern PLACEHOLDER = Pattern.compile("\\{([^{}:]+)(?::([^{}]+))?}");
 
   Json run(Call call, Json payload, Payloads payloads) throws Exception {

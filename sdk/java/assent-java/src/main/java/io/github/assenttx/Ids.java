@@ -30,8 +30,12 @@ final class Ids {
     return true;
   }
 
+  static boolean isValid(String id) {
+    return FORM.matcher(id).matches();
+  }
+
   static String check(String id) {
-    if (!FORM.matcher(id).matches()) {
+    if (!isValid(id)) {
       throw new IllegalArgumentException("a transaction id must be a lowercase UUIDv7");
     }
     return id;

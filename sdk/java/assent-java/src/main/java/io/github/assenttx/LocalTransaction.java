@@ -38,6 +38,11 @@ public interface LocalTransaction {
     return false;
   }
 
+  /** Returns whether {@link End#COMMITTED} runs hooks, so that it must wait until other connections can see the work. */
+  default boolean hasHooks() {
+    return awaitsDecision();
+  }
+
   /** Ends the transaction and releases its connection, even if it throws. It is called exactly once. */
   void end(End how) throws SQLException;
 }

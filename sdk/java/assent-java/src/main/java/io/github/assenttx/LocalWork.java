@@ -3,23 +3,21 @@ package io.github.assenttx;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.List;
-import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 
 /** The local transaction of one branch, from its entry to its end. Closing it discards whatever is neither committed nor prepared. */
 final class LocalWork implements AutoCloseable {
   private final LocalTransaction transaction;
   private final Database.Isolation isolation;
-  private final List<Semaphore> permits;
+  private final Runnable release;
   private final ConnectionHandle handle;
   private boolean maybePrepared;
   private boolean ended;
 
-  LocalWork(LocalTransaction transaction, Database.Isolation isolation, List<Semaphore> permits) {
+  LocalWork(LocalTransaction transaction, Database.Isolation isolation, Runnable release) {
     this.transaction = transaction;
     this.isolation = isolation;
-    this.permits = permits;
+    this.release = release;
     this.handle = new ConnectionHandle(transaction.connection());
   }
 
@@ -32,9 +30,12 @@ final class LocalWork implements AutoCloseable {
     return Sql.call(transaction.connection(), level, function, argument);
   }
 
-  /** Ends the work. It flushes first, or else the branch would commit without the ORM's writes. */
-  Json seal(@Nullable Json results, boolean hooksCanRun) throws SQLException {
+  void flush(boolean hooksCanRun) throws SQLException {
     transaction.flush(hooksCanRun);
+  }
+
+  /** Ends the work. Flush first, or else the branch would commit without the ORM's writes. */
+  Json seal(@Nullable Json results) throws SQLException {
     handle.revoke();
     handle.checkUntouched();
     Connection connection = transaction.connection();
@@ -51,6 +52,10 @@ final class LocalWork implements AutoCloseable {
 
   boolean maybePrepared() {
     return maybePrepared;
+  }
+
+  boolean hasHooks() {
+    return !ended && transaction.hasHooks();
   }
 
   void commit() throws SQLException {
@@ -85,7 +90,7 @@ final class LocalWork implements AutoCloseable {
       handle.revoke();
       transaction.end(how);
     } finally {
-      permits.forEach(Semaphore::release);
+      release.run();
     }
   }
 }

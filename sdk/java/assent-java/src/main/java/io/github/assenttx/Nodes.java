@@ -1,6 +1,7 @@
 package io.github.assenttx;
 
 import java.io.IOException;
+import java.lang.System.Logger.Level;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -21,6 +22,7 @@ final class Nodes {
 
   /** How long the first request waits for the other endpoints, once one has named its cluster. */
   private static final long GRACE_MILLIS = 250;
+  private static final long PROBE_MILLIS = 2000;
 
   private final HttpClient http;
   private final List<URI> urls;
@@ -103,6 +105,24 @@ final class Nodes {
 
   boolean belongs(URI url, String expected, long waitMillis) throws IOException, InterruptedException {
     return expected.equals(clusters.get(url)) || expected.equals(identify(url, waitMillis));
+  }
+
+  boolean anyReady() {
+    int first = current.get();
+    for (int i = 0; i < urls.size(); i++) {
+      URI url = urls.get((first + i) % urls.size());
+      try {
+        if (send(HttpRequest.newBuilder(URI.create(url + "/readyz")), PROBE_MILLIS).statusCode() == 200) {
+          return true;
+        }
+      } catch (IOException e) {
+        Assent.LOG.log(Level.DEBUG, () -> url + " is not ready: " + e);
+      } catch (InterruptedException e) {
+        Thread.currentThread().interrupt();
+        break;
+      }
+    }
+    return false;
   }
 
   boolean allForeign(String expected) {

@@ -5,10 +5,12 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.sun.net.httpserver.HttpHandler;
 import java.io.IOException;
 import java.io.InputStream;
+import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.TreeMap;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
@@ -16,7 +18,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A service whose operations and actions run in a PostgreSQL database. Serve {@link #handle} or {@link #httpHandler} under a base URL,
+ * A service whose operations and actions run in a PostgreSQL database. Call {@link #listen}, or serve {@link #handle} under a base URL,
  * and then {@link #register} that URL.
  *
  * <p>An operation votes no by throwing a {@link Refusal} or violating a constraint. After any other exception, the call is retried.
@@ -39,6 +41,18 @@ public final class Participant {
     @Nullable Object handle(Call call, P payload) throws Exception;
   }
 
+  /** Work outside the database. Its result goes to the client and to the undo. */
+  @FunctionalInterface
+  public interface ExternalHandler<P> {
+    @Nullable Object handle(ExternalCall call, P payload) throws Exception;
+  }
+
+  /** The compensation of work outside the database. */
+  @FunctionalInterface
+  public interface ExternalUndo<P> {
+    void handle(ExternalCall call, P payload) throws Exception;
+  }
+
   /** A call from the coordinator. {@code path} is relative to the base URL, as in {@code /prepare}; the query and the body are raw. */
   public record Request(String method, String path, @Nullable String query, Headers headers, InputStream body, boolean fromLoopback) {}
 
@@ -53,8 +67,7 @@ public final class Participant {
       Map<String, BiConsumer<Json, Payloads>> validations, Payloads payloads, @Nullable Signatures signatures, boolean unsigned) {}
 
   private Participant(Definition service, Database database) {
-    Json data = database.setUp(
-        Json.object("service", service.name(), "prepared", !service.operations().isEmpty(), "actions", !service.actions().isEmpty()));
+    Json data = database.setUp(service.name(), !service.operations().isEmpty(), !service.actions().isEmpty());
     this.service = service;
     this.identity = data.get("identity").string();
     this.cluster = data.get("cluster").isNull() ? null : data.get("cluster").string();
@@ -95,6 +108,11 @@ public final class Participant {
     };
   }
 
+  /** Serves the routes under a path such as {@code /assent}, on a port and threads of their own. Port 0 selects a free one. */
+  public Listener listen(InetSocketAddress address, String path) throws IOException {
+    return new Listener(address, path, httpHandler());
+  }
+
   /** Returns whether every call must have a valid signature. */
   public boolean isSigned() {
     return service.signatures() != null;
@@ -126,7 +144,10 @@ public final class Participant {
       Map<String, Object> action = new TreeMap<>(handler.declaration());
       action.putAll(Map.of("do", url + "/do", "validate", url + "/validate"));
       if (service.undos().containsKey(name)) {
-        action.putAll(Map.of("undo", url + "/undo", "tombstone", true));
+        action.put("undo", url + "/undo");
+        if (!handler.external()) { // nothing here could keep a late call from taking effect at a provider
+          action.put("tombstone", true);
+        }
       }
       actions.put(name, action);
     });
@@ -173,21 +194,36 @@ public final class Participant {
     }
 
     public <P> Builder operationWithResult(String op, Class<P> payloadType, ResultHandler<P> handler, Lock... locks) {
-      return add(operations, op, new Handler<>(payloadType, handler, List.of(locks)));
+      return add(operations, op, new Handler<>(payloadType, handler, List.of(locks), false));
     }
 
-    /** Adds an action, whose work commits at once, and only once. It can have locks only if it has an undo. */
+    /** Adds an action, whose database work commits at once, and only once. It can have locks only if it has an undo. */
     public <P> Builder action(String action, Class<P> payloadType, VoidHandler<P> handler, Lock... locks) {
       return actionWithResult(action, payloadType, withoutResult(handler), locks);
     }
 
     public <P> Builder actionWithResult(String action, Class<P> payloadType, ResultHandler<P> handler, Lock... locks) {
-      return add(actions, Settings.name(action), new Handler<>(payloadType, handler, List.of(locks)));
+      return add(actions, Settings.name(action), new Handler<>(payloadType, handler, List.of(locks), false));
     }
 
     /** Adds the compensation of an action. It runs only if the action has taken effect. */
     public <P> Builder undo(String action, Class<P> payloadType, VoidHandler<P> handler) {
-      return add(undos, action, new Handler<>(payloadType, withoutResult(handler), List.of()));
+      return add(undos, action, new Handler<>(payloadType, withoutResult(handler), List.of(), false));
+    }
+
+    /**
+     * Adds an action whose effect is outside the database, such as a payment. It is retried until it returns or throws a {@link Refusal},
+     * even after an abort, and is undone only then. It must pass {@link ExternalCall#idempotencyKey} to its provider.
+     */
+    public <P> Builder externalAction(String action, Class<P> payloadType, ExternalHandler<P> handler, Lock... locks) {
+      ResultHandler<P> code = (call, payload) -> handler.handle(new ExternalCall(call, "do"), payload);
+      return add(actions, Settings.name(action), new Handler<>(payloadType, code, List.of(locks), true));
+    }
+
+    /** Adds the compensation of an external action. It is retried until it returns. */
+    public <P> Builder externalUndo(String action, Class<P> payloadType, ExternalUndo<P> handler) {
+      ResultHandler<P> code = withoutResult((call, payload) -> handler.handle(new ExternalCall(call, "undo"), payload));
+      return add(undos, action, new Handler<>(payloadType, code, List.of(), true));
     }
 
     /** Checks the payload of an after-commit action before the decision. A {@link Refusal} aborts the transaction. */
@@ -220,6 +256,11 @@ public final class Participant {
       }
       Stream.concat(undos.keySet().stream(), validations.keySet().stream()).filter(key -> !actions.containsKey(key)).forEach(key -> {
         throw new IllegalStateException("there is an undo or a validation for \"" + key + "\", but no such action");
+      });
+      undos.forEach((key, undo) -> {
+        if (undo.external() != Objects.requireNonNull(actions.get(key)).external()) {
+          throw new IllegalStateException("the action \"" + key + "\" and its undo must both be external, or neither");
+        }
       });
       Signatures signatures = keyFile == null ? null : new Signatures(new SecretFile<>(keyFile, Signatures::parseKeys));
       return new Participant(new Definition(name, new TreeMap<>(operations), Map.copyOf(actions), Map.copyOf(undos),

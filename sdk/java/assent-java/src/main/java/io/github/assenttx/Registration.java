@@ -53,6 +53,9 @@ public final class Registration implements AutoCloseable {
         registered = true;
       }
     } catch (NoResponseException | AssentException e) {
+      if (first && e instanceof RejectedException rejection && rejection.reason().equals("IDENTITY_MISMATCH")) {
+        throw new RejectedException(rejection, "if a migration dropped Assent's tables, see " + Sql.RECOVERY_GUIDE);
+      }
       if (first && e instanceof AssentException rejection) {
         throw rejection;
       }

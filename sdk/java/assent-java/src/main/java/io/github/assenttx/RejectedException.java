@@ -17,6 +17,12 @@ public final class RejectedException extends AssentException {
     this.metadata = new TreeMap<>(metadata);
   }
 
+  RejectedException(RejectedException original, String advice) {
+    super(original.getMessage() + "; " + advice, null);
+    this.reason = original.reason;
+    this.metadata = original.metadata;
+  }
+
   /** Returns the stable reason, such as {@code UNKNOWN_SERVICE}. */
   public String reason() {
     return reason;

@@ -160,6 +160,9 @@ final class Routes {
     }
     require(phase.equals("do") || json.members().containsKey("payload"), 400, "the undo has no payload");
     Json payload = phase.equals("do") ? json : json.get("payload");
+    if (handler.external()) {
+      return external(request, handler, payload, phase.equals("do") ? Json.NULL : json.get("result"));
+    }
     Map<String, String> headers = new HashMap<>(Map.of("idempotency-key", idempotencyKey));
     for (String header : Signatures.ACTION_HEADERS) {
       if (!header(request, header).isEmpty()) {
@@ -172,8 +175,33 @@ final class Routes {
     return branches.work(key, header(request, "Assent-Token"), described, call -> List.of(handler.run(call, payload, service.payloads())));
   }
 
-  private Participant.Response validate(Participant.Request request, String name, Handler<?> handler, Json payload) throws Denial {
+  /** The schema's functions check this for the calls that reach them. */
+  private void checkAddressee(Participant.Request request) throws Denial {
+    require(Set.of("", service.name()).contains(header(request, "Assent-Service")), 421, "the call is meant for another service");
     require(Set.of("", identity).contains(header(request, "Assent-Identity")), 421, "the call is meant for other data");
+  }
+
+  private Participant.Response external(Participant.Request request, Handler<?> handler, Json payload, Json result) throws Denial {
+    checkAddressee(request);
+    String[] key = header(request, "Idempotency-Key").split("/");
+    require(key.length == 3 && Ids.isValid(key[0]) && key[1].matches("[1-9][0-9]{0,9}"), 400, "the Idempotency-Key is malformed");
+    boolean undo = key[2].equals("undo");
+    Call call = new Call(null, key[0] + "/" + key[1], header(request, "Assent-Token"), result, service.payloads());
+    try {
+      Json returned = handler.run(call, payload, service.payloads());
+      return new Participant.Response(200, undo ? "{}" : returned.toString());
+    } catch (Exception e) {
+      Refusal refusal = undo ? null : Sql.cause(e, Refusal.class, any -> true);
+      if (refusal != null) { // without "refused": nothing is stored, so an earlier attempt may still take effect
+        return new Participant.Response(422, Json.object("reason", refusal.getMessage()).toString());
+      }
+      Assent.LOG.log(Level.ERROR, "the external call " + String.join("/", key) + " failed, and will be retried", e);
+      throw new Denial(500, "internal error, see the participant's log");
+    }
+  }
+
+  private Participant.Response validate(Participant.Request request, String name, Handler<?> handler, Json payload) throws Denial {
+    checkAddressee(request);
     try {
       Handler.decode(payload, handler.payloadType(), service.payloads());
       service.validations().getOrDefault(name, (json, payloads) -> {}).accept(payload, service.payloads());

@@ -7,11 +7,17 @@ import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.Collections;
 import java.util.function.Predicate;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /** Calls the functions of the schema assent_v1, and reads the server's errors. */
 final class Sql {
+  static final String RECOVERY_GUIDE = "docs/guides/migrations.md#if-the-tables-are-gone";
+  static final String TABLES_MISSING = "TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration "
+      + "tool may have dropped them: restore them, and exclude assent_* from your migrations: see " + RECOVERY_GUIDE;
+
   private static final int MAX_CAUSES = 32;
+  private static final Pattern TABLE = Pattern.compile("assent_(outcome|action|watermark|cluster)");
 
   private Sql() {}
 
@@ -42,6 +48,10 @@ final class Sql {
       statement.setEscapeProcessing(false);
       statement.execute(sql);
     }
+  }
+
+  static boolean lacksTables(SQLException e) {
+    return ("42P01".equals(e.getSQLState()) || "AS005".equals(e.getSQLState())) && TABLE.matcher(message(e)).find();
   }
 
   /** Returns the first matching cause, which frameworks wrap in exceptions of their own. */

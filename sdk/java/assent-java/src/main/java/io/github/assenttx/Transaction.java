@@ -35,6 +35,10 @@ public record Transaction(String id, String state, @Nullable Abort abort, List<B
     return isAborted(state) || state.equals("committing") || state.equals("committed");
   }
 
+  boolean hasBranch(String service, String branchState) {
+    return branches.stream().anyMatch(branch -> branch.service.equals(service) && branch.state.equals(branchState));
+  }
+
   AbortedException toException() {
     return new AbortedException(id, abort == null ? new Abort("", "", null, false) : abort);
   }

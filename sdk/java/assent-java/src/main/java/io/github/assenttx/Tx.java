@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -14,20 +15,19 @@ import org.jspecify.annotations.Nullable;
  * any other {@link AssentException}, the transaction rolls back even if the function catches it.
  */
 public final class Tx {
-  static final String HEADER = "Assent-Transaction";
+  /** The request header that names the caller's transaction. */
+  public static final String HEADER = "Assent-Transaction";
 
   private static final ThreadLocal<Tx> CURRENT = new ThreadLocal<>();
 
   private final Attempt attempt;
   private final Payloads payloads;
   private final @Nullable LocalWork local;
-  private final boolean joined;
 
-  Tx(Attempt attempt, Payloads payloads, @Nullable LocalWork local, boolean joined) {
+  Tx(Attempt attempt, Payloads payloads, @Nullable LocalWork local) {
     this.attempt = attempt;
     this.payloads = payloads;
     this.local = local;
-    this.joined = joined;
   }
 
   /**
@@ -42,6 +42,11 @@ public final class Tx {
           + "proxy, and a transaction does not follow work to another thread");
     }
     return tx;
+  }
+
+  /** Returns the transaction whose function is running on this thread, if there is one. */
+  public static Optional<Tx> find() {
+    return Optional.ofNullable(CURRENT.get());
   }
 
   static void checkNotNested() {
@@ -108,7 +113,7 @@ public final class Tx {
 
   /** Acquires locks at a service. */
   public void lock(String service, Lock... locks) {
-    attempt.step("/locks", Json.object("step", nextStep(), "locks", Lock.encode(List.of(locks), service)), view -> view);
+    attempt.step("/locks", attempt.nextStep("locks", Lock.encode(List.of(locks), service)), view -> view);
   }
 
   private <T> @Nullable T execute(Operation operation, Class<T> resultType) {
@@ -122,13 +127,6 @@ public final class Tx {
 
   private List<Json> send(Operation... operations) {
     List<Json> encoded = Stream.of(operations).map(operation -> operation.encode(payloads)).toList();
-    return attempt.operate(Json.object("step", nextStep(), "operations", encoded), operations.length);
-  }
-
-  private int nextStep() {
-    if (joined) {
-      throw new IllegalStateException("a service that has joined can only work in its own database, and pass the headers on");
-    }
-    return attempt.nextStep();
+    return attempt.operate(attempt.nextStep("operations", encoded), operations.length);
   }
 }

@@ -5,6 +5,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -18,6 +19,8 @@ public final class TxOptions {
   Map<String, String> labels = Map.of();
   List<Lock> locks = List.of();
   boolean own = true;
+  Database.@Nullable Isolation isolation;
+  BooleanSupplier repeatable = () -> true;
 
   private TxOptions() {}
 
@@ -58,6 +61,16 @@ public final class TxOptions {
     return with(o -> o.tries = value);
   }
 
+  /** Runs the function again after a conflict only if the condition holds. Otherwise the caller gets the {@link AbortedException}. */
+  public TxOptions retryIf(BooleanSupplier condition) {
+    return with(o -> o.repeatable = Objects.requireNonNull(condition, "condition"));
+  }
+
+  /** Sets the isolation level of the own branch. The default is that of its {@link Database}. */
+  public TxOptions isolation(Database.Isolation level) {
+    return with(o -> o.isolation = level);
+  }
+
   /** Adds a label, by which the transaction can be found. */
   public TxOptions label(String name, String value) {
     Map<String, String> more = new TreeMap<>(labels);
@@ -92,6 +105,8 @@ public final class TxOptions {
     copy.labels = labels;
     copy.locks = locks;
     copy.own = own;
+    copy.isolation = isolation;
+    copy.repeatable = repeatable;
     change.accept(copy);
     return copy;
   }

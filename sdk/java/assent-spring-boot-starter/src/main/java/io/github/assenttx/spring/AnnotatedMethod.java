@@ -1,6 +1,8 @@
 package io.github.assenttx.spring;
 
 import io.github.assenttx.Call;
+import io.github.assenttx.Database;
+import io.github.assenttx.ExternalCall;
 import io.github.assenttx.Lock;
 import io.github.assenttx.Participant;
 import java.lang.annotation.Annotation;
@@ -14,7 +16,9 @@ import java.util.Locale;
 import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.aop.support.AopUtils;
@@ -27,16 +31,21 @@ import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
-import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.interceptor.NoRollbackRuleAttribute;
+import org.springframework.transaction.interceptor.RuleBasedTransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.util.function.SingletonSupplier;
 
-/** A method of a bean with one of Assent's annotations. */
-record AnnotatedMethod(String bean, Method method, Annotation annotation) {
+/** A method of a bean with one of Assent's annotations. It is {@code external} if it performs or undoes an external action. */
+record AnnotatedMethod(String bean, Method method, Annotation annotation, boolean external) {
   private static final Set<Class<? extends Annotation>> TYPES = Set.of(AssentTransactional.class, AssentJoin.class,
       AssentOperation.class, AssentAction.class, AssentUndo.class, AssentValidate.class);
+
+  private interface Invoker {
+    @Nullable Object call(Object context, Object payload) throws Exception;
+  }
 
   /** Inspects the types of all beans, and so finds lazy ones too. */
   static List<AnnotatedMethod> findAll(ConfigurableListableBeanFactory beans) {
@@ -47,10 +56,21 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
         continue;
       }
       for (Method method : MethodIntrospector.selectMethods(ClassUtils.getUserClass(type), ReflectionUtils.USER_DECLARED_METHODS)) {
-        AnnotatedElementUtils.findAllMergedAnnotations(method, TYPES).forEach(a -> found.add(new AnnotatedMethod(name, method, a)));
+        AnnotatedElementUtils.findAllMergedAnnotations(method, TYPES).forEach(a -> found.add(new AnnotatedMethod(name, method, a, false)));
       }
     }
+    Set<String> externals = found.stream().filter(m -> m.annotation instanceof AssentAction action && action.external())
+        .map(AnnotatedMethod::actionName).collect(Collectors.toSet());
+    found.replaceAll(m -> new AnnotatedMethod(m.bean, m.method, m.annotation, externals.contains(m.actionName())));
     return found;
+  }
+
+  /** Returns the action that the method performs or undoes, or an empty string. */
+  private String actionName() {
+    if (annotation instanceof AssentAction action) {
+      return action.value().isEmpty() ? method.getName().replaceAll("(?<=.)\\p{Lu}", "-$0").toLowerCase(Locale.ROOT) : action.value();
+    }
+    return annotation instanceof AssentUndo undo ? undo.value() : "";
   }
 
   /** Fails if the annotation would have no effect. */
@@ -63,8 +83,10 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
     require(annotation instanceof AssentTransactional || !isAsync(beans),
         "must not be @Async, because its work would be outside the transaction");
     Class<?> type = AutoProxyUtils.determineTargetClass(beans, bean);
-    TransactionAttribute local = new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
-    if (local != null && !(annotation instanceof AssentTransactional outer && !outer.own())) {
+    TransactionAttribute local = LocalAttributes.source(beans).getTransactionAttribute(method, type);
+    boolean inBranch = annotation instanceof AssentTransactional outer ? outer.own() : !external && !(annotation instanceof AssentValidate);
+    if (local != null && inBranch) {
+      checkAttributes(local, properties);
       require(local.getPropagationBehavior() != TransactionDefinition.PROPAGATION_REQUIRES_NEW
           && local.getPropagationBehavior() != TransactionDefinition.PROPAGATION_NOT_SUPPORTED,
           "must not have the propagation REQUIRES_NEW or NOT_SUPPORTED, because its work would be outside the transaction");
@@ -79,7 +101,21 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
       require(!beans.containsSingleton(bean) || AopUtils.isAopProxy(beans.getBean(bean)), "has no effect, because its bean has no proxy");
     } else {
       require(beans.getBeanNamesForType(Participant.class).length > 0,
-          "needs the setting assent.participant.name, and a servlet web application");
+          "needs the setting assent.participant.name, and a servlet web application or assent.participant.listen");
+    }
+  }
+
+  /** Rejects the attributes of {@code @Transactional} that {@link LocalAttributes} does not apply. */
+  private void checkAttributes(TransactionAttribute local, AssentProperties properties) {
+    require(!(local instanceof RuleBasedTransactionAttribute rules)
+        || rules.getRollbackRules().stream().noneMatch(NoRollbackRuleAttribute.class::isInstance),
+        "must not have noRollbackFor, because every exception rolls a branch back: catch the exception in the method");
+    if (!(annotation instanceof AssentTransactional || annotation instanceof AssentJoin)) {
+      Database.Isolation level = LocalAttributes.isolation(local);
+      require(level == null || level.compareTo(properties.isolation()) <= 0,
+          "cannot raise the isolation level, because its local transaction begins before the call: set assent.isolation");
+      require(!local.isReadOnly() && local.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT,
+          "cannot have readOnly or a timeout, because it shares its local transaction: give the method a plain @Transactional");
     }
   }
 
@@ -90,13 +126,18 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
   void addTo(Participant.Builder builder, BeanFactory beans) {
     if (annotation instanceof AssentOperation operation) {
       String name = operation.value().isEmpty() ? method.getName() : operation.value();
-      builder.operationWithResult(name, payloadType(), handler(beans), locks(operation.locks(), operation.sharedLocks()));
+      builder.operationWithResult(name, payloadType(), handler(beans)::call, locks(operation.locks(), operation.sharedLocks()));
     } else if (annotation instanceof AssentAction action) {
-      String derived = method.getName().replaceAll("(?<=.)\\p{Lu}", "-$0").toLowerCase(Locale.ROOT);
-      String name = action.value().isEmpty() ? derived : action.value();
-      builder.actionWithResult(name, payloadType(), handler(beans), locks(action.locks(), new String[0]));
-    } else if (annotation instanceof AssentUndo undo) {
-      builder.undo(undo.value(), payloadType(), handler(beans)::handle);
+      Lock[] locks = locks(action.locks(), new String[0]);
+      if (external) {
+        builder.externalAction(actionName(), payloadType(), handler(beans)::call, locks);
+      } else {
+        builder.actionWithResult(actionName(), payloadType(), handler(beans)::call, locks);
+      }
+    } else if (annotation instanceof AssentUndo && external) {
+      builder.externalUndo(actionName(), payloadType(), handler(beans)::call);
+    } else if (annotation instanceof AssentUndo) {
+      builder.undo(actionName(), payloadType(), handler(beans)::call);
     } else if (annotation instanceof AssentValidate validate) {
       require(method.getParameterCount() == 1, "must take only the payload");
       builder.validate(validate.value(), payloadType(),
@@ -108,10 +149,15 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
     return Stream.concat(Stream.of(exclusive).map(Lock::exclusive), Stream.of(shared).map(Lock::shared)).toArray(Lock[]::new);
   }
 
+  private Class<?> contextType() {
+    return external ? ExternalCall.class : Call.class;
+  }
+
   @SuppressWarnings("unchecked")
   private Class<Object> payloadType() {
-    List<Type> types = Stream.of(method.getGenericParameterTypes()).filter(type -> type != Call.class).toList();
-    require(types.size() == 1 && types.get(0) instanceof Class, "must take one payload of a non-generic type, and optionally a Call");
+    List<Type> types = Stream.of(method.getGenericParameterTypes()).filter(type -> type != contextType()).toList();
+    require(types.size() == 1 && types.get(0) instanceof Class,
+        "must take one payload of a non-generic type, and optionally its " + contextType().getSimpleName());
     return (Class<Object>) types.get(0);
   }
 
@@ -122,10 +168,10 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation) {
     return selected;
   }
 
-  private Participant.ResultHandler<Object> handler(BeanFactory beans) {
+  private Invoker handler(BeanFactory beans) {
     SingletonSupplier<Method> invocable = SingletonSupplier.of(() -> invocable(beans));
     return (call, payload) -> {
-      Object[] arguments = Stream.of(method.getParameterTypes()).map(type -> type == Call.class ? call : payload).toArray();
+      Object[] arguments = Stream.of(method.getParameterTypes()).map(type -> type == contextType() ? call : payload).toArray();
       try {
         return invocable.obtain().invoke(beans.getBean(bean), arguments);
       } catch (InvocationTargetException e) {

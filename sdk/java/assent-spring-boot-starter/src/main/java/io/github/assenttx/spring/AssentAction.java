@@ -16,4 +16,10 @@ public @interface AssentAction {
 
   /** See {@link AssentOperation#locks}. Only an action with an undo can have locks. */
   String[] locks() default {};
+
+  /**
+   * Set to true if the effect is outside the database, such as a payment. The method and its undo then have no local transaction, and
+   * take an {@link io.github.assenttx.ExternalCall} instead of a {@code Call}. They are retried, so they must use its idempotency key.
+   */
+  boolean external() default false;
 }

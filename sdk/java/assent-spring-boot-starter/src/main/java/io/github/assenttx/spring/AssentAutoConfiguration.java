@@ -11,16 +11,15 @@ import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.Advisor;
-import org.springframework.aop.Pointcut;
-import org.springframework.aop.support.ComposablePointcut;
-import org.springframework.aop.support.DefaultPointcutAdvisor;
-import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.AnyNestedCondition;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnExpression;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
@@ -28,7 +27,9 @@ import org.springframework.boot.context.properties.EnableConfigurationProperties
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
@@ -37,6 +38,8 @@ import org.springframework.util.ClassUtils;
 
 /** Provides the {@link Assent} client and activates the annotations. It neither replaces nor wraps any bean of the application. */
 @AutoConfiguration
+@ConditionalOnProperty(name = "assent.enabled", matchIfMissing = true)
+@Import(HealthConfiguration.class)
 @EnableConfigurationProperties(AssentProperties.class)
 public class AssentAutoConfiguration {
   AssentAutoConfiguration() {}
@@ -63,11 +66,12 @@ public class AssentAutoConfiguration {
     if (hasJpa) {
       JpaCheck.run(beans);
     }
+    Runnable cacheCheck = cacheCheck(beans, source);
     Database database = Database.of(source, () -> {
       if (hasJpa) {
         JpaCheck.checkSessionIsEmpty(manager);
       }
-      return SpringTransaction.begin(manager, source);
+      return SpringTransaction.begin(manager, source, cacheCheck);
     }).withIsolation(properties.isolation());
     return properties.poolSize() == null ? database : database.withPoolSize(properties.poolSize());
   }
@@ -87,20 +91,28 @@ public class AssentAutoConfiguration {
 
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  static Advisor assentAdvisor(BeanFactory beans) {
-    Pointcut joins = new AnnotationMatchingPointcut(null, AssentJoin.class, true);
-    Pointcut both = new ComposablePointcut(new AnnotationMatchingPointcut(null, AssentTransactional.class, true)).union(joins);
-    DefaultPointcutAdvisor advisor = new DefaultPointcutAdvisor(both, new AssentInterceptor(beans.getBeanProvider(Assent.class)));
-    advisor.setOrder(Ordered.LOWEST_PRECEDENCE - 1); // just outside @Transactional, which then joins the own branch
-    return advisor;
+  static Advisor assentAdvisor(ConfigurableListableBeanFactory beans) {
+    return AssentInterceptor.advisor(new AssentInterceptor(beans));
   }
 
   @Bean
   SmartInitializingSingleton assentAnnotationCheck(ConfigurableListableBeanFactory beans, AssentProperties properties) {
-    return () -> AnnotatedMethod.findAll(beans).forEach(method -> method.check(beans, properties));
+    return () -> {
+      if (!properties.enabled()) { // "no" or "off", which the conditions do not recognize
+        throw new IllegalStateException("assent.enabled must be true or false");
+      }
+      AnnotatedMethod.findAll(beans).forEach(method -> method.check(beans, properties));
+      if (beans.containsSingleton("assentDatabase")) {
+        beans.getBeanProvider(DataSource.class).ifUnique(source -> cacheCheck(beans, source).run());
+      }
+    };
   }
 
-  private static boolean isPresent(String className) {
+  private static Runnable cacheCheck(BeanFactory beans, DataSource source) {
+    return isPresent("org.apache.ibatis.session.SqlSessionFactory") ? new MyBatisCheck(beans, source) : () -> {};
+  }
+
+  static boolean isPresent(String className) {
     return ClassUtils.isPresent(className, AssentAutoConfiguration.class.getClassLoader());
   }
 
@@ -120,16 +132,39 @@ public class AssentAutoConfiguration {
   }
 
   @Configuration(proxyBeanMethods = false)
-  @ConditionalOnProperty("assent.participant.name")
-  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
-  static class ParticipantConfiguration {
-    /** Just before Spring Security, whose filter has the order -100. */
-    private static final int BEFORE_SECURITY = -101;
+  @ConditionalOnClass(name = "org.flywaydb.core.Flyway")
+  @ConditionalOnExpression("'${assent.own:}${assent.participant.name:}' != ''")
+  static class FlywayConfiguration {
+    @Bean
+    static FlywayHistory assentFlywayHistory() {
+      return new FlywayHistory();
+    }
+  }
 
+  /** Matches if something can serve the participant's routes. */
+  static class HasServer extends AnyNestedCondition {
+    HasServer() {
+      super(ConfigurationPhase.PARSE_CONFIGURATION);
+    }
+
+    @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+    static class Servlets {}
+
+    @ConditionalOnProperty("assent.participant.listen")
+    static class Separate {}
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnProperty("assent.participant.name")
+  @Conditional(HasServer.class)
+  static class ParticipantConfiguration {
     @Bean
     @Lazy(false)
     Participant assentParticipant(ConfigurableListableBeanFactory beans, AssentProperties properties, Database database, Codec codec) {
       AssentProperties.Service service = properties.participant();
+      if (!service.path().matches("(/[A-Za-z0-9._~-]+)+")) {
+        throw new IllegalStateException("assent.participant.path must look like /assent");
+      }
       Participant.Builder builder = Participant.builder(Objects.requireNonNull(service.name()), database).codec(codec);
       if (service.keyFile() != null) {
         builder.keyFile(Path.of(service.keyFile()));
@@ -141,23 +176,34 @@ public class AssentAutoConfiguration {
       return builder.build();
     }
 
+    @Bean
+    InstanceLifecycle assentInstance(ConfigurableApplicationContext context, AssentProperties properties) {
+      return new InstanceLifecycle(context, properties.participant());
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+  static class ServletConfiguration {
+    /** Just before Spring Security, whose filter has the order -100. */
+    private static final int BEFORE_SECURITY = -101;
+
+    @Bean
+    FilterRegistrationBean<UnjoinedFilter> assentUnjoinedRequests(ObjectProvider<Assent> assent, AssentProperties properties) {
+      return new FilterRegistrationBean<>(new UnjoinedFilter(assent, properties.unjoinedRequests()));
+    }
+
     /** A filter, because a SecurityFilterChain for these routes would turn off the default chain that protects all others. */
     @Bean
+    @ConditionalOnProperty("assent.participant.name")
     FilterRegistrationBean<ParticipantFilter> assentRoutes(ObjectProvider<Participant> participant, AssentProperties properties) {
       AssentProperties.Service service = properties.participant();
-      if (!service.path().matches("(/[A-Za-z0-9._~-]+)+")) {
-        throw new IllegalStateException("assent.participant.path must look like /assent");
-      }
       FilterRegistrationBean<ParticipantFilter> filter = new FilterRegistrationBean<>(new ParticipantFilter(participant, service.path()));
       boolean signed = service.keyFile() != null || !System.getenv().getOrDefault("ASSENT_SERVICE_KEY_FILE", "").isBlank();
       filter.setOrder(signed ? BEFORE_SECURITY : Ordered.LOWEST_PRECEDENCE);
       filter.addUrlPatterns(service.path() + "/*");
+      filter.setEnabled(service.listen() == null);
       return filter;
-    }
-
-    @Bean
-    InstanceLifecycle assentInstance(ConfigurableApplicationContext context, AssentProperties properties) {
-      return new InstanceLifecycle(context, properties.participant());
     }
   }
 }

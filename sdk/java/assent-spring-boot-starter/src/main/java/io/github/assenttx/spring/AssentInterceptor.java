@@ -4,7 +4,7 @@ import io.github.assenttx.Assent;
 import io.github.assenttx.Lock;
 import io.github.assenttx.TxOptions;
 import java.lang.reflect.Method;
-import java.util.List;
+import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -13,93 +13,121 @@ import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
+import org.springframework.aop.Advisor;
+import org.springframework.aop.Pointcut;
 import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.support.AopUtils;
-import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.aop.support.ComposablePointcut;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
+import org.springframework.core.Ordered;
 import org.springframework.core.ParameterNameDiscoverer;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.EvaluationContext;
-import org.springframework.expression.Expression;
-import org.springframework.expression.ParserContext;
-import org.springframework.expression.common.CompositeStringExpression;
-import org.springframework.expression.spel.standard.SpelExpressionParser;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
-import org.springframework.web.context.request.RequestContextHolder;
-import org.springframework.web.context.request.ServletRequestAttributes;
 
 /** Runs methods that have {@link AssentTransactional} or {@link AssentJoin}. */
 final class AssentInterceptor implements MethodInterceptor {
   private final SingletonSupplier<Assent> assent;
   private final ParameterNameDiscoverer parameterNames = new DefaultParameterNameDiscoverer();
-  private final Map<String, List<Expression>> templates = new ConcurrentHashMap<>();
+  private final SingletonSupplier<AssentProperties> properties;
+  private final AnnotationTransactionAttributeSource attributes;
+  private final Map<String, Template> templates = new ConcurrentHashMap<>();
 
-  AssentInterceptor(ObjectProvider<Assent> assent) {
-    this.assent = SingletonSupplier.of(assent::getObject);
+  AssentInterceptor(ConfigurableListableBeanFactory beans) {
+    this.assent = SingletonSupplier.of(() -> beans.getBean(Assent.class));
+    this.properties = SingletonSupplier.of(() -> beans.getBean(AssentProperties.class));
+    this.attributes = LocalAttributes.source(beans);
+  }
+
+  /** Returns an advisor that applies the interceptor to the methods with either annotation. */
+  static Advisor advisor(MethodInterceptor interceptor) {
+    Pointcut joins = new AnnotationMatchingPointcut(null, AssentJoin.class, true);
+    Pointcut both = new ComposablePointcut(new AnnotationMatchingPointcut(null, AssentTransactional.class, true)).union(joins);
+    DefaultPointcutAdvisor advisor = new DefaultPointcutAdvisor(both, interceptor);
+    advisor.setOrder(Ordered.LOWEST_PRECEDENCE - 1); // just outside @Transactional, which then joins the own branch
+    return advisor;
   }
 
   @Override
   public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
-    SpringTransaction.checkNoneActive();
     Object target = Objects.requireNonNull(invocation.getThis());
-    Method method = AopUtils.getMostSpecificMethod(invocation.getMethod(), AopUtils.getTargetClass(target));
-    EvaluationContext context = new MethodBasedEvaluationContext(target, method, invocation.getArguments(), parameterNames);
+    Class<?> type = AopUtils.getTargetClass(target);
+    Method method = AopUtils.getMostSpecificMethod(invocation.getMethod(), type);
+    AssentTransactional transactional = AnnotatedElementUtils.findMergedAnnotation(method, AssentTransactional.class);
+    boolean joins = transactional == null || !transactional.requiresNew() && CurrentRequest.invitesJoin(CurrentRequest::header);
+    boolean own = transactional == null || transactional.own();
+    CurrentRequest.markHandled();
+
+    TxOptions options;
+    try {
+      SpringTransaction.checkNoneActive();
+      if (joins && !own) { // only a branch can vote no for work that fails halfway
+        throw new IllegalStateException(ClassUtils.getQualifiedMethodName(method) + " cannot join its caller's transaction without an "
+            + "own branch: remove own = false, or set requiresNew = true");
+      }
+      EvaluationContext context = new MethodBasedEvaluationContext(target, method, invocation.getArguments(), parameterNames);
+      options = transactional == null ? joinOptions(method, context) : options(transactional, context);
+    } catch (RuntimeException e) {
+      if (joins) {
+        assent.obtain().refuseJoin(CurrentRequest::header);
+      }
+      throw e;
+    }
+
+    TransactionDefinition declared = own ? attributes.getTransactionAttribute(method, type) : null;
+    LocalAttributes local = new LocalAttributes(declared == null ? TransactionDefinition.withDefaults() : declared);
     // An invocation remembers its place among the interceptors, so each try needs a copy.
     Assent.Work<Optional<Object>, Throwable> work =
-        tx -> Optional.ofNullable(((ProxyMethodInvocation) invocation).invocableClone().proceed());
-
-    AssentTransactional transactional = AnnotatedElementUtils.findMergedAnnotation(method, AssentTransactional.class);
-    if (transactional != null) {
-      return assent.obtain().call(options(transactional, context), work).orElse(null);
+        local.around(tx -> Optional.ofNullable(((ProxyMethodInvocation) invocation).invocableClone().proceed()));
+    if (joins) {
+      return assent.obtain().join(CurrentRequest::header, local.applyTo(options), work).orElse(null);
     }
+    return assent.obtain().call(local.applyTo(options).retryIf(EntityArguments.unchanged(invocation.getArguments())), work).orElse(null);
+  }
+
+  private TxOptions joinOptions(Method method, EvaluationContext context) {
     AssentJoin join = Objects.requireNonNull(AnnotatedElementUtils.findMergedAnnotation(method, AssentJoin.class));
-    return assent.obtain().join(CurrentRequest::header, locking(join.locks(), join.sharedLocks(), context), work).orElse(null);
+    return defaults(join.locks(), join.sharedLocks(), context);
   }
 
   private TxOptions options(AssentTransactional annotation, EvaluationContext context) {
-    TxOptions options = locking(annotation.locks(), annotation.sharedLocks(), context).tries(annotation.tries());
+    TxOptions options = defaults(annotation.locks(), annotation.sharedLocks(), context).tries(annotation.tries());
     for (String label : annotation.labels()) {
       String[] pair = label.split("=", 2);
       if (pair.length != 2) {
         throw new IllegalArgumentException("the label \"" + label + "\" must have the form NAME=VALUE");
       }
-      options = options.label(pair[0], expand(pair[1], context));
+      options = options.label(pair[0], template(pair[1]).label(context));
     }
     if (!annotation.timeout().isEmpty()) {
       options = options.timeout(DurationStyle.detectAndParse(annotation.timeout()));
     }
+    if (!annotation.deadline().isEmpty()) {
+      options = options.deadline(DurationStyle.detectAndParse(annotation.deadline()));
+    }
     return annotation.own() ? options : options.withoutOwnBranch();
   }
 
-  private TxOptions locking(String[] exclusive, String[] shared, EvaluationContext context) {
-    return TxOptions.locking(Stream.concat(Stream.of(exclusive).map(key -> Lock.exclusive(expand(key, context))),
-        Stream.of(shared).map(key -> Lock.shared(expand(key, context)))).toArray(Lock[]::new));
+  private TxOptions defaults(String[] exclusive, String[] shared, EvaluationContext context) {
+    TxOptions options = TxOptions.locking(
+        Stream.concat(keys(exclusive, context).map(Lock::exclusive), keys(shared, context).map(Lock::shared)).toArray(Lock[]::new));
+    Duration deadline = properties.obtain().deadline();
+    return deadline == null ? options : options.deadline(deadline);
   }
 
-  /** Evaluates a template part by part, because Spring would leave out a null, and the wrong key would be locked. */
-  private String expand(String template, EvaluationContext context) {
-    StringBuilder text = new StringBuilder();
-    for (Expression part : templates.computeIfAbsent(template, AssentInterceptor::parse)) {
-      String value = part.getValue(context, String.class);
-      if (value == null) {
-        throw new IllegalArgumentException(part.getExpressionString() + " is null in \"" + template + "\"");
-      }
-      text.append(value);
-    }
-    return text.toString();
+  private Stream<String> keys(String[] texts, EvaluationContext context) {
+    return Stream.of(texts).flatMap(text -> template(text).keys(context).stream());
   }
 
-  private static List<Expression> parse(String template) {
-    Expression whole = new SpelExpressionParser().parseExpression(template, ParserContext.TEMPLATE_EXPRESSION);
-    return whole instanceof CompositeStringExpression composite ? List.of(composite.getExpressions()) : List.of(whole);
-  }
-
-  /** A class of its own, because only joining needs Spring's web support. */
-  private static final class CurrentRequest {
-    static @Nullable String header(String name) {
-      return RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes web ? web.getRequest().getHeader(name) : null;
-    }
+  private Template template(String text) {
+    return templates.computeIfAbsent(text, Template::parse);
   }
 }

@@ -1,6 +1,7 @@
 package io.github.assenttx.spring;
 
 import io.github.assenttx.Database;
+import java.time.Duration;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -9,24 +10,37 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 /**
  * The settings under {@code assent}. Credentials come from the environment variables that all of Assent's clients share.
  *
- * @param endpoints the URLs of the coordinator's nodes; the default is {@code ASSENT_URL}
- * @param own the service name of the agent on the application's database
- * @param poolSize the size of the connection pool, if it cannot be detected
- * @param isolation the isolation level of branches
- * @param participant the settings of the annotated operations and actions
+ * @param enabled Whether to use Assent. If not, there is no client or participant, and transactional methods fail when they are called.
+ * @param endpoints URLs of the coordinator's nodes. The default is ASSENT_URL.
+ * @param own Service name of the agent on the application's database.
+ * @param poolSize Size of the connection pool, if it cannot be detected.
+ * @param isolation Isolation level of branches.
+ * @param deadline When an annotated method gives up, over all tries. By default, each try gets its timeout plus 10 seconds.
+ * @param unjoinedRequests What to do if a request names a transaction, and succeeds without joining it.
+ * @param participant Settings of the annotated operations and actions.
  */
 @ConfigurationProperties("assent")
-public record AssentProperties(@DefaultValue List<String> endpoints, @Nullable String own, @Nullable Integer poolSize,
-    @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @DefaultValue Service participant) {
+public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
+    @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
+    @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant) {
+  /** The treatment of a request that does not join its caller's transaction. */
+  public enum Unjoined {
+    /** Log a warning. */
+    WARN,
+    /** Fail the request, and abort the transaction. */
+    REJECT
+  }
+
   /**
    * The settings under {@code assent.participant}.
    *
-   * @param name the service's name
-   * @param path where the routes are served, below the context path
-   * @param url the URL at which the coordinator reaches that path; the default is on loopback
-   * @param keyFile the file of signing keys; the default is {@code ASSENT_SERVICE_KEY_FILE}
-   * @param unsigned whether to accept unsigned calls from other hosts if there is no key
+   * @param name Name of the service.
+   * @param path Where the routes are served, below the context path.
+   * @param listen HOST:PORT of a separate server for the routes. By default, the application's web server has them.
+   * @param url URL at which the coordinator reaches the routes. The default is on loopback, or the address of the separate server.
+   * @param keyFile File of signing keys. The default is ASSENT_SERVICE_KEY_FILE.
+   * @param unsigned Whether to accept unsigned calls from other hosts if there is no key.
    */
-  public record Service(@Nullable String name, @DefaultValue("/assent") String path, @Nullable String url, @Nullable String keyFile,
-      boolean unsigned) {}
+  public record Service(@Nullable String name, @DefaultValue("/assent") String path, @Nullable String listen, @Nullable String url,
+      @Nullable String keyFile, boolean unsigned) {}
 }

@@ -10,13 +10,19 @@ import java.lang.annotation.Target;
  * Runs the method as a distributed transaction. Its database work is the own branch, and {@link io.github.assenttx.Tx#current} adds other
  * services. Every exception rolls back, checked or not. After a conflict, the method runs again.
  *
+ * <p>If the current HTTP request names a transaction, the method joins it, like one with {@link AssentJoin}. The timeout, the labels and
+ * the retries are then the caller's.
+ *
  * <p>Work in {@code REQUIRES_NEW} transactions and on other threads is outside the transaction.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.METHOD)
 public @interface AssentTransactional {
-  /** The keys that the own branch locks exclusively, such as {@code orders/#{#order.id}}. Without any, it locks the whole service. */
+  /**
+   * The keys that the own branch locks exclusively, such as {@code orders/#{#order.id}}. A collection or an array gives one key for each
+   * element. Without any key, the branch locks the whole service.
+   */
   String[] locks() default {};
 
   String[] sharedLocks() default {};
@@ -26,6 +32,12 @@ public @interface AssentTransactional {
 
   /** The timeout of each try, such as {@code 5s}. The default is a minute. */
   String timeout() default "";
+
+  /** When the method gives up, over all tries, such as {@code 20s}. The default is {@code assent.deadline}. */
+  String deadline() default "";
+
+  /** Set to true to begin a transaction that commits by itself, even if the current request names one. */
+  boolean requiresNew() default false;
 
   /** How often the method may run. */
   int tries() default 10;

@@ -6,7 +6,7 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/** Makes the method the compensation of an action. It takes the action's payload, and optionally a {@link io.github.assenttx.Call}. */
+/** Makes the method the compensation of an action. Its parameters follow the same rules as the action's. */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.METHOD)

@@ -25,7 +25,9 @@ final class JpaCheck {
       return;
     }
     Object resource = TransactionSynchronizationManager.getResource(Objects.requireNonNull(jpa.getEntityManagerFactory()));
-    if (resource instanceof EntityManagerHolder holder && !isEmpty(holder.getEntityManager().getDelegate())) {
+    // The session of a completed transaction, whose listener is running, is suspended and not reused.
+    if (resource instanceof EntityManagerHolder holder && !holder.isSynchronizedWithTransaction()
+        && !isEmpty(holder.getEntityManager().getDelegate())) {
       throw new IllegalStateException("an Assent transaction cannot use the request's EntityManager, whose entities were not read "
           + "under its locks: set spring.jpa.open-in-view=false");
     }

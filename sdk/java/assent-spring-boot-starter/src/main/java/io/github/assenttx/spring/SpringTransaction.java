@@ -20,6 +20,7 @@ import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalApplicationListener;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.ResourceHolderSynchronization;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -28,37 +29,49 @@ import org.springframework.util.ReflectionUtils;
 
 /** A branch's local transaction under Spring's transaction manager, so that JPA, JdbcTemplate and {@code @Transactional} take part. */
 final class SpringTransaction implements LocalTransaction {
+  /** Suspends a completed transaction whose hooks are running. Work that took part in that one would never commit. */
+  private static final TransactionDefinition SEPARATE = new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
   private final Connection connection;
+  private final Runnable cacheCheck;
   private boolean hooksCanRun;
+  private boolean hasHooks;
   private End ending = End.IN_DOUBT;
 
-  private SpringTransaction(PlatformTransactionManager manager, TransactionStatus status, Connection connection) {
+  private SpringTransaction(PlatformTransactionManager manager, TransactionStatus status, Connection connection, Runnable cacheCheck) {
     this.manager = manager;
     this.status = status;
     this.connection = connection;
+    this.cacheCheck = cacheCheck;
   }
 
   static void checkNoneActive() {
-    if (TransactionSynchronizationManager.isActualTransactionActive()) {
+    if (TransactionSynchronizationManager.isActualTransactionActive() && !isCompleted()) {
       throw new IllegalStateException("an Assent transaction cannot begin inside another transaction, which would commit separately: "
           + "remove the annotation from " + Objects.requireNonNullElse(TransactionSynchronizationManager.getCurrentTransactionName(),
               "the caller"));
     }
   }
 
-  static SpringTransaction begin(PlatformTransactionManager manager, DataSource source) throws SQLException {
+  /** Spring reports a transaction as active while its listeners run, but ends synchronization before it calls them. */
+  private static boolean isCompleted() {
+    return !TransactionSynchronizationManager.isSynchronizationActive() || TransactionSynchronizationManager.getSynchronizations().stream()
+        .anyMatch(hook -> hook instanceof Remainder remainder && remainder.notified);
+  }
+
+  static SpringTransaction begin(PlatformTransactionManager manager, DataSource source, Runnable cacheCheck) throws SQLException {
     checkNoneActive();
     TransactionStatus status;
     try {
-      status = manager.getTransaction(TransactionDefinition.withDefaults());
+      status = manager.getTransaction(SEPARATE);
     } catch (TransactionException e) {
       throw new SQLException(e.getMessage(), e);
     }
     try {
       if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
-        return new SpringTransaction(manager, status, holder.getConnection()); // Hibernate may connect only now
+        return new SpringTransaction(manager, status, holder.getConnection(), cacheCheck); // Hibernate may connect only now
       }
       throw new IllegalStateException(manager.getClass().getName() + " does not manage the connections of the application's DataSource");
     } catch (RuntimeException e) {
@@ -79,7 +92,11 @@ final class SpringTransaction implements LocalTransaction {
   @Override
   public void flush(boolean canRun) throws SQLException {
     hooksCanRun = canRun;
+    if (!canRun) { // a join, possibly without an annotation
+      CurrentRequest.markHandled();
+    }
     checkNotRollbackOnly();
+    cacheCheck.run(); // the work may have loaded a lazy mapper, whose cache is filled in beforeCommit
     // The manager would run these only after the prepare, when their writes could no longer be part of the branch.
     Set<TransactionSynchronization> done = Collections.newSetFromMap(new IdentityHashMap<>());
     for (int known = -1; known < done.size(); ) { // a hook may register another
@@ -97,6 +114,7 @@ final class SpringTransaction implements LocalTransaction {
             + "commits after this process has finished with it: use an action after the commit instead");
       }
     }
+    hasHooks = !hooks.isEmpty();
     TransactionSynchronizationManager.clearSynchronization();
     TransactionSynchronizationManager.initSynchronization();
     hooks.forEach(hook -> TransactionSynchronizationManager.registerSynchronization(new Remainder(hook)));
@@ -128,6 +146,11 @@ final class SpringTransaction implements LocalTransaction {
   }
 
   @Override
+  public boolean hasHooks() {
+    return hasHooks;
+  }
+
+  @Override
   public void end(End how) throws SQLException {
     ending = how;
     if (how == End.COMMIT) {
@@ -151,6 +174,16 @@ final class SpringTransaction implements LocalTransaction {
 
     Remainder(TransactionSynchronization hook) {
       this.hook = hook;
+    }
+
+    @Override
+    public void suspend() {
+      hook.suspend();
+    }
+
+    @Override
+    public void resume() {
+      hook.resume();
     }
 
     @Override

@@ -31,7 +31,8 @@ record ClientProgram(Database database, Effects effects) {
   private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
 
   void serve() throws IOException {
-    OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\"]}");
+    OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
+        + "\"join_steps\",\"bounded_pool\"]}");
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line = in.readLine(); line != null; line = in.readLine()) {
       JsonNode request = Effects.MAPPER.readTree(line);

@@ -3,6 +3,7 @@ package io.github.assenttx.integration;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import io.github.assenttx.ExternalCall;
 import io.github.assenttx.Json;
 import io.github.assenttx.Refusal;
 import java.io.IOException;
@@ -15,7 +16,7 @@ import javax.sql.DataSource;
 /** The operations of docs/reference/conformance.md, on top of an adapter's way to write. */
 interface Effects {
   ObjectMapper MAPPER = new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
-  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\"]}";
+  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\"]}";
 
   void insert(Connection db, String marker, int amount) throws SQLException;
 
@@ -47,6 +48,35 @@ interface Effects {
       default -> throw new Refusal("refused");
     }
     return payload;
+  }
+
+  /** The payload of the external action. */
+  record Charge(String op, String marker) {}
+
+  /** Its result. */
+  record Charged(String key, String marker) {}
+
+  static Charged charge(ExternalCall call, Charge charge) throws IOException {
+    return switch (charge.op()) {
+      case "add" -> new Charged(call.idempotencyKey(), charge.marker());
+      case "throw" -> throw new IOException("out of order");
+      default -> throw new Refusal("refused");
+    };
+  }
+
+  static void refund(ExternalCall call, Charge charge) throws IOException {
+    if (!new Charged(call.actionKey(), charge.marker()).equals(call.result(Charged.class))
+        || call.idempotencyKey().equals(call.actionKey())) {
+      throw new IOException("the undo does not match its action");
+    }
+  }
+
+  /** Waits for all prepared branches, on a connection of the application's pool. */
+  static String block(DataSource source) throws SQLException {
+    try (Connection db = source.getConnection()) {
+      Postgres.update(db, "DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$");
+      return "{}";
+    }
   }
 
   static String marker(Json payload) throws IOException {

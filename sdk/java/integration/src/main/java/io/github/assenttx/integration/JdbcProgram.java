@@ -25,6 +25,8 @@ public final class JdbcProgram implements Effects {
     Participant.Builder builder = Participant.builder("jdbc", Database.of(pool))
         .actionWithResult("add", Json.class, (call, payload) -> effects.perform(call.db(), payload))
         .undo("add", Json.class, (call, payload) -> effects.insert(call.db(), Effects.marker(payload), -1))
+        .externalAction("charge", Charge.class, Effects::charge)
+        .externalUndo("charge", Charge.class, Effects::refund)
         .validate("add", Map.class, payload -> {
           if ("refuse".equals(payload.get("op"))) {
             throw new Refusal("refused");
@@ -40,6 +42,13 @@ public final class JdbcProgram implements Effects {
     server.createContext("/effects/", exchange -> {
       try {
         Web.respond(exchange, 200, Effects.sum(pool, exchange.getRequestURI().getPath().substring("/effects/".length())));
+      } catch (SQLException e) {
+        throw new IOException(e);
+      }
+    });
+    server.createContext("/block", exchange -> {
+      try {
+        Web.respond(exchange, 200, Effects.block(pool));
       } catch (SQLException e) {
         throw new IOException(e);
       }

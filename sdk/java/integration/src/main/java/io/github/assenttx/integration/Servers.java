@@ -1,7 +1,9 @@
 package io.github.assenttx.integration;
 
 import io.github.assenttx.test.TestCoordinator;
+import java.io.IOException;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.UUID;
 
 /** A coordinator, and a temporary database on the server {@code ASSENT_TEST_DSN} with the agent {@code shop-db}. */
@@ -10,12 +12,24 @@ public final class Servers implements AutoCloseable {
   private final String name = "java_" + UUID.randomUUID().toString().replace("-", "");
   final Postgres database = server.database(name);
   final TestCoordinator coordinator;
+  private ProcessHandle agent;
 
   Servers(String schema, String... flags) throws Exception {
     coordinator = TestCoordinator.start(flags);
     server.query("CREATE DATABASE " + name);
     database.query(schema);
+    startAgent();
+  }
+
+  void startAgent() throws IOException, InterruptedException {
+    List<ProcessHandle> others = ProcessHandle.current().children().toList();
     coordinator.startAgent("shop-db", database.uri().toString());
+    agent = ProcessHandle.current().children().filter(child -> !others.contains(child)).findAny().orElseThrow();
+  }
+
+  void killAgent() {
+    agent.destroyForcibly();
+    agent.onExit().join();
   }
 
   /** Runs the command in the arguments, with {@code ASSENT_URL} and {@code SPRING_DATASOURCE_URL} set. */

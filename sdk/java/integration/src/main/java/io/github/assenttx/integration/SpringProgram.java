@@ -2,6 +2,7 @@ package io.github.assenttx.integration;
 
 import io.github.assenttx.Call;
 import io.github.assenttx.Database;
+import io.github.assenttx.ExternalCall;
 import io.github.assenttx.Json;
 import io.github.assenttx.Refusal;
 import io.github.assenttx.spring.AssentAction;
@@ -92,6 +93,21 @@ public class SpringProgram implements Effects {
     @AssentAction
     Json add(Json payload, Call call) throws Exception {
       return effects.perform(call.db(), payload);
+    }
+
+    @GetMapping("/block")
+    String block() throws SQLException {
+      return Effects.block(source);
+    }
+
+    @AssentAction(external = true)
+    Charged charge(Charge charge, ExternalCall call) throws IOException {
+      return Effects.charge(call, charge);
+    }
+
+    @AssentUndo("charge")
+    void refund(Charge charge, ExternalCall call) throws IOException {
+      Effects.refund(call, charge);
     }
 
     @AssentValidate("add")

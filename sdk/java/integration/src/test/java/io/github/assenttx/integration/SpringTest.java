@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
@@ -51,9 +52,16 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
+import org.apache.ibatis.cache.impl.PerpetualCache;
+import org.apache.ibatis.mapping.Environment;
+import org.apache.ibatis.session.Configuration;
+import org.apache.ibatis.session.SqlSessionFactory;
+import org.apache.ibatis.session.SqlSessionFactoryBuilder;
+import org.apache.ibatis.transaction.jdbc.JdbcTransactionFactory;
 import org.hibernate.cache.spi.RegionFactory;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -61,6 +69,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.boot.Banner;
+import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -68,6 +77,7 @@ import org.springframework.context.annotation.AnnotationConfigApplicationContext
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Primary;
+import org.springframework.core.env.MapPropertySource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
@@ -79,6 +89,7 @@ import org.springframework.scheduling.annotation.Async;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
@@ -202,7 +213,7 @@ class SpringTest {
     context = new SpringApplicationBuilder(Application.class).bannerMode(Banner.Mode.OFF).properties("logging.level.root=error",
         "server.address=127.0.0.1", "server.port=0", "server.servlet.context-path=/app", "spring.datasource.hikari.minimum-idle=1",
         "spring.datasource.url=" + servers.database.jdbcUrl(), "assent.endpoints=" + servers.coordinator.url(), "assent.own=shop-db",
-        "assent.participant.name=bank", "assent.participant.key-file=" + key).run();
+        "spring.flyway.enabled=false", "assent.participant.name=bank", "assent.participant.key-file=" + key).run();
     shop = context.getBean(Shop.class);
     entities = context.getBean(EntityManager.class);
   }
@@ -552,6 +563,78 @@ class SpringTest {
             AsyncOperation.class, "@Async", SeparateTransaction.class, "REQUIRES_NEW")
         .forEach((bean, cause) -> failure(IllegalStateException.class, cause,
             () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
+  }
+
+  static class KeepsWorkAfterAnException {
+    @AssentTransactional
+    @Transactional(noRollbackFor = IllegalArgumentException.class)
+    public void place() {}
+  }
+
+  static class SerializableOperation {
+    @AssentOperation
+    @Transactional(isolation = Isolation.SERIALIZABLE)
+    public void debit(Note note) {}
+  }
+
+  @Transactional(readOnly = true)
+  static class ReadOnlyAction {
+    @AssentAction
+    public void debit(Note note) {}
+  }
+
+  @Test
+  void attributeThatCannotApplyStopsTheApplication() {
+    Map.of(KeepsWorkAfterAnException.class, "noRollbackFor", SerializableOperation.class, "assent.isolation",
+            ReadOnlyAction.class, "readOnly")
+        .forEach((bean, cause) -> failure(IllegalStateException.class, cause,
+            () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
+  }
+
+  @Test
+  void myBatisCacheIsRejectedAtStartupOrWhenItAppears() {
+    DataSource source = new DelegatingDataSource(context.getBean(DataSource.class));
+    Configuration myBatis = new Configuration(new Environment("test", new JdbcTransactionFactory(), source));
+    Supplier<ConfigurableApplicationContext> start = () -> {
+      AnnotationConfigApplicationContext other = new AnnotationConfigApplicationContext();
+      other.getEnvironment().getPropertySources()
+          .addFirst(new MapPropertySource("test", Map.of("assent.own", "shop-db", "assent.endpoints", servers.coordinator.url())));
+      other.register(AssentAutoConfiguration.class);
+      other.registerBean(DataSource.class, () -> source);
+      other.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(source));
+      other.registerBean(SqlSessionFactory.class, () -> new SqlSessionFactoryBuilder().build(myBatis));
+      other.refresh();
+      return other;
+    };
+    try (ConfigurableApplicationContext other = start.get()) {
+      failure(IllegalStateException.class, "cache-enabled=false",
+          () -> other.getBean(Assent.class).run(tx -> myBatis.addCache(new PerpetualCache("accounts"))));
+    }
+    failure(IllegalStateException.class, "cache-enabled=false", start::get);
+    myBatis.setCacheEnabled(false);
+    start.get().close();
+  }
+
+  @EnableAutoConfiguration
+  static class Defaults {}
+
+  @Test
+  void disabledStarterHasNoClientAndRunsNoTransactionalMethod() {
+    try (ConfigurableApplicationContext other = new SpringApplicationBuilder(Defaults.class, NoOwnService.class, NoParticipant.class)
+        .web(WebApplicationType.NONE).bannerMode(Banner.Mode.OFF).lazyInitialization(true).properties("logging.level.root=error",
+            "assent.enabled=false", "spring.flyway.enabled=false", "spring.datasource.hikari.minimum-idle=1",
+            "spring.datasource.url=" + servers.database.jdbcUrl()).run()) {
+      assertEquals(Map.of(), other.getBeansOfType(Assent.class));
+      failure(IllegalStateException.class, "assent.enabled", other.getBean(NoOwnService.class)::place);
+    }
+  }
+
+  @Test
+  void settingsHaveMetadata() throws IOException {
+    Path file = Path.of("../assent-spring-boot-starter/target/classes/META-INF/spring-configuration-metadata.json");
+    JsonNode settings = Effects.MAPPER.readTree(file.toFile()).path("properties");
+    assertTrue(settings.findValuesAsText("name").containsAll(List.of("assent.enabled", "assent.participant.listen")));
+    settings.forEach(setting -> assertTrue(setting.has("description"), setting::toString));
   }
 
   @Test

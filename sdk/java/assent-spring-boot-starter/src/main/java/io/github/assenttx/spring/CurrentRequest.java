@@ -1,0 +1,46 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.Headers;
+import io.github.assenttx.Tx;
+import org.jspecify.annotations.Nullable;
+import org.springframework.util.StringUtils;
+import org.springframework.web.context.request.RequestContextHolder;
+import org.springframework.web.context.request.ServletRequestAttributes;
+
+/** The HTTP request that this thread serves, if the application has Spring's web support. */
+final class CurrentRequest {
+  /** The request attribute that says that the caller's transaction was joined, or deliberately left alone. */
+  static final String HANDLED = "io.github.assenttx.handled";
+
+  private static final boolean HAS_WEB = AssentAutoConfiguration.isPresent("jakarta.servlet.http.HttpServletRequest")
+      && AssentAutoConfiguration.isPresent("org.springframework.web.context.request.RequestContextHolder");
+
+  private CurrentRequest() {}
+
+  static @Nullable String header(String name) {
+    return HAS_WEB ? Web.header(name) : null;
+  }
+
+  /** The coordinator's calls to actions name their transaction too, but they are already one of its branches. */
+  static boolean invitesJoin(Headers headers) {
+    return StringUtils.hasText(headers.get(Tx.HEADER)) && headers.get("Assent-Branch") == null;
+  }
+
+  static void markHandled() {
+    if (HAS_WEB) {
+      Web.markHandled();
+    }
+  }
+
+  private static final class Web {
+    static @Nullable String header(String name) {
+      return RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes web ? web.getRequest().getHeader(name) : null;
+    }
+
+    static void markHandled() {
+      if (RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes web) {
+        web.getRequest().setAttribute(HANDLED, true);
+      }
+    }
+  }
+}

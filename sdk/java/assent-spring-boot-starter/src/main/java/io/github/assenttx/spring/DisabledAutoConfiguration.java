@@ -1,0 +1,23 @@
+package io.github.assenttx.spring;
+
+import org.springframework.aop.Advisor;
+import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Role;
+import org.springframework.util.ClassUtils;
+
+/** Keeps annotated methods from running without their transaction while Assent is disabled. */
+@AutoConfiguration
+@ConditionalOnProperty(name = "assent.enabled", havingValue = "false")
+class DisabledAutoConfiguration {
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static Advisor assentAdvisor() {
+    return AssentInterceptor.advisor(invocation -> {
+      throw new IllegalStateException(
+          ClassUtils.getQualifiedMethodName(invocation.getMethod()) + " needs an Assent transaction, but assent.enabled is false");
+    });
+  }
+}

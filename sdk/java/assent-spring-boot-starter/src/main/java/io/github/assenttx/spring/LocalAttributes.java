@@ -1,0 +1,61 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.Assent;
+import io.github.assenttx.Database;
+import io.github.assenttx.Tx;
+import io.github.assenttx.TxOptions;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.EmbeddedValueResolver;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionTimedOutException;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+
+/** Applies a method's {@code @Transactional} to its own branch. Spring ignores these attributes when a transaction already exists. */
+record LocalAttributes(TransactionDefinition definition) {
+  static Database.@Nullable Isolation isolation(TransactionDefinition definition) {
+    return switch (definition.getIsolationLevel()) {
+      case TransactionDefinition.ISOLATION_DEFAULT -> null;
+      case TransactionDefinition.ISOLATION_SERIALIZABLE -> Database.Isolation.SERIALIZABLE;
+      case TransactionDefinition.ISOLATION_REPEATABLE_READ -> Database.Isolation.REPEATABLE_READ;
+      default -> Database.Isolation.READ_COMMITTED; // PostgreSQL has no weaker level
+    };
+  }
+
+  static AnnotationTransactionAttributeSource source(ConfigurableListableBeanFactory beans) {
+    AnnotationTransactionAttributeSource source = new AnnotationTransactionAttributeSource(false);
+    source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
+    return source;
+  }
+
+  TxOptions applyTo(TxOptions options) {
+    Database.Isolation level = isolation(definition);
+    return level == null ? options : options.isolation(level);
+  }
+
+  /** The branch has written its outcome row by the time the work runs, so only then can it become read-only. */
+  <T> Assent.Work<T, Throwable> around(Assent.Work<T, Throwable> work) {
+    int seconds = definition.getTimeout();
+    return tx -> {
+      long start = System.nanoTime();
+      if (definition.isReadOnly()) {
+        execute(tx, "SET TRANSACTION READ ONLY");
+      }
+      if (seconds > 0) {
+        execute(tx, "SET LOCAL statement_timeout = '" + seconds + "s'");
+      }
+      T result = work.call(tx);
+      if (seconds >= 0 && System.nanoTime() - start > TimeUnit.SECONDS.toNanos(seconds)) {
+        throw new TransactionTimedOutException("the method exceeded its @Transactional timeout of " + seconds + " s");
+      }
+      return result;
+    };
+  }
+
+  private static void execute(Tx tx, String sql) {
+    new JdbcTemplate(new SingleConnectionDataSource(tx.db(), false)).execute(sql);
+  }
+}
