@@ -8,6 +8,7 @@ import japicmp.model.JApiBehavior;
 import japicmp.model.JApiClass;
 import japicmp.model.JApiCompatibility;
 import japicmp.model.JApiCompatibilityChange;
+import japicmp.model.JApiHasAccessModifier;
 import japicmp.model.JApiMethod;
 import japicmp.model.JApiParameter;
 import java.io.File;
@@ -112,6 +113,11 @@ public final class ApiCheck {
   }
 
   private static void report(String name, JApiCompatibility element, Set<String> found) {
+    // japicmp also lists members that no program can use.
+    if (element instanceof JApiHasAccessModifier member && member.getAccessModifier().getOldModifier()
+        .filter(access -> access == AccessModifier.PRIVATE || access == AccessModifier.PACKAGE_PROTECTED).isPresent()) {
+      return;
+    }
     var changes = new ArrayList<JApiCompatibilityChange>(element.getCompatibilityChanges());
     if (element instanceof JApiBehavior behavior) {
       behavior.getParameters().forEach(parameter -> changes.addAll(parameter.getCompatibilityChanges()));

@@ -24,6 +24,7 @@ class ApiCheckTest {
         public List<String> ids() { return null; }
         public void close() {}
         void internal() {}
+        Sdk(int internal) {}
       }
       """;
   private static final String PROPERTIES = """
@@ -43,6 +44,7 @@ class ApiCheckTest {
     assertEquals(List.of(), incompatibilities(Map.of(
         "void internal() {}", "public void run() {} public interface Added { void call(); }",
         "encode(Object value);", "encode(Object value); default void added() {}",
+        "Sdk(int internal)", "Sdk(long internal)",
         "int tries()", "boolean added() default true; int tries()",
         "record Lock(String key) {", "record Lock(String key, int added) { public Lock(String key) { this(key, 0); }",
         "Integer poolSize", "String added, Integer poolSize",
