@@ -2,6 +2,7 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.Headers;
 import io.github.assenttx.Tx;
+import jakarta.servlet.http.HttpServletRequest;
 import org.jspecify.annotations.Nullable;
 import org.springframework.util.StringUtils;
 import org.springframework.web.context.request.RequestContextHolder;
@@ -34,12 +35,27 @@ final class CurrentRequest {
 
   private static final class Web {
     static @Nullable String header(String name) {
-      return RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes web ? web.getRequest().getHeader(name) : null;
+      HttpServletRequest request = active();
+      return request == null ? null : request.getHeader(name);
     }
 
     static void markHandled() {
-      if (RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes web) {
-        web.getRequest().setAttribute(HANDLED, true);
+      HttpServletRequest request = active();
+      if (request != null) {
+        request.setAttribute(HANDLED, true);
+      }
+    }
+
+    /** A task may have a copy of a completed request's context, whose request object the server has reused for another caller. */
+    private static @Nullable HttpServletRequest active() {
+      if (!(RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes web)) {
+        return null;
+      }
+      try {
+        web.getAttribute(HANDLED, ServletRequestAttributes.SCOPE_REQUEST);
+        return web.getRequest();
+      } catch (IllegalStateException completed) {
+        return null;
       }
     }
   }

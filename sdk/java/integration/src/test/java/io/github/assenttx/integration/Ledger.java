@@ -73,7 +73,7 @@ class Ledger {
     }
 
     @PostMapping("/transfer/{source}/{target}")
-    @AssentTransactional(locks = "accounts/#{#source}", tries = 100)
+    @AssentTransactional(locks = "accounts/#{#source}", tries = 100, timeout = "3m")
     public void transfer(@PathVariable int source, @PathVariable int target) {
       Tx.current().lock("shop-db", Lock.exclusive("accounts/" + target));
       add(source, -1);
