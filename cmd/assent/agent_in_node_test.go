@@ -20,7 +20,8 @@ import (
 
 // faultySettings open a tally whose fault the test controls.
 type faultySettings struct {
-	DSN string `name:"dsn" group:"database" help:"Unused."`
+	DSN        string `name:"dsn" group:"database" help:"Unused."`
+	Operations string `help:"Unused."`
 
 	tally *tally
 	fault *atomic.Value // "open", "registration" or ""
@@ -59,7 +60,7 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 	}
 	t.Setenv("ASSENT_URL", "http://"+address)
 	file := filepath.Join(t.TempDir(), "assent.yaml")
-	if err := os.WriteFile(file, []byte("agents:\n- faulty: {service: fruit, dsn: fruit}\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("agents:\n- faulty: {service: fruit, dsn: fruit, operations: ''}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -92,6 +93,7 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 		return strings.Contains(string(text), `assent_node_agent_down_seconds{service="fruit"}`)
 	}
 
+	awaitLog("the setting operations is blank", 1)
 	awaitLog("does not exist", 1)
 	if !reportedDown() {
 		t.Error("an agent that cannot open its database is not reported")

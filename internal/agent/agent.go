@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -36,6 +37,9 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	s, err := s.complete()
 	if err != nil {
 		return nil, err
+	}
+	if slices.Contains(s.Blank, "operations") {
+		log.Warn("the setting operations is blank, so the agent runs any SQL that clients send: name a file, or remove the setting", "service", s.Service)
 	}
 	coord, err := newCoordinator(s, log)
 	if err != nil {
