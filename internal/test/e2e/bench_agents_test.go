@@ -69,8 +69,8 @@ func TestBenchPayments(t *testing.T) {
 		t.Run(participants, func(t *testing.T) {
 			flags := paymentFlags(t, participants, "--concurrency 32 --rounds 1 --duration 500ms --warmup 50ms")
 			for _, more := range []string{
-				"--payments statements,loop",
-				"--payments statements --hot --delay 2ms --refuse 0.5 --read-every 100ms",
+				"--payments reservations,statements,loop",
+				"--payments reservations,statements --hot --delay 2ms --refuse 0.5 --read-every 100ms",
 			} {
 				r := benchReport[bench.PaymentsReport](t, append(strings.Fields(more), flags...)...)
 				if len(r.Forms) != 1+strings.Count(more, ",") || r.AgentRSS <= 0 {
