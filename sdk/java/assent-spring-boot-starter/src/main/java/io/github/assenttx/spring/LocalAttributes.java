@@ -13,6 +13,8 @@ import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionTimedOutException;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.interceptor.DefaultTransactionAttribute;
+import org.springframework.transaction.interceptor.TransactionAttribute;
 
 /** Applies a method's {@code @Transactional} to its own branch. Spring ignores these attributes when a transaction already exists. */
 record LocalAttributes(TransactionDefinition definition) {
@@ -26,7 +28,19 @@ record LocalAttributes(TransactionDefinition definition) {
   }
 
   static AnnotationTransactionAttributeSource source(ConfigurableListableBeanFactory beans) {
-    AnnotationTransactionAttributeSource source = new AnnotationTransactionAttributeSource(false);
+    AnnotationTransactionAttributeSource source = new AnnotationTransactionAttributeSource(false) {
+      private static final long serialVersionUID = 1;
+
+      // readOnly on a class is the default for its queries. Assent's annotations override it, as a method's @Transactional does.
+      @Override
+      protected @Nullable TransactionAttribute findTransactionAttribute(Class<?> type) {
+        TransactionAttribute attribute = super.findTransactionAttribute(type);
+        if (attribute instanceof DefaultTransactionAttribute defaults) {
+          defaults.setReadOnly(false);
+        }
+        return attribute;
+      }
+    };
     source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
     return source;
   }

@@ -577,8 +577,14 @@ class SpringTest {
     public void debit(Note note) {}
   }
 
-  @Transactional(readOnly = true)
   static class ReadOnlyAction {
+    @AssentAction
+    @Transactional(readOnly = true)
+    public void debit(Note note) {}
+  }
+
+  @Transactional(readOnly = true)
+  static class ActionInReadOnlyClass {
     @AssentAction
     public void debit(Note note) {}
   }
@@ -586,7 +592,7 @@ class SpringTest {
   @Test
   void attributeThatCannotApplyStopsTheApplication() {
     Map.of(KeepsWorkAfterAnException.class, "noRollbackFor", SerializableOperation.class, "assent.isolation",
-            ReadOnlyAction.class, "readOnly")
+            ReadOnlyAction.class, "readOnly", ActionInReadOnlyClass.class, "assent.participant.name") // the check after the attributes
         .forEach((bean, cause) -> failure(IllegalStateException.class, cause,
             () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
   }
