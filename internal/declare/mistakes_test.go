@@ -16,7 +16,7 @@ func TestJoinedTemplatesAreRejectedUnlessStored(t *testing.T) {
 		"a key and its mode": {
 			"account/{a} shared", "account/{a}:shared", "account/{a} (shared)", "account/{a}, mode: Shared", "rates exclusive", "shared: account/{a}",
 		},
-		"": {"order/{a}/line items/{b}", "cell/{a},{b}", "name/{a} {b}/x", "folder/{a}/shared", "shared files/{a}", "range/{a} - {b}", "{a}-{b}"},
+		"": {"order/{a}/line items/{b}", "cell/{a},{b}", "name/{a} {b}/x", "folder/{a}/shared", "folder:{a}:shared", "shared files/{a}", "range/{a} - {b}", "{a}-{b}"},
 	} {
 		for _, key := range keys {
 			d := declared("a integer, b integer")

@@ -76,6 +76,8 @@ func TestSQLThatYAMLChanges(t *testing.T) {
 		{"UPDATE t SET a = a # 4 WHERE b = 1", cuts, "ok"},
 		{"UPDATE t SET a = a # 4\nWHERE b = 1", `line 5: " #" in the line above`, `line 5: " #" in the line above`},
 		{"SELECT a # the payer and the fee", "warning: " + cuts, "ok"},
+		{"SELECT a # 0 = free", "warning: " + cuts, "ok"},
+		{"SELECT a # only where balance > 0", "warning: " + cuts, "ok"},
 		{`"SELECT a" # the payer`, "ok", "ok"},
 		{`"SELECT a LIKE 'x\_y'"`, replaces, replaces},
 		{`"SELECT '\xdeadbeef'"`, replaces, replaces},
@@ -88,6 +90,21 @@ func TestSQLThatYAMLChanges(t *testing.T) {
 			if got := verdict(file, dialect); !strings.HasPrefix(got, want) {
 				t.Errorf("%q in dialect %d: got %q, want %q", c.sql, dialect, got, want)
 			}
+		}
+	}
+}
+
+func TestReserveAndCancelMustMatch(t *testing.T) {
+	const write = "[{sql: /* why */ UPDATE t SET a = 1}]"
+	for operation, want := range map[string]string{
+		"reserve: " + write:             "warning: line 2: operation a has no cancel",
+		"cancel: , reserve: " + write:   "warning: line 2: operation a has no cancel",
+		"cancel: " + write:              "warning: line 2: operation a has a cancel but no reserve",
+		"cancel: [], reserve: " + write: "ok",
+		"reserve: [{sql: SELECT 1 FROM t FOR UPDATE NOWAIT}], confirm: " + write: "ok",
+	} {
+		if got := verdict("operations:\n  a: {"+operation+"}", PostgreSQL); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %q, want %q", operation, got, want)
 		}
 	}
 }
