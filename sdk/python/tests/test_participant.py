@@ -10,7 +10,7 @@ import httpx2
 import pytest
 from pydantic import BaseModel
 from sqlalchemy import create_engine, text
-from support import eventually, wsgi_server
+from support import eventually, query, registered, wsgi_server
 
 from assent_tx import Aborted, Client, Operation, Participant, Refusal, Rejected, UsageError, current_call, new_id
 from assent_tx.sqlalchemy import SQLAlchemy
@@ -175,6 +175,24 @@ def test_a_server_without_prepared_transactions_is_named(endpoints):
             with pytest.raises(UsageError, match="max_prepared_transactions = 0"):
                 misuse()
     engine.dispose()
+
+
+def test_starts_beside_a_reservation_but_not_beside_a_go_handler(engine, database, endpoints, request):
+    request.addfinalizer(lambda: query(database, "DELETE FROM assent_outcome WHERE txn = 'other'"))
+    query(
+        database,
+        "INSERT INTO assent_outcome VALUES ('other', 1, 'prepared', '', 1, false, '', 0, 0, NULL, NULL, NULL, 0)",
+    )
+    store = "UPDATE assent_outcome SET operations = %s WHERE txn = 'other'"
+    service = Participant("neighbor", SQLAlchemy(engine), url=LOCAL, endpoints=endpoints)
+    service.operation(name="write")(insert)
+    for operations in None, b'[{"assent_reservation":{}}]':
+        query(database, store, operations)
+        with pytest.raises(UsageError, match="Go Handler"):
+            service.start()
+    query(database, store, b'[ {"assent_reservation":{}}]')
+    with instance("neighbor", engine, endpoints):
+        assert registered(endpoints, "neighbor")
 
 
 def test_misuse_names_its_cause(engine, database):

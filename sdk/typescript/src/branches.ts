@@ -8,6 +8,16 @@ const MAX_ROUNDS = 5;
 const MAX_CACHED_VOTES = 10_000;
 const MAX_CACHED_CHARACTERS = 16 << 20;
 
+/** The checks of `setup` for a service with operations, except that they allow an agent's reservations. */
+const CHECK_PREPARED = `DO $$ BEGIN
+  PERFORM assent_v1.check_server(true);
+  IF EXISTS (SELECT FROM assent_outcome WHERE state = 'prepared'
+      AND substr(operations, 2, 23) IS DISTINCT FROM ' {"assent_reservation":') THEN
+    RAISE 'branches in this database are waiting for the Commit or Rollback of a Go Handler: '
+      'run that service until they have ended' USING ERRCODE = 'AS005';
+  END IF;
+END $$`;
+
 /** What a function of the schema says to do next. */
 interface Reply extends Partial<Answer> {
   work?: boolean;
@@ -48,7 +58,10 @@ export class Branches<Db> {
         await connection.query(
           `SELECT FROM assent_outcome, assent_watermark, assent_cluster${request.actions ? ", assent_action" : ""} LIMIT 0`,
         );
-      const found = await connection.query("SELECT assent_v1.setup($1)", [stringify(request)]).catch(explain);
+      const found = await connection
+        .query("SELECT assent_v1.setup($1)", [stringify({ ...request, prepared: false })])
+        .catch(explain);
+      if (request.prepared) await connection.query(CHECK_PREPARED).catch(explain);
       this.#hadTables = true;
       return JSON.parse(found) as Setup;
     });

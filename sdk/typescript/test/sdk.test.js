@@ -413,6 +413,21 @@ test("a server without prepared transactions is named as the cause", async (t) =
   await assert.rejects(service.operation("a", z.any(), assert.fail).register(), cause);
 });
 
+test("a participant starts beside an agent's reservation, but not beside a Go Handler's branch", async (t) => {
+  t.after(() => bank.pool.query("DELETE FROM assent_outcome WHERE txn = 'other'"));
+  await bank.pool.query(
+    "INSERT INTO assent_outcome VALUES ('other', 1, 'prepared', '', 1, false, '', 0, 0, NULL, NULL, NULL, 0)",
+  );
+  const store = (operations) => bank.pool.query("UPDATE assent_outcome SET operations = $1 WHERE txn = 'other'", [operations]);
+  const start = () => define("neighbor", `/${randomUUID()}`).operation("a", z.any(), assert.fail).register();
+  for (const operations of [null, '[{"assent_reservation":{}}]']) {
+    await store(operations);
+    await assert.rejects(start(), misuse(/Go Handler/));
+  }
+  await store('[ {"assent_reservation":{}}]');
+  await start();
+});
+
 test("a misconfigured client names the cause", async () => {
   await assert.rejects(
     assent.run((tx) => tx.db),

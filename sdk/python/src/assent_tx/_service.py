@@ -17,7 +17,7 @@ from ._errors import Refusal, UsageError
 from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
 from ._io import Coro, watch_forks
 from ._model import View
-from ._schema import TABLES_MISSING, tables_missing
+from ._schema import CHECK_PREPARED, TABLES_MISSING, tables_missing
 from ._settings import log
 from ._signature import ACTION_HEADERS, Verifier
 from ._web import MAX_BODY, HTTPError, Request, Response
@@ -79,10 +79,13 @@ class Service:
     async def setup(self) -> View:
         """Install the schema and check the server, once. Returns the identity and the cluster of the data."""
         if self._setup is None:
-            request = {"service": self._name, "prepared": bool(self._operations), "actions": bool(self._actions)}
+            request = {"service": self._name, "prepared": False, "actions": bool(self._actions)}
             try:
                 await self._database.execute((files(__package__) / "postgres.sql").read_text("utf-8"))
-                self._setup = _json.loads(await self._database.call("setup", _text(request)))
+                setup = _json.loads(await self._database.call("setup", _text(request)))
+                if self._operations:
+                    await self._database.execute(CHECK_PREPARED)
+                self._setup = setup
             except Exception as error:
                 state, message = server_error(error)
                 if state == "42501":

@@ -20,6 +20,16 @@ import org.jspecify.annotations.Nullable;
  */
 public final class Database implements AutoCloseable {
   private static final int ASSUMED_POOL_SIZE = 10;
+  /** The checks of {@code setup} for a service with operations, except that they allow an agent's reservations. */
+  private static final String CHECK_PREPARED = """
+      DO $$ BEGIN
+        PERFORM assent_v1.check_server(true);
+        IF EXISTS (SELECT FROM assent_outcome WHERE state = 'prepared'
+            AND substr(operations, 2, 23) IS DISTINCT FROM ' {"assent_reservation":') THEN
+          RAISE 'branches in this database are waiting for the Commit or Rollback of a Go Handler: '
+            'run that service until they have ended' USING ERRCODE = 'AS005';
+        END IF;
+      END $$""";
 
   private final DataSource source;
   private final LocalTransaction.Factory transactions;
@@ -92,7 +102,10 @@ public final class Database implements AutoCloseable {
   synchronized Json setUp(String service, boolean prepared, boolean actions) {
     try (InputStream schema = Objects.requireNonNull(Database.class.getResourceAsStream("postgres.sql"), "postgres.sql")) {
       execute(List.of(new String(schema.readAllBytes(), UTF_8)));
-      Json data = call("setup", Json.object("service", service, "prepared", prepared, "actions", actions));
+      Json data = call("setup", Json.object("service", service, "prepared", false, "actions", actions));
+      if (prepared) {
+        execute(List.of(CHECK_PREPARED));
+      }
       admission.addParticipant();
       if (prepared && reserve == null) {
         reserve = Reserve.open(source);

@@ -136,6 +136,24 @@ class JdbcTest {
   }
 
   @Test
+  void participantStartsBesideReservationButNotBesideGoHandler() throws Exception {
+    String store = "UPDATE assent_outcome SET operations = %s WHERE txn = 'other' RETURNING txn";
+    servers.database.query(
+        "INSERT INTO assent_outcome VALUES ('other', 1, 'prepared', '', 1, false, '', 0, 0, NULL, NULL, NULL, 0) RETURNING txn");
+    try (Database database = Database.of(pool)) {
+      Participant.Builder neighbor = Participant.builder("neighbor", database).operation("a", Json.class, (call, payload) -> {});
+      for (String operations : List.of("NULL", "'[{\"assent_reservation\":{}}]'")) {
+        servers.database.query(store.formatted(operations));
+        failure(AssentException.class, "Go Handler", neighbor::build);
+      }
+      servers.database.query(store.formatted("'[ {\"assent_reservation\":{}}]'"));
+      neighbor.build();
+    } finally {
+      servers.database.query("DELETE FROM assent_outcome WHERE txn = 'other' RETURNING txn");
+    }
+  }
+
+  @Test
   void ignoredSqlErrorVotesNo() throws Exception {
     Participant careless = Participant.builder("careless", Database.of(pool)).operation("divide", Json.class,
         (call, payload) -> assertThrows(SQLException.class, () -> Postgres.update(call.db(), "SELECT 1/0"))).build();
