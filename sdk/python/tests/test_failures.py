@@ -14,7 +14,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import sessionmaker
 from support import Agent, eventually, free_ports, query, temporary_database, wsgi_server
 
-from assent_tx import Aborted, AlreadyJoined, AsyncClient, Client, Operation, Participant, Rejected, UsageError
+from assent_tx import Aborted, AlreadyJoined, AsyncClient, Client, Operation, Participant, Refusal, Rejected, UsageError
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
 
 
@@ -157,6 +157,45 @@ def test_a_charge_that_lands_after_the_abort_is_refunded(engine, endpoints):
         eventually(lambda: client.get(id).branches[0].state == "undone")
     assert attempts == {f"{id}/1/do"}
     assert refunds == {f"{id}/1/undo": (30, date(2026, 1, 2))}
+
+
+def test_slow_charges_neither_block_other_calls_nor_turn_a_decline_into_a_hazard(database, endpoints, notes):
+    pay = participant("busy-pay", SQLAlchemy(create_engine(database, pool_size=2, max_overflow=0)), endpoints)
+    pay.operation(write)
+    waiting, respond = set(), threading.Event()
+
+    @pay.external_action
+    def charge(card: str, call):
+        if card == "declined":
+            raise Refusal(card)
+        waiting.add(call.idempotency_key)
+        respond.wait(180)
+
+    charge.undo(lambda card, result, call: None)
+
+    def submit(card):
+        return client.submit([Operation("busy-pay", card, action="charge")], wait="none", timeout=120).id
+
+    with listening(pay), Client(endpoints) as client, ExitStack() as cleanup:
+        cleanup.callback(respond.set)
+        slow = [submit("slow") for _ in range(12)]  # more than the pool has connections, or its calls have threads
+        eventually(lambda: len(waiting) == len(slow))
+        client.submit([Operation("busy-pay", {"text": "a"})], wait="completed", timeout=120)
+        with pytest.raises(Aborted) as declined:
+            client.submit([Operation("busy-pay", "declined", action="charge")], timeout=120)
+        eventually(lambda: client.get(declined.value.id).branches[0].state == "refused")
+        respond.set()
+        eventually(lambda: all(client.get(id).state == "committed" for id in slow))
+    assert notes() == ["a"]
+
+
+def test_a_join_with_invalid_locks_aborts(client, endpoints):
+    def careless(tx):
+        with pytest.raises(TypeError):
+            client.join(tx.headers(), pytest.fail, locks=7)
+
+    with Client(endpoints) as caller, pytest.raises(Aborted):
+        caller.run(careless)
 
 
 def test_joined_work_adds_steps_and_a_second_join_aborts(client, engine, endpoints, notes):

@@ -22,8 +22,7 @@ class _Ended(Exception):
 
 class OwnBranch:
     def __init__(self, database: Database[Any], locks: Locks, attempt: Attempt):
-        self._database, self._attempt = database, attempt
-        self._operation = present(service=database.service, when="own", locks=wire_locks(locks))
+        self._database, self._locks, self._attempt = database, locks, attempt
         self.hooks: list[Hook] = []
         self.entered = self.maybe_prepared = False
 
@@ -41,10 +40,11 @@ class OwnBranch:
                 admission.leave()
 
     async def _run(self, work: Callable[[Any], Coro[T]]) -> T:
+        operation = present(service=self._database.service, when="own", locks=wire_locks(self._locks))
         # The connection comes before the keys, because the coordinator cannot see a key's holder wait for a pool.
         local = await self._database.begin(self._attempt.await_connection)
         try:
-            ticket = await self._attempt.add_own_branch(self._operation)
+            ticket = await self._attempt.add_own_branch(operation)
             await _explained(local.call("enter_own", _json.dumps(ticket).decode()))
             self.entered = True
             result = await work(local.start_work())

@@ -9,7 +9,7 @@ import ssl
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 from wsgiref.types import WSGIApplication
 
@@ -32,6 +32,7 @@ A = TypeVar("A", bound=Action[..., Any])
 
 _DEFAULT_CONCURRENCY = 32
 _SPARE_THREADS = 8  # for commits and rollbacks
+_EXTERNAL_THREADS = 64
 
 
 def _checked_name(name: str) -> str:
@@ -54,7 +55,8 @@ class Participant(Generic[DB]):
         unsigned: Accept calls from anyone if there is no key. By default, only loopback is served then.
         instance: This instance's name. Default: derived from `url`.
         max_concurrency: How many handlers may run at once. It must be less than the number of connections and, under
-            WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one.
+            WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one. External
+            actions do not count.
         lock_timeout: How long a handler waits for a database lock before the branch votes a retryable no.
         endpoints, token, tls: As for `Client`.
     """
@@ -91,6 +93,7 @@ class Participant(Generic[DB]):
     def after_fork(self) -> None:
         self._lock = threading.Lock()
         self._threads: ThreadPoolExecutor | None = None
+        self._external_threads = ThreadPoolExecutor(_EXTERNAL_THREADS, "assent-external")  # they start on demand
 
     def _check_unstarted(self) -> None:
         if self._service:
@@ -325,8 +328,10 @@ class Participant(Generic[DB]):
             raise UsageError(f"{what} needs a synchronous adapter: use asgi() and lifespan with an asynchronous one")
 
     def _serve(self, request: Request) -> Response:
-        with self._database.serving():
-            return block(self._get_service().serve(request))
+        service = self._get_service()
+        # An external action's own queries must not take the connections that commits need.
+        with nullcontext() if service.is_external(request) else self._database.serving():
+            return block(service.serve(request))
 
     def _serve_and_release(self, request: Request) -> Response:
         try:
@@ -335,10 +340,11 @@ class Participant(Generic[DB]):
             self._database.release()
 
     def _serve_in_thread(self, request: Request) -> Future[Response]:
-        size = self._get_service().max_concurrency + _SPARE_THREADS
+        service = self._get_service()
         with self._lock:
-            self._threads = self._threads or ThreadPoolExecutor(size, "assent")
-        return self._threads.submit(contextvars.copy_context().run, self._serve_and_release, request)
+            self._threads = self._threads or ThreadPoolExecutor(service.max_concurrency + _SPARE_THREADS, "assent")
+        threads = self._external_threads if service.is_external(request) else self._threads
+        return threads.submit(contextvars.copy_context().run, self._serve_and_release, request)
 
     async def _serve_async(self, request: Request) -> Response:
         if self._database.is_async:  # if the coordinator hangs up, its retry needs the work to have continued

@@ -115,11 +115,19 @@ class Service:
             log.exception("%s cannot serve a call", self._name)
             return HTTPError(503, "the database is unavailable, see the participant's log").response
 
+    def is_external(self, request: Request) -> bool:
+        """Whether the call runs an external action or its undo."""
+        _, action, phase = self._target(request)
+        return isinstance(action, ExternalAction) and phase != "validate"
+
+    def _target(self, request: Request) -> tuple[str, Action[..., Any] | None, str]:
+        parent, name, phase = f"//{request.path}".split("/")[-3:]
+        return name, self._actions.get(name) if parent == "actions" else None, phase
+
     async def _route(self, request: Request) -> Response:
         if self._local_only and not request.is_local():  # the server may listen on more than its URL says
             raise HTTPError(401, "without a key, only local calls are accepted: set ASSENT_SERVICE_KEY_FILE")
-        parent, name, phase = f"//{request.path}".split("/")[-3:]
-        action = self._actions.get(name) if parent == "actions" else None
+        name, action, phase = self._target(request)
         if not (phase in action._phases if action else self._operations and phase in _BRANCH_ROUTES):
             raise HTTPError(404, "no such route")
         if request.method != ("GET" if phase == "in-doubt" else "POST"):
@@ -202,8 +210,8 @@ class Service:
         if isinstance(action, ExternalAction):
             call = ExternalCall(**asdict(context), idempotency_key=f"{branch}/{phase}", do_key=f"{branch}/do")
             await self._check_recipient(request)
-            with self._slot():
-                return await self._serve_external(call, handler, phase, body)
+            # It takes no slot: the coordinator counts a 503 as an attempt, after which a refusal becomes a hazard.
+            return await self._serve_external(call, handler, phase, body)
 
         async def work(db: Any, reply: View) -> list[Any]:
             if phase == "do":
