@@ -87,6 +87,23 @@ def test_a_payload_arrives_as_it_was_sent(sent):
     assert Handler(handler, ("payload",), False).convert(_json.loads(encoded)) == sent
 
 
+@pytest.mark.parametrize("amount", [EXACT, Decimal("0.1")])
+@pytest.mark.parametrize(
+    "annotation",
+    [
+        Annotated[Decimal, pydantic.BeforeValidator(lambda value: value.copy_abs())],
+        Annotated[Decimal, pydantic.PlainValidator(lambda value: Decimal(value))],
+        Annotated[Decimal, Field(validation_alias=pydantic.AliasPath("total", "amount"))],
+        Decimal | str,
+    ],
+)
+def test_validators_aliases_and_unions_get_exact_amounts(annotation, amount):
+    def handler(payload: pydantic.create_model("Payment", amount=(annotation, ...))): ...
+
+    payload = {"amount": amount, "total": {"amount": amount}}
+    assert Handler(handler, ("payload",), False).convert(payload).amount == amount
+
+
 def test_a_result_of_another_type_does_not_block_its_undo(caplog):
     def undo(payload, result: date): ...
 

@@ -10,10 +10,9 @@ from decimal import Decimal
 from typing import Any, Generic, ParamSpec, TypeVar
 from uuid import UUID
 
-from . import _json
+from . import _json, _pydantic
 from ._errors import Refusal, UsageError
 from ._model import Locks, lock_list, present, wire_locks
-from ._pydantic import quote_decimals
 from ._settings import log
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -97,7 +96,7 @@ class _Parameter:
         try:
             if _is_plain(self._type):
                 return self._adapter.validate_python(value)
-            return self._adapter.validate_json(_json.dumps(quote_decimals(value, self._adapter.core_schema)))
+            return _pydantic.load(self._adapter, value, _json.dumps)
         except ValidationError as error:  # its own text would quote the value
             problems = (f"{'.'.join(map(str, e['loc'])) or self._role}: {e['msg']}" for e in error.errors()[:5])
             raise Refusal(f"invalid {self._role}: {'; '.join(problems)}") from None

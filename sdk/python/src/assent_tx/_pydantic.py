@@ -4,12 +4,16 @@ Pydantic writes a Decimal as a string, which a declared operation rejects, and r
 """
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from copy import deepcopy
 from decimal import Decimal
 from typing import Any, TypeAlias
 
 Schema: TypeAlias = Mapping[str, Any]
 """A node of a pydantic core schema."""
+
+_RAW_VALIDATORS = ("function-before", "function-wrap", "function-plain")
 
 
 def dump(model: Any) -> Any:
@@ -34,12 +38,37 @@ def _unquote(written: Any, original: Any) -> Any:
     return written
 
 
-def quote_decimals(value: Any, schema: Schema) -> Any:
-    """Return a JSON value in which the fractions that the schema reads as Decimal are strings."""
+def load(adapter: Any, value: Any, dumps: Callable[[Any], bytes]) -> Any:
+    """Validate a JSON value with a TypeAdapter, in Python mode if JSON mode would change one of its fractions."""
+    from pydantic import ValidationError
+
+    quoted, reaches_validator = _quote_decimals(value, adapter.core_schema)
+    if reaches_validator or any(Decimal(repr(float(each))) != each for each in _fractions(quoted)):
+        with suppress(ValidationError):  # a strict model accepts some values only in JSON mode
+            return adapter.validate_python(deepcopy(value))  # validators may change their input
+    return adapter.validate_json(dumps(quoted))
+
+
+def _fractions(value: Any) -> Iterator[Decimal]:
+    if isinstance(value, Decimal):
+        yield value
+    elif isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _fractions(item)
+
+
+def _quote_decimals(value: Any, schema: Schema) -> tuple[Any, bool]:
+    """Return a JSON value in which the fractions that the schema reads as Decimal are strings.
+
+    Also return whether any fraction goes to a validator before it is converted.
+    """
+    raw: list[Decimal] = []
     definitions = {each["ref"]: each for each in schema.get("definitions", ())}
 
     def alternatives(node: Any, value: Any) -> Iterator[Schema]:
         node = node[0] if isinstance(node, tuple) else node  # a choice with a label
+        if node.get("type") in _RAW_VALIDATORS:
+            raw.extend(_fractions(value))
         if "schema_ref" in node:
             yield from alternatives(definitions[node["schema_ref"]], value)
         elif inner := node.get("schema") or node.get("json_schema") or node.get("lax_schema"):
@@ -61,7 +90,7 @@ def quote_decimals(value: Any, schema: Schema) -> Any:
             return {k: quote(v, [s for node in nodes for s in _member(node, k)]) for k, v in value.items()}
         return [quote(v, [s for node in nodes for s in _element(node, i)]) for i, v in enumerate(value)]
 
-    return quote(value, [schema])
+    return quote(value, [schema]), bool(raw)
 
 
 def _fields(node: Schema) -> Iterator[tuple[str, Schema]]:
