@@ -11,6 +11,7 @@ import (
 
 // An own branch holds a connection while it waits for keys. The transaction that has those keys may need the same pool
 // before it can end, for a query or for a participant in this process. Own branches therefore never fill a pool.
+// That transaction may also still need an own branch, so branches that may follow other steps have one more slot.
 
 const (
 	// spareConns is the number of connections that own branches leave, but at most half of the pool.
@@ -22,6 +23,7 @@ const (
 // poolShare is the part of a bounded pool that own branches may use.
 type poolShare struct {
 	slots chan struct{} // a semaphore
+	extra chan struct{} // a semaphore for transactions that may hold keys, taken from the spare connections
 	users int           // branches that hold a slot or wait for one; guarded by poolShares.mu
 }
 
@@ -32,7 +34,7 @@ var poolShares = struct {
 }{of: map[*sql.DB]*poolShare{}}
 
 // takeSlot waits until an own branch may take a connection of db.
-func takeSlot(ctx context.Context, db *sql.DB) (release func(), err error) {
+func takeSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func(), err error) {
 	conns := db.Stats().MaxOpenConnections
 	if conns == 0 {
 		return func() {}, nil
@@ -40,7 +42,11 @@ func takeSlot(ctx context.Context, db *sql.DB) (release func(), err error) {
 	poolShares.mu.Lock()
 	share := poolShares.of[db]
 	if share == nil {
-		share = &poolShare{slots: make(chan struct{}, conns-min(spareConns, conns/2))}
+		spare := min(spareConns, conns/2)
+		share = &poolShare{slots: make(chan struct{}, conns-spare)}
+		if spare > 1 {
+			share.extra = make(chan struct{}, 1)
+		}
 		poolShares.of[db] = share
 	}
 	share.users++
@@ -52,9 +58,20 @@ func takeSlot(ctx context.Context, db *sql.DB) (release func(), err error) {
 			delete(poolShares.of, db)
 		}
 	}
+	var extra chan struct{}
+	if mayHoldKeys {
+		extra = share.extra
+	}
+	select { // keep the extra slot free if possible
+	case share.slots <- struct{}{}:
+		return func() { <-share.slots; leave() }, nil
+	default:
+	}
 	select {
 	case share.slots <- struct{}{}:
 		return func() { <-share.slots; leave() }, nil
+	case extra <- struct{}{}:
+		return func() { <-extra; leave() }, nil
 	case <-ctx.Done():
 		leave()
 		return nil, ctx.Err()
@@ -69,7 +86,7 @@ func (tx *Tx) connect(ctx context.Context, db *sql.DB) (conn *sql.Conn, release 
 		tx.watch(ctx)
 		cancel()
 	}).Stop()
-	releaseSlot, err := takeSlot(ctx, db)
+	releaseSlot, err := takeSlot(ctx, db, tx.joinKey != "" || tx.step.Load() > 1)
 	if err == nil {
 		if conn, err = db.Conn(ctx); err == nil {
 			return conn, func() { _ = conn.Close(); releaseSlot() }, nil

@@ -77,6 +77,7 @@ func TestOwnBranches(t *testing.T) {
 		"commit and abort": s.commitAndAbort, "failures": s.failures, "misuse": s.misuse, "abort during the work": s.abortDuringWork, "join": s.join,
 		"abort before the work": s.abortBeforeWork, "lost response to PREPARE": s.lostPrepare,
 		"retried join": s.retriedJoin, "no connection": s.noConnection, "missing tables": s.missingTables, "spare connections": s.spareConnections,
+		"holder of a key connects": s.holderConnects,
 	} {
 		t.Run(name, test)
 	}
@@ -429,6 +430,34 @@ func (s *system) spareConnections(t *testing.T) {
 		})
 	}
 	clients.Wait()
+}
+
+// A transaction that already has a key gets a connection, although branches that wait for that key hold their whole share.
+func (s *system) holderConnects(t *testing.T) {
+	shop := s.shopWith(t, func(context.Context, *pgx.ConnConfig) error { return nil })
+	shop.DB.SetMaxOpenConns(4)
+	key := assent.Exclusive("orders/held")
+	own := func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, shop, statements(), key) }
+	join := func(ctx context.Context, tx *assent.Tx) error {
+		return s.Client.Join(ctx, tx.Headers(), shop, statements(), key)
+	}
+	for _, branch := range []func(context.Context, *assent.Tx) error{own, join} {
+		var waiters sync.WaitGroup
+		_, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
+			check(t, tx.Lock(ctx, key.Of(shop.Service)))
+			for range 2 {
+				waiters.Go(func() {
+					if _, err := s.run(t, own); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			eventually(t, "the waiters have connections", func() bool { return shop.DB.Stats().InUse == 2 })
+			return branch(ctx, tx)
+		})
+		waiters.Wait()
+		check(t, err)
+	}
 }
 
 // application places an order, and prints the id of its transaction. At the stage "commit", the test kills it.
