@@ -2,6 +2,7 @@ package participant
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -67,7 +68,9 @@ func (p *Participant) endReservation(ctx context.Context, tx *sql.Tx, c *Call, r
 	if c.Phase == PhaseRollback {
 		state, outcome = stateRolledBack, OutcomeRolledBack
 	}
-	if err := p.admit(ctx, tx, c, r, state); err != nil {
+	current := *c
+	current.Term = cmp.Or(c.Term, r.term) // the calls of an agent's sweep and commands have no term
+	if err := p.admit(ctx, tx, &current, r, state); err != nil {
 		return "", err
 	}
 	if p.native != nil {

@@ -78,7 +78,7 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 	}
 	defer conn.Release()
 	pg := conn.Conn().PgConn()
-	tx := &groupTx{conn: conn.Conn(), current: map[string]bool{}, pending: []string{`BEGIN ISOLATION LEVEL READ COMMITTED`, groupSettings, checkConstraints, setSavepoint}}
+	tx := &groupTx{conn: conn.Conn(), current: map[string]bool{}, pending: []string{`BEGIN ISOLATION LEVEL READ COMMITTED`, groupSettings, deferConstraints, setSavepoint}}
 	if tx.prepared, _ = pg.CustomData()[groupStatements].(map[string]*pgconn.StatementDescription); tx.prepared == nil {
 		tx.prepared = map[string]*pgconn.StatementDescription{}
 		pg.CustomData()[groupStatements] = tx.prepared
@@ -128,15 +128,13 @@ func (tx *groupTx) try(ctx context.Context, work []*sqlagent.Work) error {
 		}
 		for _, w := range work {
 			tx.send(p, w.Row.SQL, w.Row.Params)
-			before, after := around(w)
-			tx.sendAll(p, before)
 			for _, step := range w.Steps {
 				for i := range step.Statements {
 					tx.send(p, step.Statements[i].SQL, args[0])
 					args = args[1:]
 				}
 			}
-			tx.sendAll(p, after)
+			tx.sendAll(p, after(w))
 		}
 	}, func(p *pgconn.Pipeline) error {
 		if err := tx.verify(p, unverified); err != nil {
@@ -155,27 +153,22 @@ func (tx *groupTx) try(ctx context.Context, work []*sqlagent.Work) error {
 	return err
 }
 
-// around returns the statements that separate one call's work from the others'. A group checks constraints after each
-// statement, which for a single statement is the same as at the end of its branch.
-func around(w *sqlagent.Work) (before, after []string) {
-	statements := 0
-	for _, step := range w.Steps {
-		statements += len(step.Statements)
+// separators end one call's work as a commit would, so that the next begins as a new transaction would.
+var separators = []string{checkConstraints, deferConstraints, resetSettings, groupSettings}
+
+// after returns the statements that follow a call's work.
+func after(w *sqlagent.Work) []string {
+	if slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 }) {
+		return separators
 	}
-	switch statements {
-	case 0:
-		return nil, nil
-	case 1:
-		return nil, []string{resetSettings, groupSettings}
-	}
-	return []string{deferConstraints}, []string{checkConstraints, resetSettings, groupSettings}
+	return nil
 }
 
 // prepareWork prepares the statements that are new to the session. It returns the arguments of each of the steps'
 // statements, and the texts that this transaction has yet to verify.
 func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args [][][]byte, unverified []string, err error) {
 	for _, w := range work {
-		for _, text := range [...]string{w.Row.SQL, resetSettings, groupSettings} {
+		for _, text := range [...]string{w.Row.SQL, checkConstraints, deferConstraints, resetSettings, groupSettings} {
 			if err := tx.prepare(ctx, text); err != nil {
 				return nil, nil, err
 			}
@@ -258,8 +251,7 @@ func readWork(p *pgconn.Pipeline, w *sqlagent.Work) error {
 	} else if tag.RowsAffected() != 1 {
 		return sqlagent.ErrRowState
 	}
-	before, after := around(w)
-	_, err := skipResults(p, len(before))
+	var err error
 	w.Results = make([]sqlagent.Result, len(w.Steps))
 	for i := 0; i < len(w.Steps) && err == nil; i++ {
 		w.Results[i], err = w.Steps[i].Run(func(_ int, r *sqlagent.StatementResult) error {
@@ -271,7 +263,7 @@ func readWork(p *pgconn.Pipeline, w *sqlagent.Work) error {
 		})
 	}
 	if err == nil {
-		_, err = skipResults(p, len(after))
+		_, err = skipResults(p, len(after(w)))
 	}
 	return err
 }

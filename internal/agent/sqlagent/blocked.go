@@ -3,6 +3,7 @@ package sqlagent
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,10 +28,13 @@ type blockage struct {
 	ended chan struct{}
 }
 
-// block marks keys that are not blocked yet. The caller must unblock them.
+// block marks the keys, unless one of them is blocked already. The caller must unblock a result that is not nil.
 func (b *blockedKeys) block(keys []string) *blockage {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if slices.ContainsFunc(keys, func(key string) bool { return b.keys[key] != nil }) {
+		return nil
+	}
 	if b.keys == nil {
 		b.keys = map[string]*blockage{}
 	}
@@ -39,6 +43,18 @@ func (b *blockedKeys) block(keys []string) *blockage {
 		b.keys[key] = blocked
 	}
 	return blocked
+}
+
+// acquire is block, after waiting briefly for the keys.
+func (b *blockedKeys) acquire(ctx context.Context, keys []string) (*blockage, error) {
+	for {
+		if blocked := b.block(keys); blocked != nil {
+			return blocked, nil
+		}
+		if err := b.await(ctx, keys); err != nil {
+			return nil, err
+		}
+	}
 }
 
 func (b *blockedKeys) unblock(blocked *blockage) {

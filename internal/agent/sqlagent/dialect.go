@@ -48,6 +48,17 @@ func (d Dialect) regions(sql string) []region {
 	return append(regions, inCode)[:len(sql)+1]
 }
 
+// code returns sql with spaces in place of its quoted text and comments.
+func (d Dialect) code(sql string) []byte {
+	code := []byte(sql)
+	for i, in := range d.regions(sql)[:len(code)] {
+		if in != inCode {
+			code[i] = ' '
+		}
+	}
+	return code
+}
+
 // firstRegion returns the region at the start of sql and its length, which is negative if it does not end.
 func (d Dialect) firstRegion(sql string) (in region, length int) {
 	quoted := func(pattern *regexp.Regexp, from int) (region, int) {

@@ -66,7 +66,8 @@ type member struct {
 	vote      participant.Vote
 	refusal   error
 	blockedOn *blockage // it must wait alone for these keys
-	postponed bool      // another call waits for one of its keys
+	heldUp    bool      // it has made a group wait
+	postponed bool      // another call waits for one of its keys, or its operation is slow
 }
 
 func (m *member) prepares() bool { return m.call.Phase == participant.PhasePrepare }
@@ -135,6 +136,11 @@ func (g *groups) run(ctx context.Context, m *member, alone func() error) error {
 		if err := g.blocked.await(ctx, m.keys); err != nil {
 			return err
 		}
+		if m.isSlow() {
+			m.blockedOn = g.blocked.block(m.keys)
+			m.postponed = m.blockedOn == nil
+			continue
+		}
 		m.left, m.postponed = make(chan struct{}), false
 		// The wait ignores ctx. If a rollback has canceled it, reserving and canceling in groups costs less than a tombstone alone.
 		select {
@@ -151,7 +157,14 @@ func (g *groups) run(ctx context.Context, m *member, alone func() error) error {
 		defer g.blocked.unblock(m.blockedOn)
 	}
 	g.metrics.alone.Inc()
-	return alone()
+	began := time.Now()
+	err := alone()
+	if m.prepares() {
+		for _, in := range m.plan {
+			in.definition.pace.ranAlone(time.Since(began), m.heldUp && m.vote.Vote == "yes")
+		}
+	}
+	return err
 }
 
 func (g *groups) withWaiting(first *member) []*member {
@@ -172,7 +185,7 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
 	defer cancel()
 	// All instances lock rows in the order of their keys, which makes deadlocks rare.
-	slices.SortStableFunc(members, func(a, b *member) int { return slices.Compare(a.keys, b.keys) })
+	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
 	run := groupRun{script: g.sdk.NewGroupScript(), blocked: &g.blocked}
 	for _, m := range members {
 		if m.prepares() {
@@ -224,7 +237,7 @@ type groupRun struct {
 func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) error {
 	members, work := make([]*member, 0, len(candidates)), make([]*Work, 0, len(candidates))
 	for _, m := range candidates {
-		if m.postponed = r.blocked.find(m.keys) != nil; !m.postponed {
+		if m.postponed = r.blocked.find(m.keys) != nil || m.isSlow(); !m.postponed {
 			members, work = append(members, m), append(work, &m.Work)
 		}
 	}
@@ -250,7 +263,11 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) er
 		}
 	case errors.Is(err, ErrBlocked):
 		r.waits++
-		m.blockedOn = r.blocked.block(m.keysOf(err))
+		keys := m.keysOf(err)
+		m.blockedOn, m.heldUp = r.blocked.block(keys), true
+		for _, in := range m.plan {
+			in.definition.pace.heldUp(keys)
+		}
 	case errors.As(err, &no) && m.prepares():
 		m.vote, m.refusal = r.script.Refuse(m.call, no), no
 		r.finished = append(r.finished, m)

@@ -1,9 +1,9 @@
 package sqlagent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -124,28 +124,9 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 	if t.statements = t.allStatements[:len(fields.Statements)+len(fields.Reserve)]; len(reserving) == 0 {
 		return t, nil
 	}
-	switch writes := slices.ContainsFunc(t.statements, p.writes); {
-	case writes && fields.Cancel == nil:
-		p.warn(name.Line, "operation %s has no cancel, so what reserve writes stays after an abort: add one, or write cancel: [] if you mean that", name.Value)
-	case len(fields.Reserve) == 0 && len(fields.Cancel) > 0:
-		p.warn(name.Line, "operation %s has a cancel but no reserve, so an abort changes the database", name.Value)
-	}
 	ending := t.allStatements[len(t.statements):]
 	t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
-	return t, t.definition.seal()
-}
-
-var writingClause = regexp.MustCompile(`(?i)(?:^|[()])\s*(?:insert|update|delete|merge|replace)\s+[^\s(]`)
-
-// writes reports whether the text of a statement shows that it writes.
-func (p *parser) writes(s templateStatement) bool {
-	code := []byte(s.SQL)
-	for i, in := range p.dialect.regions(s.SQL)[:len(code)] {
-		if in != inCode {
-			code[i] = ' '
-		}
-	}
-	return writingClause.Match(code)
+	return t, cmp.Or(p.checkPhases(t, name.Line, fields.Cancel != nil), t.definition.seal())
 }
 
 // statements reads all statements of an operation.

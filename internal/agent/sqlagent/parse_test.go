@@ -97,10 +97,12 @@ func TestSQLThatYAMLChanges(t *testing.T) {
 func TestReserveAndCancelMustMatch(t *testing.T) {
 	const write = "[{sql: /* why */ UPDATE t SET a = 1}]"
 	for operation, want := range map[string]string{
-		"reserve: " + write:             "warning: line 2: operation a has no cancel",
-		"cancel: , reserve: " + write:   "warning: line 2: operation a has no cancel",
-		"cancel: " + write:              "warning: line 2: operation a has a cancel but no reserve",
-		"cancel: [], reserve: " + write: "ok",
+		"reserve: " + write:           "warning: line 2: operation a has no cancel",
+		"cancel: , reserve: " + write: "warning: line 2: operation a has no cancel",
+		"cancel: " + write:            "warning: line 2: operation a has a cancel but no reserve",
+		"cancel: [{sql: DELETE FROM t WHERE id = lastval()}], reserve: " + write: "line 2: lastval() would return",
+		"confirm: [{sql: INSERT INTO t VALUES (1)}, {sql: SELECT lastval()}]":    "ok",
+		"cancel: [], reserve: " + write:                                          "ok",
 		"reserve: [{sql: SELECT 1 FROM t FOR UPDATE NOWAIT}], confirm: " + write: "ok",
 	} {
 		if got := verdict("operations:\n  a: {"+operation+"}", PostgreSQL); !strings.HasPrefix(got, want) {

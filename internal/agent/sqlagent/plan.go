@@ -1,6 +1,7 @@
 package sqlagent
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -22,6 +23,7 @@ type definition struct {
 
 	encoded json.RawMessage
 	version string
+	pace    pace
 }
 
 // seal derives the version from the statements.
@@ -44,6 +46,7 @@ func (d *definition) ending(phase participant.Phase) (statements []templateState
 type reserved struct {
 	Version string    `json:"version"`
 	Args    arguments `json:"args"`
+	Keys    []string  `json:"keys,omitempty"`
 }
 
 // plan is the operations of a branch that reserves.
@@ -109,7 +112,7 @@ func refuseMixed(name string) error {
 func (p plan) record() json.RawMessage {
 	record := make([]reserved, len(p))
 	for i, in := range p {
-		record[i] = reserved{in.definition.version, arguments{}}
+		record[i] = reserved{in.definition.version, arguments{}, in.keys(nil)}
 		for _, s := range in.allStatements[len(in.statements):] {
 			for _, name := range s.Params {
 				record[i].Args[name] = in.args[name]
@@ -156,19 +159,22 @@ func (p plan) voteResults(results []Result) []json.RawMessage {
 	return VoteResults(results[:len(p)])
 }
 
-// keys returns the branch's lock keys in order. They only guide scheduling, so one spelling of each is enough.
+// keys returns the keys that the branch may write, in order. They only guide scheduling, so one spelling of each is enough.
 func (p plan) keys() (keys []string) {
 	for _, in := range p {
 		keys = append(keys, in.keys(nil)...)
 	}
-	slices.Sort(keys)
+	slices.SortFunc(keys, compareKeys)
 	return keys
 }
+
+// compareKeys puts account/9 before account/10, which is the order in which applications lock rows.
+func compareKeys(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
 // keys returns the keys of the operation that contain one of the given parameters, or all of them if none does.
 func (in invocation) keys(params []string) (keys []string) {
 	for _, lock := range in.Locks {
-		if len(params) > 0 && !slices.ContainsFunc(params, func(name string) bool { return strings.Contains(lock.Key, "{"+name+"}") }) {
+		if lock.Mode == wire.Shared || len(params) > 0 && !slices.ContainsFunc(params, func(name string) bool { return strings.Contains(lock.Key, "{"+name+"}") }) {
 			continue
 		}
 		key := ""

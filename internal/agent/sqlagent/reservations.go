@@ -41,7 +41,8 @@ type Reservations struct {
 
 	groups  *groups
 	open    openPlans
-	stored  sync.Map // when each version of a definition was last stored
+	ending  blockedKeys // of the decisions that run alone
+	stored  sync.Map    // when each version of a definition was last stored
 	storing singleflight.Group
 }
 
@@ -171,14 +172,19 @@ func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, phase participa
 	if err := json.Unmarshal(encoded, &record); err != nil {
 		return fmt.Errorf("read the reservation: %w", err)
 	}
-	p := make(plan, len(record))
+	p, keys := make(plan, len(record)), []string(nil)
 	for i, entry := range record {
 		d, err := r.loadDefinition(ctx, tx, entry.Version)
 		if err != nil {
 			return err
 		}
-		p[i] = invocation{&template{definition: d}, entry.Args}
+		p[i], keys = invocation{&template{definition: d}, entry.Args}, append(keys, entry.Keys...)
 	}
+	turn, err := r.ending.acquire(ctx, keys)
+	if err != nil {
+		return err
+	}
+	defer r.ending.unblock(turn)
 	for _, step := range p.endSteps(phase) {
 		if _, err := r.engine.RunAlone(ctx, tx, []Step{step}); err != nil {
 			d := p[step.Index].definition

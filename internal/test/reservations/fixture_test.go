@@ -143,6 +143,7 @@ func (d *database) expectAccount(id, balance, held int) {
 type instance struct {
 	participant.Resource
 	t        *testing.T
+	agent    *agent.Agent
 	registry *prometheus.Registry
 	stop     func()
 }
@@ -170,7 +171,7 @@ func (d *database) start(file string, flags ...string) *instance {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { _ = a.Run(ctx) })
-	in := &instance{a.Resource(), t, registry, sync.OnceFunc(func() { cancel(); running.Wait(); a.Close() })}
+	in := &instance{a.Resource(), t, a, registry, sync.OnceFunc(func() { cancel(); running.Wait(); a.Close() })}
 	t.Cleanup(in.stop)
 	if file != "" { // waits for the registration; the first call of a cluster is never in a group
 		in.vote(prepare(credit(99, 1)), "no")

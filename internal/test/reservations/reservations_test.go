@@ -40,6 +40,7 @@ func (s server) run(t *testing.T, more cases) {
 
 var postgresCases = cases{
 	"settings stay in their branch":    settingsStayInTheirBranch,
+	"a slow operation avoids groups":   slowOperationAvoidsGroups,
 	"deferred constraints":             deferredConstraints,
 	"statements follow a changed type": statementsFollowAChangedType,
 }
@@ -149,7 +150,7 @@ func duplicatesAtTwoInstances(t *testing.T, d *database) {
 	d.expectAccount(2, 95, 0)
 }
 
-func branchEndsUnderItsOwnFile(_ *testing.T, d *database) {
+func branchEndsUnderItsOwnFile(t *testing.T, d *database) {
 	in := d.start(bank)
 	first, second := in.vote(prepare(debit(1, 10)), "yes"), in.vote(prepare(debit(1, 20)), "yes")
 	in.stop()
@@ -158,7 +159,7 @@ func branchEndsUnderItsOwnFile(_ *testing.T, d *database) {
 	in = d.start(strings.NewReplacer("held - ", "held - 7 * ", "debit:", "renamed:").Replace(bank))
 	in.expectInDoubt(2)
 	in.commit(in.vote(first, "yes"))
-	d.start("").rollBack(second)
+	must(t, d.start("").agent.Finish(t.Context(), participant.InDoubt{Cluster: cluster, Transaction: second.Transaction, Branch: 1}, participant.PhaseRollback))
 	in.expectInDoubt(0)
 	d.expectAccount(1, 90, 0)
 	d.expect("SELECT count(*) FROM assent_outcome WHERE txn LIKE 'op:%'", "2")
@@ -269,9 +270,11 @@ func settingsStayInTheirBranch(_ *testing.T, d *database) {
 }
 
 func deferredConstraints(_ *testing.T, d *database) {
-	d.exec("CREATE TABLE card (account int REFERENCES account DEFERRABLE INITIALLY DEFERRED)")
+	d.exec("CREATE TABLE card (account int REFERENCES account DEFERRABLE INITIALLY DEFERRED)",
+		"CREATE FUNCTION both_rows(id int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO card VALUES (id); INSERT INTO account VALUES (id, 0, 0); END $$")
 	in := d.start(bank + `
   card: {params: {id: integer}, reserve: [{sql: "INSERT INTO card VALUES ($1)", args: id}]}
+  both: {params: {id: integer}, reserve: [{sql: "SELECT both_rows($1)", args: id}]}
   open: {params: {id: integer}, reserve: [{sql: "INSERT INTO account VALUES ($1, 0, 0)", args: id}]}
 `)
 	var last atomic.Int64
@@ -282,9 +285,10 @@ func deferredConstraints(_ *testing.T, d *database) {
 			in.vote(prepare(card), "no .*foreign key")
 			in.vote(prepare(card, card), "no .*foreign key")
 			in.vote(prepare(card, open), "yes")
+			in.vote(prepare(fmt.Sprintf(`{"op":"both","id":%d}`, -id)), "yes")
 		})
 	})
-	d.expect("SELECT count(*) FROM card", fmt.Sprint(last.Load()))
+	d.expect("SELECT count(*) FROM card", fmt.Sprint(2*last.Load()))
 }
 
 func statementsFollowAChangedType(_ *testing.T, d *database) {
@@ -297,4 +301,16 @@ func statementsFollowAChangedType(_ *testing.T, d *database) {
 	d.exec("ALTER TABLE visit ALTER at TYPE timestamp")
 	in.vote(prepare(visit), "yes")
 	d.expect("SELECT max(at)::text FROM visit", "2030-01-02 03:04:05")
+}
+
+// The sequence counts every run of the statement, including those that a group gives up.
+func slowOperationAvoidsGroups(_ *testing.T, d *database) {
+	d.exec("CREATE SEQUENCE runs")
+	in := d.start(bank + `
+  report: {locks: [{key: reports, mode: shared}], reserve: [{sql: "SELECT nextval('runs'), pg_sleep(0.3)"}]}
+`)
+	for range 4 {
+		in.vote(prepare(`{"op":"report"}`), "yes")
+	}
+	d.expect("SELECT last_value < 8 FROM runs", "true")
 }
