@@ -15,6 +15,7 @@ cd "$(dirname "$0")/.."
 sim='internal/test/sim/single|^TestSeeds$|-seeds=399'
 # The same for the sessions: 99 seeds.
 sessions='internal/test/sim/sessions|^TestSessions$|-seeds=99'
+commute='internal/test/sim/sessions|^TestCommute$|-seeds=29'
 # The same for clusters.
 cluster='internal/test/sim/cluster|^TestSeeds$|-seeds=299'
 # The same for actions, and their exhaustive search.
@@ -55,6 +56,11 @@ active-abort-contacts-nobody |$sessions
 own-branch-not-contacted     |$sessions
 lock-compat-s-x              |$sim
 lock-compat-s-x              |$sessions
+lock-compat-c-s              |$commute
+lock-commute-covers-reads    |$commute
+lock-commute-intends-to-read |$commute
+commute-results-kept         |$commute
+commute-reported-at-decision |$commute
 lock-compat-is-u             |internal/lock|^TestModes$|-rapid.nofailfile
 lock-compat-u-u              |internal/lock|^TestModes$|-rapid.nofailfile
 lock-conversion-queues-up    |internal/lock|^TestScenarios$|-rapid.nofailfile

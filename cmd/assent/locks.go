@@ -26,8 +26,9 @@ type locksCmd struct {
 // Help is shown by --help.
 func (*locksCmd) Help() string {
 	return `Lists the holders and waiters of each key, in the order in which they are served. Modes: S
-is shared, X is exclusive, and U is update (read now, write later); IS, IX, SIX and UIX are
-intention locks on the segments above a key.
+is shared, X is exclusive, U is update (read now, write later), and C is commute (held by
+many reservations at once); IS, IX, SIX and UIX are intention locks on the segments
+above a key.
 
   assent locks --waited
   assent locks --service bank-a --key accounts/1`

@@ -18,6 +18,7 @@ const (
 	withLevel9  = "-level9"  // drop order keys, validate URLs, instances and declarations
 	withLevel10 = "-level10" // drop labels and the vote and batch URLs, and prepare an own branch like an operation
 	withValue   = "-value"   // ignore the filter for a label's value
+	withLevel11 = "-level11" // store a lock mode that they do not know
 )
 
 // The calls that a transaction's home shard executes.
@@ -90,6 +91,7 @@ var (
 // The calls that shard 0 executes, which holds the registry and the member table.
 var (
 	putServiceCall = nodeCall("put-service", (*driver.Node).PutService).clientWrite().
+			variant(withLevel11, (*wire.ServiceSpec).NeedsLevel11).
 			variant(withLevel10, (*wire.ServiceSpec).NeedsLevel10).
 			variant(withLevel9, (*wire.ServiceSpec).NeedsLevel9).
 			variant(withLevel8, (*wire.ServiceSpec).Extended).

@@ -84,6 +84,7 @@ func TestWireIsWhole(t *testing.T) {
 		pinned[call+"-level10"] = true
 	}
 	pinned["search-value"] = true
+	pinned["put-service-level11"] = true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {
@@ -124,6 +125,7 @@ func TestCallNames(t *testing.T) {
 		"put-service":         put(),
 		"put-service-actions": put(wire.Action{}),
 		"put-service-level8":  put(wire.Action{AnyBody: true}),
+		"put-service-level11": put(wire.Action{Declaration: wire.Declaration{Locks: []wire.DeclaredLock{{Mode: wire.Commute}}}}),
 		"put-service-level9":  put(wire.Action{AnyBody: true, ValidateURL: "http://h/v"}),
 	} {
 		if got != want {

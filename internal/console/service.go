@@ -24,15 +24,13 @@ type declaredRow struct {
 
 type lockRow struct{ Key, Mode string }
 
-var lockModeNames = map[wire.LockMode]string{wire.Exclusive: "exclusive", wire.Shared: "shared", wire.Update: "update"}
-
 // declaredRows returns the declared operations of a service, and then its actions that declare anything.
 func declaredRows(s *wire.Service) (rows []declaredRow) {
 	add := func(declared map[string]wire.Declaration, isAction bool) {
 		for _, name := range slices.Sorted(maps.Keys(declared)) {
 			row := declaredRow{Name: name, IsAction: isAction, Params: declared[name].Params}
 			for _, l := range declared[name].Locks {
-				row.Locks = append(row.Locks, lockRow{l.Key, lockModeNames[l.Mode]})
+				row.Locks = append(row.Locks, lockRow{l.Key, l.Mode.Name()})
 			}
 			rows = append(rows, row)
 		}

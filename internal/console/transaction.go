@@ -63,9 +63,7 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	return view{Title: "Transaction " + idSuffix(t.ID), Data: d}, nil
 }
 
-var lockModes = map[wire.LockMode]string{wire.Exclusive: "exclusive", wire.Shared: "shared", wire.Update: "update"}
-
 // Mode names the mode of one of the transaction's keys.
-func (*transactionDetail) Mode(k wire.ServiceLock) string { return lockModes[k.Mode] }
+func (*transactionDetail) Mode(k wire.ServiceLock) string { return k.Mode.Name() }
 
 func idSuffix(id string) string { return "…" + id[max(len(id)-8, 0):] }

@@ -109,6 +109,10 @@ func compile(d wire.Declaration, at string, isOperation bool, checkKey func(stri
 	}
 	c.locked = make([]bool, len(c.params))
 	for i, l := range d.Locks {
+		if l.Mode == wire.Commute && !isOperation {
+			return nil, invalid(fmt.Sprintf("%s.locks[%d].mode", at, i), `use "exclusive", or make it an operation that reserves`,
+				`an action cannot have the mode "commute": another transaction could spend its effect before the undo`)
+		}
 		t, err := parseTemplate(l, c.params)
 		if err == nil {
 			err = checkKey(l.Key)

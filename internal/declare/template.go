@@ -95,9 +95,12 @@ func isForeignPlaceholder(segment string) bool {
 
 // appendLocks appends the template's locks. values has the parsed elements of each parameter, by index.
 func (t *template) appendLocks(dst []wire.DeclaredLock, values [][]spellings) []wire.DeclaredLock {
-	keys := []string{""}
+	keys, mode := []string{""}, t.mode
 	for _, pieces := range t.segments {
 		if tooManyKeys(len(keys), pieces, values) {
+			if mode == wire.Commute { // the promise holds for the keys, not for their parent
+				mode = wire.Exclusive
+			}
 			break
 		}
 		segments := []string{""}
@@ -115,9 +118,9 @@ func (t *template) appendLocks(dst []wire.DeclaredLock, values [][]spellings) []
 	}
 	for _, key := range keys {
 		if key == "" {
-			return append(dst, wire.DeclaredLock{Key: wire.WholeService, Mode: t.mode})
+			return append(dst, wire.DeclaredLock{Key: wire.WholeService, Mode: mode})
 		}
-		dst = append(dst, wire.DeclaredLock{Key: key[1:], Mode: t.mode})
+		dst = append(dst, wire.DeclaredLock{Key: key[1:], Mode: mode})
 	}
 	return dst
 }

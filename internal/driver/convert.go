@@ -92,7 +92,7 @@ func labelsOf(t *txn.Txn) wire.Labels {
 	return maps.Collect(t.Labels.All())
 }
 
-var lockModes = map[lock.Mode]wire.LockMode{lock.S: wire.Shared, lock.U: wire.Update, lock.X: wire.Exclusive}
+var lockModes = map[lock.Mode]wire.LockMode{lock.S: wire.Shared, lock.U: wire.Update, lock.X: wire.Exclusive, lock.C: wire.Commute}
 
 func keysOf(t *txn.Txn) (keys []wire.ServiceLock) {
 	for path, mode := range t.Keys.All() {

@@ -75,31 +75,36 @@ func compileDeclarations(v *txn.Service) *declarations {
 	return d
 }
 
-// derive appends the locks that follow from the service's declarations. declared is true if the operation needs
-// no others.
-func (n *Node) derive(dst []lock.Need, e *registered, op *wire.Operation, act *txn.Action, at operationRef) (_ []lock.Need, declared bool, _ *reason.Error) {
+// derivation describes the locks that derive has appended for an operation.
+type derivation struct {
+	declared bool // the operation needs no others
+	commutes bool // one of them has the mode commute
+}
+
+// derive appends the locks that follow from the service's declarations.
+func (n *Node) derive(dst []lock.Need, e *registered, op *wire.Operation, act *txn.Action, at operationRef) ([]lock.Need, derivation, *reason.Error) {
 	v := e.service
 	if v.Version == 0 {
-		return dst, false, nil
+		return dst, derivation{}, nil
 	}
 	derived := declare.Derived{Locks: []wire.DeclaredLock{{Key: wire.WholeService}}}
 	if d := e.declarations(); !d.unreadable {
 		var err *reason.Error
 		if derived, err = d.rules.Derive(op.Action, op.Payload); err != nil {
 			err.Message = at.String() + " at service \"" + v.Name + "\": " + err.Message
-			return dst, false, err.About(at.String() + ".payload")
+			return dst, derivation{}, err.About(at.String() + ".payload")
 		}
 	}
 	if v.Isolated || act != nil && act.Kind == txn.Retriable {
-		return dst, derived.Declared, nil
+		return dst, derivation{declared: derived.Declared}, nil
 	}
 	if len(dst)+len(derived.Locks) > txn.MaxNeeds {
-		return dst, false, reason.New(reason.TooManyKeys, "split the work", "the operations have more than %d locks", txn.MaxNeeds)
+		return dst, derivation{}, reason.New(reason.TooManyKeys, "split the work", "the operations have more than %d locks", txn.MaxNeeds)
 	}
 	for _, l := range derived.Locks {
 		dst = append(dst, n.need(v.Name, l))
 	}
-	return dst, derived.Declared, nil
+	return dst, derivation{declared: derived.Declared, commutes: wire.Commutes(derived.Locks)}, nil
 }
 
 // firstKey returns the first key that an operation names or that its declaration derives, or "".

@@ -257,14 +257,18 @@ func (n *Node) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, lo
 			enlisted[v.Name] = at
 			c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Name, Generation: v.Generation, Version: v.Version, Isolated: v.Isolated})
 		}
-		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After})
-		var declared bool
+		var derived derivation
 		if op.Own { // it has no payload to derive locks from
 			c.Branches[at].Own = true
-		} else if needs, declared, err = n.derive(needs, reg.byName[v.Name], &op.Operation, act, operationRef{id, s, i}); err != nil {
+		} else if needs, derived, err = n.derive(needs, reg.byName[v.Name], &op.Operation, act, operationRef{id, s, i}); err != nil {
 			return nil, nil, err
 		}
-		if len(op.Locks) == 0 && (declared || locked[v.Name]) {
+		if derived.commutes && executes {
+			return nil, nil, reason.New(reason.CannotExecute, `omit "when": the operation then runs with prepare`,
+				`%s at service %q has a lock in the mode "commute", so it has no result and cannot run before prepare`, operationRef{id, s, i}, v.Name)
+		}
+		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After, Commutes: derived.commutes})
+		if len(op.Locks) == 0 && (derived.declared || locked[v.Name]) {
 			continue // its declaration, or the step's own locks, name the keys that it uses
 		}
 		if needs, err = n.needs(needs, &op.Operation, v, operationRef{id, s, i}); err != nil {
@@ -303,21 +307,9 @@ func (n *Node) Commit(ctx context.Context, id string, w wire.WaitMode) (wire.Tra
 		return wire.Transaction{}, err
 	}
 	home := n.home(tid)
-	isolated := false
-	if w == wire.WaitDefault { // use the isolation that the branches recorded when they were enlisted
-		if err := home.run(ctx, func(sh *shard.Shard) {
-			if t := sh.State().Get(tid); t != nil {
-				for i := range t.Branches {
-					isolated = isolated || t.Branches[i].Isolated
-				}
-			}
-		}); err != nil {
-			return wire.Transaction{}, err
-		}
-	}
 	token := shard.Token(n.tokens.Add(1))
 	rep := home.reminders.around(ctx, home, tid, func() shard.Reply {
-		return home.do(ctx, token, &shard.Seal{Token: token, ID: tid, Wait: waitMode(w, isolated)}, &shard.Cancel{ID: tid})
+		return home.do(ctx, token, &shard.Seal{Token: token, ID: tid, Wait: waitMode(w)}, &shard.Cancel{ID: tid})
 	})
 	t, refused := n.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedCommit)
 	return t, asError(refused)

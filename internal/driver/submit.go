@@ -196,7 +196,7 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 	b := &txn.Begin{ID: id, TimeoutMs: n.timeoutMs(s), TraceParent: s.TraceParent, Branches: branches}
 	b.Digest = submissionDigest(s)
 	needs := make([]lock.Need, 0, 4*len(s.Operations))
-	isolated := false
+	position := make([]uint32, len(branches)) // of each branch's next operation
 	var only *txn.Service
 	for i := range s.Operations {
 		op := &s.Operations[i]
@@ -205,17 +205,20 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 			return nil, 0, err
 		}
 		only = v
-		isolated = isolated || v.Isolated
 		at := branchIndex[i]
 		b.Branches[at].Generation, b.Branches[at].Version, b.Branches[at].Isolated = v.Generation, v.Version, v.Isolated
 		if b.Branches[at].Act, err = actionOf(op, false, v, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
-		var declared bool
-		if needs, declared, err = n.derive(needs, reg.byName[v.Name], op, b.Branches[at].Act, operationRef{id: id, index: i}); err != nil {
+		var derived derivation
+		if needs, derived, err = n.derive(needs, reg.byName[v.Name], op, b.Branches[at].Act, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
-		if declared && len(op.Locks) == 0 {
+		if derived.commutes {
+			b.Branches[at].Commuting = append(b.Branches[at].Commuting, position[at])
+		}
+		position[at]++
+		if derived.declared && len(op.Locks) == 0 {
 			continue
 		}
 		if needs, err = n.needs(needs, op, v, operationRef{id: id, index: i}); err != nil {
@@ -231,7 +234,7 @@ func (n *Node) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Begin
 		return nil, 0, err
 	}
 	b.Locks, b.Foreign = n.split(reg, id.Shard(n.cfg.Shards), needs)
-	return b, waitMode(s.Wait, isolated), nil
+	return b, waitMode(s.Wait), nil
 }
 
 // branchesOf groups a submission into branches: one per service for prepared operations, and one per
@@ -298,7 +301,7 @@ func drainingError(service string) *reason.Error {
 	return reason.New(reason.ServiceDraining, "wait until it is removed, then register it again", "service %q is being removed", service)
 }
 
-func waitMode(w wire.WaitMode, isolated bool) shard.WaitMode {
+func waitMode(w wire.WaitMode) shard.WaitMode {
 	switch w {
 	case wire.WaitDecided:
 		return shard.WaitDecided
@@ -308,10 +311,7 @@ func waitMode(w wire.WaitMode, isolated bool) shard.WaitMode {
 		return shard.WaitNone
 	case wire.WaitDefault:
 	}
-	if isolated {
-		return shard.WaitCompleted
-	}
-	return shard.WaitDecided
+	return shard.WaitDefault
 }
 
 const keyHint = "segments separated by '/', UTF-8 in NFC, at most 256 bytes and 16 segments"
@@ -362,7 +362,9 @@ func (n *Node) need(service string, l wire.DeclaredLock) lock.Need {
 		if need.Mode = lock.U; n.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
 			need.Mode = lock.UBefore
 		}
-	case wire.Exclusive, wire.Commute:
+	case wire.Commute:
+		need.Mode = lock.C
+	case wire.Exclusive:
 	}
 	return need
 }
@@ -426,7 +428,11 @@ func (n *Node) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Serv
 		return wire.Service{}, err
 	}
 	token := shard.Token(n.tokens.Add(1))
-	rep := n.runners[0].do(ctx, token, &shard.PutService{Token: token, Service: v}, &shard.Cancel{Name: v.Name})
+	ev := &shard.PutService{Token: token, Service: v}
+	if spec.NeedsLevel11() {
+		ev.Level = txn.LevelCommute
+	}
+	rep := n.runners[0].do(ctx, token, ev, &shard.Cancel{Name: v.Name})
 	return n.serviceResult(&rep)
 }
 

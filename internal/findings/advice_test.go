@@ -71,3 +71,12 @@ func TestErrorOfAnAgentIsRedacted(t *testing.T) {
 		t.Errorf("the redacted snapshot has the error: %s", redacted)
 	}
 }
+
+func TestContendedKeyPointsToReservations(t *testing.T) {
+	for mode, want := range map[string]string{"X": "lock mode commute", "C": "less often"} {
+		ways := fmt.Sprint(keyQueue([]*wire.Lock{{Service: "a", Key: "k", Waiters: []wire.LockHolder{{Mode: mode}}}}).Ways)
+		if !strings.Contains(ways, want) || !strings.Contains(ways, "docs/guides/reservations.md") {
+			t.Errorf("waiters in mode %s: advice = %s, want %q and the guide", mode, ways, want)
+		}
+	}
+}

@@ -93,9 +93,10 @@ var Alerts = map[Kind]string{
 	Unprotected:        "AssentUnprotected",
 }
 
+const docs = "https://github.com/assent-tx/assent/blob/main/docs/"
+
 // Runbook returns the URL of the documentation for this kind.
 func (k Kind) Runbook() string {
-	const docs = "https://github.com/assent-tx/assent/blob/main/docs/"
 	if k == Incomplete {
 		return docs + "reference/runbook.md#incomplete-findings"
 	}

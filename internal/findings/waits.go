@@ -127,8 +127,16 @@ func keyQueue(long []*wire.Lock) Finding {
 		id := l.Holders[0].Transaction
 		f.Ways = []Way{{Case: "One transaction holds the lock too long", Advice: "Check what it is waiting for. If it is undecided, you can roll it back.", Command: "assent txn get " + id, Action: ShowTransaction, Target: id}}
 	}
-	f.Ways = append(f.Ways, Way{Case: "The lock is heavily contended", Advice: "Have clients lock narrower keys, and take shared locks on keys that they only read."})
+	f.Ways = append(f.Ways, Way{Case: "The lock is heavily contended", Advice: "Have clients lock narrower keys, and take shared locks on keys that they only read."}, commuteAdvice(l))
 	return f
+}
+
+func commuteAdvice(l *wire.Lock) Way {
+	const guide = docs + "guides/reservations.md"
+	if slices.ContainsFunc(slices.Concat(l.Holders, l.Waiters), func(h wire.LockHolder) bool { return h.Mode == "C" }) {
+		return Way{Case: "Reservations wait for other operations", Advice: "Read this key, or lock it exclusively, less often: each such lock stops all reservations. See " + guide}
+	}
+	return Way{Case: "The key is a balance or a stock count", Advice: "Use reservations with the lock mode commute, which many transactions can hold at once. See " + guide}
 }
 
 func (s *Snapshot) noKeys(service string, serviceWide []*wire.Lock) Finding {

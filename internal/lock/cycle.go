@@ -62,13 +62,13 @@ type search struct {
 	from       *claim
 	reachedVia map[*claim]*claim
 	next       []*claim
-	holders    map[*node]uint8 // modes for which the node's holders have been visited
-	ahead      map[*slot]uint8 // modes for which this waiter and all ahead of it have been visited
+	holders    map[*node]modeSet // modes for which the node's holders have been visited
+	ahead      map[*slot]modeSet // modes for which this waiter and all ahead of it have been visited
 }
 
 // cycle returns a shortest path from a waiting claim back to itself, or nil.
 func (t *Table) cycle(from *claim) []Wait {
-	s := search{from: from, reachedVia: map[*claim]*claim{from: nil}, next: []*claim{from}, holders: map[*node]uint8{}, ahead: map[*slot]uint8{}}
+	s := search{from: from, reachedVia: map[*claim]*claim{from: nil}, next: []*claim{from}, holders: map[*node]modeSet{}, ahead: map[*slot]modeSet{}}
 	for len(s.next) > 0 {
 		c := s.next[0]
 		s.next = s.next[1:]
@@ -86,7 +86,7 @@ func (s *search) expand(c *claim) (back bool) {
 		if c != s.from { // the start skips its own lock if it converts; other waiters must still find that lock
 			s.holders[w.node] |= w.mode.bit()
 		}
-		for h := w.node.holders.head; h != nil; h = h.next {
+		for h := w.holdersToScan(); h != nil; h = h.next {
 			if h.claim != c && !Compatible(w.mode, h.mode) && s.reach(c, h.claim) {
 				return true
 			}
@@ -133,7 +133,7 @@ func (s *search) way(last *claim) []Wait {
 func (c *claim) blockers() iter.Seq[*claim] {
 	w := c.outstanding()
 	return func(yield func(*claim) bool) {
-		for s := w.node.holders.head; s != nil; s = s.next {
+		for s := w.holdersToScan(); s != nil; s = s.next {
 			if s.claim != c && !Compatible(w.mode, s.mode) && !yield(s.claim) {
 				return
 			}

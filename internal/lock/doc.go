@@ -10,7 +10,7 @@
 //	                                    ^
 //	       Release (one service), Drop -+-> woken: the owners now granted
 //
-// Keys form a hierarchy of nodes. The key "service/a/b" is locked in mode S, U or X, and its ancestors
+// Keys form a hierarchy of nodes. The key "service/a/b" is locked in mode S, U, X or C, and its ancestors
 // "service/a" and "service" in the matching intention mode (see Mode). A claim is one transaction's entry in
 // the table. It acquires the nodes of its folded set one at a time, in byte order of their paths, and has at
 // most one outstanding request.

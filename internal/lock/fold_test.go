@@ -37,11 +37,11 @@ func TestModes(t *testing.T) {
 }
 
 // covers: strong grants all that weak does; by the textbook, the modes in the
-// order IS < IX < SIX < UIX < X and IS < S < UBefore < U < UIX, and UBefore < SIX.
+// order IS < IX < SIX < UIX < X and IS < S < UBefore < U < UIX, UBefore < SIX, and C < X.
 func covers(strong, weak Mode) bool {
 	above := [modes][]Mode{
 		IS: {IX, S, SIX, X, UBefore, U, UIX}, IX: {SIX, X, UIX}, S: {SIX, X, UBefore, U, UIX}, SIX: {X, UIX},
-		UBefore: {SIX, X, U, UIX}, U: {X, UIX}, UIX: {X},
+		UBefore: {SIX, X, U, UIX}, U: {X, UIX}, UIX: {X}, C: {X},
 	}
 	return strong == weak || slices.Contains(above[weak], strong)
 }

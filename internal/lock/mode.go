@@ -15,6 +15,9 @@ type Mode uint8
 //
 // UBefore is the update mode of logs below txn.LevelUpdates. Unlike U, it admits later readers of descendants.
 // A claim that requested it keeps it, but it is never requested once the log has reached that level.
+//
+// C (commute) is for changes that give the same state in any order, like Gray and Reuter's increment lock. It is
+// compatible only with itself, so it also excludes every lock on a descendant. Joined with any other mode it is X.
 const (
 	IS Mode = iota
 	IX
@@ -24,9 +27,13 @@ const (
 	UBefore
 	U
 	UIX
+	C
 
-	modes = iota // at most 8: a set of modes is a uint8
+	modes = iota // at most 16, the width of a modeSet
 )
+
+// modeSet is a bit mask of modes.
+type modeSet uint16
 
 // Valid reports whether m is a known mode.
 func (m Mode) Valid() bool { return m < modes }
@@ -36,7 +43,7 @@ func (m Mode) String() string {
 	if m >= modes {
 		return "invalid"
 	}
-	return [modes]string{"IS", "IX", "S", "SIX", "X", "U", "U", "UIX"}[m]
+	return [modes]string{"IS", "IX", "S", "SIX", "X", "U", "U", "UIX", "C"}[m]
 }
 
 // ParseMode returns the mode with the given name, or false if there is none. It never returns UBefore.
@@ -49,24 +56,25 @@ func ParseMode(name string) (Mode, bool) {
 	return 0, false
 }
 
-// bit returns the set that contains only m. A set of modes is a bit mask.
-func (m Mode) bit() uint8 { return 1 << m }
+// bit returns the set that contains only m.
+func (m Mode) bit() modeSet { return 1 << m }
 
 const updates = 1<<UBefore | 1<<U | 1<<UIX
 
-var conflictsOf = [modes]uint8{
-	IS:      1<<X | 1<<U | 1<<UIX,
-	IX:      1<<S | 1<<SIX | 1<<X | updates,
-	S:       1<<IX | 1<<SIX | 1<<X | updates,
-	SIX:     1<<IX | 1<<S | 1<<SIX | 1<<X | updates,
-	X:       1<<IS | 1<<IX | 1<<S | 1<<SIX | 1<<X | updates,
-	UBefore: 1<<IX | 1<<SIX | 1<<X | updates,
-	U:       1<<IX | 1<<SIX | 1<<X | updates,
-	UIX:     1<<IX | 1<<S | 1<<SIX | 1<<X | updates,
+var conflictsOf = [modes]modeSet{
+	IS:      1<<X | 1<<U | 1<<UIX | 1<<C,
+	IX:      1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	S:       1<<IX | 1<<SIX | 1<<X | updates | 1<<C,
+	SIX:     1<<IX | 1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	X:       1<<IS | 1<<IX | 1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	UBefore: 1<<IX | 1<<SIX | 1<<X | updates | 1<<C,
+	U:       1<<IX | 1<<SIX | 1<<X | updates | 1<<C,
+	UIX:     1<<IX | 1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	C:       1<<IS | 1<<IX | 1<<S | 1<<SIX | 1<<X | updates,
 }
 
 // conflicts returns the set of modes that block a request for m when another owner holds them.
-func (m Mode) conflicts() uint8 {
+func (m Mode) conflicts() modeSet {
 	set := conflictsOf[m]
 	switch {
 	case mutant.On("lock-compat-s-x") && (m == S || m == X):
@@ -75,6 +83,8 @@ func (m Mode) conflicts() uint8 {
 		set &^= U.bit()
 	case mutant.On("lock-compat-is-u") && m == IS:
 		set &^= U.bit() | UIX.bit()
+	case mutant.On("lock-compat-c-s") && (m == C || m == S):
+		set &^= C.bit() | S.bit()
 	}
 	return set
 }
@@ -86,13 +96,13 @@ func Compatible(a, b Mode) bool { return a.conflicts()&b.bit() == 0 }
 
 // waitsFor reports whether a request for m must wait, given the modes that others hold and the modes queued
 // ahead of it. A waiter ahead blocks the request if either would block the other.
-func (m Mode) waitsFor(held, ahead uint8) bool {
+func (m Mode) waitsFor(held, ahead modeSet) bool {
 	return m.conflicts()&held|m.yields()&ahead != 0
 }
 
 // yields returns the set of modes that block m when they are queued ahead of it. Besides the conflicting modes,
 // an update yields to the readers ahead of it, since they would otherwise have to wait for it.
-func (m Mode) yields() uint8 {
+func (m Mode) yields() modeSet {
 	switch m { //nolint:exhaustive // the other modes yield only to conflicting ones
 	case UBefore:
 		return m.conflicts() | 1<<S
@@ -108,30 +118,37 @@ func (m Mode) yields() uint8 {
 func mutual(a, b Mode) bool { return a.yields()&b.bit() == 0 }
 
 var join = [modes][modes]Mode{
-	IS:      {IS, IX, S, SIX, X, UBefore, U, UIX},
-	IX:      {IX, IX, SIX, SIX, X, SIX, UIX, UIX},
-	S:       {S, SIX, S, SIX, X, UBefore, U, UIX},
-	SIX:     {SIX, SIX, SIX, SIX, X, SIX, UIX, UIX},
-	X:       {X, X, X, X, X, X, X, X},
-	UBefore: {UBefore, SIX, UBefore, SIX, X, UBefore, U, UIX},
-	U:       {U, UIX, U, UIX, X, U, U, UIX},
-	UIX:     {UIX, UIX, UIX, UIX, X, UIX, UIX, UIX},
+	IS:      {IS, IX, S, SIX, X, UBefore, U, UIX, X},
+	IX:      {IX, IX, SIX, SIX, X, SIX, UIX, UIX, X},
+	S:       {S, SIX, S, SIX, X, UBefore, U, UIX, X},
+	SIX:     {SIX, SIX, SIX, SIX, X, SIX, UIX, UIX, X},
+	X:       {X, X, X, X, X, X, X, X, X},
+	UBefore: {UBefore, SIX, UBefore, SIX, X, UBefore, U, UIX, X},
+	U:       {U, UIX, U, UIX, X, U, U, UIX, X},
+	UIX:     {UIX, UIX, UIX, UIX, X, UIX, UIX, UIX, X},
+	C:       {X, X, X, X, X, X, X, X, C},
 }
 
 // Join returns the weakest mode that grants everything that a and b grant. The join of UBefore and IX is SIX,
 // which excludes other updates just as UBefore does.
-func Join(a, b Mode) Mode { return join[a][b] }
+func Join(a, b Mode) Mode {
+	if mutant.On("lock-commute-covers-reads") && min(a, b) == S && max(a, b) == C {
+		return C
+	}
+	return join[a][b]
+}
 
 // intention returns the mode needed on every ancestor of a node that is locked in mode m.
 func (m Mode) intention() Mode {
-	if m == IS || m == S {
+	if m == IS || m == S || m == C && mutant.On("lock-commute-intends-to-read") {
 		return IS
 	}
 	return IX
 }
 
 // below returns the part of m that is still needed on a node whose ancestors are held in mode cover. S, SIX and
-// the update modes already grant reading all descendants, and X grants everything.
+// the update modes already grant reading all descendants, and X grants everything. An ancestor in mode C needs no
+// case: the intention lock for m, which is requested first, has turned it into X.
 func (m Mode) below(cover Mode) (rest Mode, needed bool) {
 	switch {
 	case cover == X:

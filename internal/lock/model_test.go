@@ -16,15 +16,16 @@ import (
 // matrix is the textbook's, on purpose not the package's tables: a row asks, a
 // column holds.
 const matrix = `
-    IS IX S  SIX X  U- U  UIX
-IS  y  y  y  y   n  y  n  n
-IX  y  y  n  n   n  n  n  n
-S   y  n  y  n   n  n  n  n
-SIX y  n  n  n   n  n  n  n
-X   n  n  n  n   n  n  n  n
-U-  y  n  y  n   n  n  n  n
-U   y  n  y  n   n  n  n  n
-UIX y  n  n  n   n  n  n  n`
+    IS IX S  SIX X  U- U  UIX C
+IS  y  y  y  y   n  y  n  n   n
+IX  y  y  n  n   n  n  n  n   n
+S   y  n  y  n   n  n  n  n   n
+SIX y  n  n  n   n  n  n  n   n
+X   n  n  n  n   n  n  n  n   n
+U-  y  n  y  n   n  n  n  n   n
+U   y  n  y  n   n  n  n  n   n
+UIX y  n  n  n   n  n  n  n   n
+C   n  n  n  n   n  n  n  n   y`
 
 var together = func() (ok [modes][modes]bool) {
 	for i, line := range strings.Split(strings.TrimSpace(matrix), "\n")[1:] {
@@ -511,6 +512,7 @@ var worlds = []world{
 	{paths: []string{"a", "a/x", "a/x/1", "a/x/2", "a-b/x", "c"}, modes: []Mode{S, X, U, IS, IX, SIX}, eager: 2, steps: true},
 	{paths: []string{"a", "a/x", "a/x/1", "a/x/2", "a/y"}, modes: []Mode{S, S, X, U, U, UBefore}, eager: 2, steps: true},
 	{paths: []string{"a/x"}, modes: []Mode{S, U, X}, eager: 2, steps: true},
+	{paths: []string{"a", "a/x", "a/x", "a/x/1", "c/x"}, modes: []Mode{C, C, C, S, U, X}, eager: 2, steps: true},
 }
 
 func TestTableDoesWhatTheModelDoes(t *testing.T) {

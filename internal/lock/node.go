@@ -62,7 +62,7 @@ func (l *list) remove(s *slot) {
 // tally counts slots by mode. present is exactly the set of modes whose count is not zero.
 type tally struct {
 	count   [modes]uint32
-	present uint8
+	present modeSet
 }
 
 func (t *tally) add(m Mode) {
@@ -89,13 +89,22 @@ type node struct {
 }
 
 // held returns the set of modes held by owners other than the owner of s.
-func (n *node) held(s *slot) uint8 {
+func (n *node) held(s *slot) modeSet {
 	if s.converts {
 		if own := s.claim.holds(s.key).mode; n.holding.count[own] == 1 {
 			return n.holding.present &^ own.bit()
 		}
 	}
 	return n.holding.present
+}
+
+// holdersToScan returns the first holder of the node at which s waits, or nil if no holder conflicts with s. Waiters
+// that are only queued behind another one thus cost nothing for each of a hot key's holders.
+func (s *slot) holdersToScan() *slot {
+	if s.mode.conflicts()&s.node.held(s) == 0 {
+		return nil
+	}
+	return s.node.holders.head
 }
 
 // grant makes s a holder. A conversion replaces the claim's previous slot.
@@ -140,7 +149,7 @@ func (n *node) empty() bool { return n.holders.head == nil && n.queue.head == ni
 // head if after is nil. It also returns the set of modes that wait ahead of that position, and counts the
 // overtaking in the waiters that are overtaken. Conversions go ahead of all other requests, oldest first, since
 // those requests wait for the node's holders anyway.
-func (n *node) place(s *slot, wound bool) (after *slot, ahead uint8) {
+func (n *node) place(s *slot, wound bool) (after *slot, ahead modeSet) {
 	aheadOfOthers := s.converts
 	if mutant.On("lock-conversion-queues-up") {
 		aheadOfOthers = false
@@ -167,9 +176,9 @@ func (n *node) place(s *slot, wound bool) (after *slot, ahead uint8) {
 
 // grantable reports whether any mode in the set waiting could be granted, given the modes that are held and
 // those queued ahead.
-func grantable(waiting, held, ahead uint8) bool {
+func grantable(waiting, held, ahead modeSet) bool {
 	for ; waiting != 0; waiting &= waiting - 1 {
-		if m := Mode(bits.TrailingZeros8(waiting)); !m.waitsFor(held, ahead) {
+		if m := Mode(bits.TrailingZeros16(uint16(waiting))); !m.waitsFor(held, ahead) {
 			return true
 		}
 	}

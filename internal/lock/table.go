@@ -262,7 +262,7 @@ func (t *Table) grantWaiters(n *node, woken []txnid.ID) []txnid.ID {
 		}
 		return woken
 	}
-	rest, ahead := n.waiting, uint8(0)
+	rest, ahead := n.waiting, modeSet(0)
 	for s := n.queue.head; s != nil && (s.converts || grantable(rest.present, n.holding.present, ahead)); {
 		next := s.next
 		rest.remove(s.mode)

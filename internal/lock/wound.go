@@ -128,10 +128,8 @@ func (t *Table) youngerBlocker(l *woundCheck, canYield func(owner txnid.ID) bool
 	}
 	w := c.outstanding()
 	wait := Wait{Owner: c.owner, Key: w.key, Mode: w.mode}
-	h := w.node.holders.head
-	if w.mode.conflicts()&w.node.held(w) == 0 {
-		h = nil
-	} else if p := l.past; p != nil && p.node == w.node && t.claims[p.claim.owner] == p.claim {
+	h := w.holdersToScan()
+	if p := l.past; h != nil && p != nil && p.node == w.node && t.claims[p.claim.owner] == p.claim {
 		h = p.next
 	}
 	for ; h != nil; h = h.next {

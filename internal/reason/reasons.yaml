@@ -225,7 +225,7 @@ rejections:
       http: 400
       grpc: FAILED_PRECONDITION
       summary: '"when": "now" at a service without an execute endpoint'
-      doc: 'Omit `"when":"now"`: the service has no `execute` endpoint.'
+      doc: 'Omit `"when":"now"`: the service has no `execute` endpoint, or the operation has a `commute` lock.'
     - code: CANNOT_OWN
       http: 400
       grpc: FAILED_PRECONDITION
@@ -475,7 +475,7 @@ aborts:
     doc: The timeout or `--max-lock-wait` expired while the transaction waited for a lock.
   - code: CLIENT_ROLLBACK
     summary: a client requested the rollback
-    doc: A client requested the rollback.
+    doc: A client requested the rollback, or a called service failed to join.
   - code: DEADLOCK
     retry: "yes"
     summary: was the youngest transaction in a wait cycle

@@ -63,7 +63,7 @@ func addDeclarations(s *wire.ServiceSpec, b *rest.PutServiceBody) (err error) {
 func declaration(b rest.Declaration, at string) (wire.Declaration, error) {
 	d := wire.Declaration{Params: b.Params}
 	for i, l := range b.Locks {
-		mode, err := parseLockMode(l.Mode)
+		mode, err := parseTemplateMode(l.Mode)
 		if err != nil {
 			return d, reason.InField(err, fmt.Sprintf("%s.locks[%d].mode", at, i))
 		}
@@ -72,8 +72,18 @@ func declaration(b rest.Declaration, at string) (wire.Declaration, error) {
 	return d, nil
 }
 
+func parseTemplateMode(name string) (wire.LockMode, error) {
+	if name == "commute" {
+		return wire.Commute, nil
+	}
+	if mode, err := parseLockMode(name); err == nil {
+		return mode, nil
+	}
+	return 0, reason.NotOneOf(name, "exclusive", "shared", "update", "commute")
+}
+
 // templateModes names the modes of templates in responses. Exclusive is the default, and is omitted.
-var templateModes = map[wire.LockMode]string{wire.Shared: "shared", wire.Update: "update"}
+var templateModes = map[wire.LockMode]string{wire.Shared: "shared", wire.Update: "update", wire.Commute: "commute"}
 
 func templatesJSON(list []wire.DeclaredLock) (out []rest.LockTemplate) {
 	for _, l := range list {

@@ -227,8 +227,7 @@ func declaredLock(b rest.LockBody, at string) (wire.DeclaredLock, error) {
 	return wire.DeclaredLock{Key: b.Key, Mode: mode}, nil
 }
 
-var lockModeNames = map[wire.LockMode]string{wire.Exclusive: "exclusive", wire.Shared: "shared", wire.Update: "update"}
-
+// parseLockMode parses the mode of a lock that a client names.
 func parseLockMode(name string) (wire.LockMode, error) {
 	switch name {
 	case "", "exclusive":
@@ -237,6 +236,8 @@ func parseLockMode(name string) (wire.LockMode, error) {
 		return wire.Shared, nil
 	case "update":
 		return wire.Update, nil
+	case "commute":
+		return 0, reason.New(reason.InvalidField, "omit the lock, and have the service declare it for the operation", `only a service's declaration can name the mode "commute"`)
 	}
 	return 0, reason.NotOneOf(name, "exclusive", "shared", "update")
 }

@@ -363,7 +363,7 @@ func transactionJSON(t *wire.Transaction, depth int) rest.Transaction {
 		out.Keys = make([]rest.ServiceLockBody, len(t.Keys))
 	}
 	for i, k := range t.Keys {
-		out.Keys[i] = rest.ServiceLockBody{Service: k.Service, Key: k.Key, Mode: lockModeNames[k.Mode]}
+		out.Keys[i] = rest.ServiceLockBody{Service: k.Service, Key: k.Key, Mode: k.Mode.Name()}
 	}
 	if t.Abort != nil {
 		out.Abort = &rest.Abort{Reason: string(t.Abort.Reason), Message: t.Abort.Message, Service: t.Abort.Service, Retry: t.Abort.Retry}
@@ -401,7 +401,7 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 		Releases: t.Releases, Labels: t.Labels, KeysOmitted: t.KeysOmitted, Archived: t.Archived,
 	}
 	for _, k := range t.Keys {
-		out.Keys = append(out.Keys, &assentv1.ServiceLock{Service: k.Service, Key: k.Key, Mode: lockModes.values[lockModeNames[k.Mode]]})
+		out.Keys = append(out.Keys, &assentv1.ServiceLock{Service: k.Service, Key: k.Key, Mode: lockModes.values[k.Mode.Name()]})
 	}
 	if t.IdleTimeout != 0 {
 		out.IdleTimeout = durationpb.New(t.IdleTimeout)

@@ -447,7 +447,7 @@ func (s *Shard) voted(r *run, i int, ev *CallDone) {
 	switch ev.Answer {
 	case VoteYes, VoteReadOnly:
 		first := ev.Answer == VoteYes && !r.holdsPrepared()
-		b.vote, b.results = ev.Answer, ev.Results
+		b.vote, b.results = ev.Answer, visibleResults(&r.t.Branches[i], ev.Results)
 		r.votes++
 		if first {
 			s.retryPrepares(r)

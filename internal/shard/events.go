@@ -28,6 +28,7 @@ const (
 	WaitDecided   WaitMode = iota + 1 // at the decision
 	WaitCompleted                     // when every branch has acknowledged
 	WaitNone                          // when BEGIN is applied
+	WaitDefault                       // WaitCompleted if a branch is isolated or commutes, and otherwise WaitDecided
 )
 
 // Submit requests a new transaction. Begin is the encoded command; ID and Digest repeat its fields.
@@ -132,6 +133,7 @@ type Settle struct {
 type PutService struct {
 	Token   Token
 	Service *txn.Service
+	Level   uint32 // the log level that its declarations need, which are opaque to the shard
 }
 
 // DeleteService drains a service and removes it. The response is sent once the service is removed.

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"math"
+	"slices"
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/lock"
@@ -477,6 +478,9 @@ func (s *Shard) handleLockRequest(m *Message) {
 	}
 	if s.foreign.claimProposed[m.ID] >= m.Request || s.proposals.bytes >= s.cfg.MaxPendingBytes {
 		return
+	}
+	if s.st.Level() < txn.LevelCommute && slices.ContainsFunc(m.Needs, func(n lock.Need) bool { return n.Mode == lock.C }) {
+		return // the home's log reached the level first; it resends the request
 	}
 	// A one-shot transaction that has yielded may always queue again, so that its client does not notice.
 	if key, waiting := s.overfull(m.ID, m.AgeMs, m.Needs); waiting > 0 && !(c != nil && c.OneShot) {

@@ -2,9 +2,28 @@ package shard
 
 import (
 	"encoding/binary"
+	"slices"
 
+	"github.com/assent-tx/assent/internal/mutant"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 )
+
+// visibleResults returns the results of an undecided branch's prepare, with null for each operation that commutes. Those
+// could show the reservations of other transactions.
+func visibleResults(b *txn.Branch, results [][]byte) [][]byte {
+	switch {
+	case len(b.Commuting) == 0 || mutant.On("commute-results-kept"):
+		return results
+	case len(results) != len(b.Ops) || len(results) == 0: // they cannot be matched to the operations
+		return nil
+	}
+	results = slices.Clone(results)
+	for _, i := range b.Commuting {
+		results[i] = []byte("null")
+	}
+	return results
+}
 
 // keptResults caches the results of ended transactions, up to a size limit. The oldest are evicted first.
 type keptResults struct {

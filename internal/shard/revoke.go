@@ -64,7 +64,7 @@ func (s *Shard) preparedLate(r *run, ev *CallDone) {
 	switch {
 	case r.deciding:
 	case ev.Answer == VoteYes:
-		r.branches[0].results = ev.Results
+		r.branches[0].results = visibleResults(&r.t.Branches[0], ev.Results)
 		s.commitRevoked(r)
 	case r.unreached():
 		s.abortRevoked(r)

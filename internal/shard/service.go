@@ -9,6 +9,10 @@ func (s *Shard) putService(ev *PutService) {
 	if !s.admit(ev.Token) {
 		return
 	}
+	if ev.Level > s.st.Level() {
+		s.reject(ev.Token, upgradePending(ev.Level, s.st.Level()))
+		return
+	}
 	if s.renewedByPut(ev) {
 		return
 	}

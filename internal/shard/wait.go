@@ -1,6 +1,9 @@
 package shard
 
 import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/mutant"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -178,6 +181,23 @@ func (s *Shard) respondToWaiters(r *run) {
 	r.waiters = keep
 }
 
+// reached reports whether a transaction has come as far as the mode requires.
+func (m WaitMode) reached(t *txn.Txn, decided, ended bool) bool {
+	if m == WaitNone {
+		return true
+	}
+	if m == WaitDefault {
+		return decided && (ended || !slices.ContainsFunc(t.Branches, mayBeOvertaken))
+	}
+	return decided && (ended || m != WaitCompleted)
+}
+
+// mayBeOvertaken reports whether the client's next transaction could reach a branch's data before the decision does,
+// because no lock makes it wait.
+func mayBeOvertaken(b txn.Branch) bool {
+	return b.Isolated || len(b.Commuting) > 0 && !mutant.On("commute-reported-at-decision")
+}
+
 // tryRespond responds to a request if the condition that it waits for holds, and reports whether it did.
 func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 	decided := t.Status.Decided() || r != nil && r.reportedCommitted
@@ -190,7 +210,7 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 			s.reply(Reply{Token: w.token, Err: OtherBody(t.ID.String(), v.Txn.Status.String()), View: v})
 			return true
 		}
-		if w.mode != WaitNone && !decided || w.mode == WaitCompleted && !ended {
+		if !w.mode.reached(t, decided, ended) {
 			return false
 		}
 	case waitGet:
@@ -222,7 +242,7 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 	case waitSettle:
 		return s.respondToSettle(t, &w)
 	case waitSeal:
-		if w.mode != WaitNone && !decided || w.mode == WaitCompleted && !ended {
+		if !w.mode.reached(t, decided, ended) {
 			return false
 		}
 	case waitRollback:

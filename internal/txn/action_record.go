@@ -135,7 +135,7 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 	c := r.begin(true, intern)
 	for i := range c.Branches {
 		b := &c.Branches[i]
-		b.Act, b.After = r.action(i, k == kindBeginExtended)
+		b.Act, b.After = r.action(i, k >= kindBeginExtended)
 		if b.Act != nil && len(b.Ops) != 1 {
 			r.fail("an action without its payload")
 		}
@@ -148,9 +148,14 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 			return c
 		}
 	}
-	if k == kindBeginExtended {
+	if k >= kindBeginExtended {
 		for i := range c.Branches {
 			c.Branches[i].Version = r.uint()
+		}
+	}
+	if k >= kindBeginCommuting {
+		for i := range c.Branches {
+			c.Branches[i].Commuting = r.commuting(len(c.Branches[i].Ops))
 		}
 	}
 	return c
@@ -174,9 +179,17 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 			c.Branches[i].Version = r.uint()
 		}
 	}
-	if k == kindEnlistOwn {
+	if k >= kindEnlistOwn {
 		for i := range c.Branches {
 			c.Branches[i].Own = r.bool()
+		}
+	}
+	if k >= kindEnlistCommuting {
+		for i := range c.Ops {
+			op := &c.Ops[i]
+			if op.Commutes = r.bool(); op.Commutes && (op.Now || op.Act != nil) {
+				r.fail("a commuting operation that does not run with the prepare")
+			}
 		}
 	}
 	return c

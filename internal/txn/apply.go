@@ -151,7 +151,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.begin(k == kindBeginSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
-	case kindBeginActions, kindBeginExtended:
+	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		if c := r.beginActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyBegin(c)
 		}
@@ -202,7 +202,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
-	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		if c := r.enlistActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
 			s.applyEnlist(c)
 		}
@@ -377,7 +377,7 @@ func (s *State) applyBegin(c *Begin) {
 		b := &c.Branches[i]
 		t.Branches[i] = Branch{
 			Service: s.serveVersion(b.Service, b.Generation, b.Version).name, Generation: b.Generation, Version: b.Version, Isolated: b.Isolated,
-			Ops: b.Ops, Count: uint32(len(b.Ops)), Digest: b.Digest, Fate: FateOpen, Act: b.Act, After: b.After,
+			Ops: b.Ops, Count: uint32(len(b.Ops)), Digest: b.Digest, Fate: FateOpen, Act: b.Act, After: b.After, Commuting: b.Commuting,
 		}
 		s.trackBranch(t, i)
 	}

@@ -88,7 +88,10 @@ const (
 	kindEnlistOwn // like kindEnlistExtended, with own branches
 	kindPutURLs   // like kindPutInstance, with the vote and batch URLs
 
-	lastKind = kindPutURLs
+	kindBeginCommuting  // level 11; like kindBeginExtended, with the operations that commute
+	kindEnlistCommuting // like kindEnlistOwn, with the same
+
+	lastKind = kindEnlistCommuting
 )
 
 // ErrFormat is wrapped by every decoding error. A replica that gets one must halt.
@@ -145,6 +148,7 @@ type BeginBranch struct {
 	Digest     [32]byte
 	Act        *Action  // nil for a prepared branch
 	After      []uint32 // the branches that must run before this one
+	Commuting  []uint32 // see Branch
 }
 
 // Open starts an interactive transaction. Its branches and locks are added step by step.
@@ -182,11 +186,12 @@ type EnlistBranch struct {
 
 // EnlistOp is an operation of a step.
 type EnlistOp struct {
-	Branch  uint32 // index in the step's Branches
-	Now     bool   // executed immediately rather than with the prepare
-	Payload []byte
-	Act     *Action  // nil for a prepared operation
-	After   []uint32 // the operations of this step that must run before this one
+	Branch   uint32 // index in the step's Branches
+	Now      bool   // executed immediately rather than with the prepare
+	Payload  []byte
+	Act      *Action  // nil for a prepared operation
+	After    []uint32 // the operations of this step that must run before this one
+	Commutes bool     // it has a lock in mode C; never with Now or Act
 }
 
 // Commit is the decision to commit. Yes and ReadOnly list branches by 0-based index.
@@ -259,6 +264,8 @@ func AppendLead(dst []byte, c Lead) []byte { return str(append(dst, byte(kindLea
 func AppendBegin(dst []byte, c *Begin) []byte {
 	k := kindBegin
 	switch {
+	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return len(b.Commuting) > 0 }):
+		k = kindBeginCommuting
 	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return b.Version > 0 || b.Act.needsLevelOrder() }):
 		k = kindBeginExtended
 	case c.hasActions():
@@ -288,14 +295,19 @@ func AppendBegin(dst []byte, c *Begin) []byte {
 	if k != kindBegin {
 		dst = appendParts(dst, c.Foreign)
 	}
-	if k == kindBeginActions || k == kindBeginExtended {
+	if k >= kindBeginActions {
 		for i := range c.Branches {
 			dst = appendAction(dst, c.Branches[i].Act, c.Branches[i].After)
 		}
 	}
-	if k == kindBeginExtended {
+	if k >= kindBeginExtended {
 		for i := range c.Branches {
 			dst = uv(dst, c.Branches[i].Version)
+		}
+	}
+	if k >= kindBeginCommuting {
+		for i := range c.Branches {
+			dst = appendIndices(dst, c.Branches[i].Commuting)
 		}
 	}
 	return dst
@@ -322,6 +334,8 @@ func appendOpen(dst []byte, c *Open) []byte {
 func AppendEnlist(dst []byte, c *Enlist) []byte {
 	k := kindEnlist
 	switch {
+	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Commutes }):
+		k = kindEnlistCommuting
 	case slices.ContainsFunc(c.Branches, func(b EnlistBranch) bool { return b.Own }):
 		k = kindEnlistOwn
 	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Act.needsLevelOrder() }),
@@ -364,9 +378,14 @@ func AppendEnlist(dst []byte, c *Enlist) []byte {
 			dst = uv(dst, c.Branches[i].Version)
 		}
 	}
-	if k == kindEnlistOwn {
+	if k >= kindEnlistOwn {
 		for i := range c.Branches {
 			dst = flag(dst, c.Branches[i].Own)
+		}
+	}
+	if k >= kindEnlistCommuting {
+		for i := range c.Ops {
+			dst = flag(dst, c.Ops[i].Commutes)
 		}
 	}
 	return dst
@@ -601,6 +620,18 @@ func (r *reader) indices(dst []uint32) []uint32 {
 		dst = append(dst, r.uint32("branch"))
 	}
 	return dst
+}
+
+// commuting reads Branch.Commuting for a branch with the given number of operations.
+func (r *reader) commuting(operations int) (list []uint32) {
+	for n := r.count(operations, "commuting operations"); n > 0 && r.err == nil; n-- {
+		i := r.uint32("operation")
+		if int(i) >= operations {
+			r.fail("a commuting operation that its branch does not have")
+		}
+		list = append(list, i)
+	}
+	return list
 }
 
 func (r *reader) fate() Fate {

@@ -17,7 +17,7 @@ var kindNames = [...]string{
 	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED", kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
 	kindBeginExtended: "BEGIN", kindEnlistExtended: "ENLIST", kindPutInstance: "PUT_SERVICE", kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
 	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
-	kindLabeled: "LABELED", kindEnlistOwn: "ENLIST", kindPutURLs: "PUT_SERVICE",
+	kindLabeled: "LABELED", kindEnlistOwn: "ENLIST", kindPutURLs: "PUT_SERVICE", kindBeginCommuting: "BEGIN", kindEnlistCommuting: "ENLIST",
 }
 
 // Describe returns one line for each command of an entry, such as "COMMIT 0199…".
@@ -132,9 +132,9 @@ func (r *reader) describe(k kind) string {
 	case kindSettle:
 		c := r.settle()
 		return fmt.Sprintf("%s branch %d %s", c.ID, c.Branch+1, map[bool]string{true: "committed", false: "rolled back"}[c.Committed])
-	case kindBeginActions, kindBeginExtended:
+	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		return r.beginActions(k, func(s string) string { return s }).ID.String()
-	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		c := r.enlistActions(k, func(s string) string { return s })
 		return fmt.Sprintf("%s step %d", c.ID, c.Step)
 	case kindOpenChecked:

@@ -106,7 +106,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(oneOfEach(), nil))
-	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach()) {
+	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach()) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(newerOfEach(), nil))
@@ -145,6 +145,7 @@ func FuzzDescribe(f *testing.F) {
 	f.Add(entryOf(level8OfEach()...))
 	f.Add(entryOf(level9OfEach()...))
 	f.Add(entryOf(level10OfEach()...))
+	f.Add(entryOf(level11OfEach()...))
 	f.Fuzz(func(t *testing.T, entry []byte) {
 		if _, err := Describe(entry); err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatal(err)
@@ -351,7 +352,7 @@ func TestRestoreRefusesStrayLocks(t *testing.T) {
 // Every cut of an entry halts the replica; none is taken for a shorter entry, but
 // at the end of a command.
 func TestCutEntriesHalt(t *testing.T) {
-	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach()) {
+	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach()) {
 		for n := 1; n < len(c); n++ {
 			s := New(0, 3)
 			s.level = Level

@@ -53,7 +53,7 @@ func (l Labels) All() iter.Seq2[string, string] {
 // element is a mode byte and a string. A key starts with its service, as in the lock table.
 type Keys string
 
-// All iterates over the keys and their modes, which are lock.S, lock.U or lock.X.
+// All iterates over the keys and their modes, which are lock.S, lock.U, lock.X or lock.C.
 func (k Keys) All() iter.Seq2[string, lock.Mode] {
 	return func(yield func(string, lock.Mode) bool) {
 		for rest := string(k); rest != ""; {
@@ -89,7 +89,7 @@ func (r *reader) keys() Keys {
 	encoded := r.bytes()
 	inner, size, valid := &reader{b: encoded}, 0, true
 	for len(inner.b) > 0 {
-		valid = keyStrength(lock.Mode(inner.byte())) > 0 && valid
+		valid = slices.Contains(declaredModes, lock.Mode(inner.byte())) && valid
 		size += len(inner.bytes())
 	}
 	if inner.err != nil || !valid || size > MaxKeyBytes {
@@ -107,7 +107,7 @@ func AppendLabeled(dst []byte, labels Labels) []byte {
 
 // labeled reads a LABELED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) labeled() (Labels, kind) {
-	return r.labels(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindOpen, kindOpenChecked)
+	return r.labels(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindBeginCommuting, kindOpen, kindOpenChecked)
 }
 
 func (s *State) applyLabeled(term uint64, r *reader) {
@@ -117,11 +117,8 @@ func (s *State) applyLabeled(term uint64, r *reader) {
 	}
 }
 
-// declaredModes are the modes that a client can request, from the weakest to the strongest.
-var declaredModes = [...]lock.Mode{lock.S, lock.U, lock.X}
-
-// keyStrength returns the position of a mode in declaredModes plus one, or 0 if it is not there.
-func keyStrength(m lock.Mode) int { return slices.Index(declaredModes[:], m) + 1 }
+// declaredModes are the modes that a client or a declaration can request. They are closed under lock.Join.
+var declaredModes = []lock.Mode{lock.S, lock.U, lock.X, lock.C}
 
 // declaredMode returns the mode that a client requested for a node of a folded lock set. ok is false if the node
 // is only an ancestor of requested keys.
@@ -131,14 +128,14 @@ func declaredMode(m lock.Mode) (declared lock.Mode, ok bool) {
 		return lock.S, true
 	case lock.U, lock.UBefore, lock.UIX:
 		return lock.U, true
-	case lock.X:
-		return lock.X, true
+	case lock.X, lock.C:
+		return m, true
 	case lock.IS, lock.IX:
 	}
 	return 0, false
 }
 
-// addKeys adds the keys of a BEGIN or ENLIST to t.Keys. A key that is already there keeps the stronger mode.
+// addKeys adds the keys of a BEGIN or ENLIST to t.Keys. A key that is already there gets the join of both modes.
 func (s *State) addKeys(t *Txn, here []lock.Need, foreign []LockPart) {
 	if s.level < LevelHistory {
 		return
@@ -155,7 +152,7 @@ func (s *State) addKeys(t *Txn, here []lock.Need, foreign []LockPart) {
 			}
 			switch at := slices.IndexFunc(list, func(known lock.Need) bool { return known.Key == n.Key }); {
 			case at >= 0:
-				list[at].Mode = declaredModes[max(keyStrength(list[at].Mode), keyStrength(mode))-1]
+				list[at].Mode = lock.Join(list[at].Mode, mode)
 			case size+len(n.Key) > MaxKeyBytes:
 				t.KeysOmitted = true
 			default:

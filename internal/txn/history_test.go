@@ -61,7 +61,7 @@ func TestLevel10InSnapshots(t *testing.T) {
 			t.Errorf("%q: %v", lines, err)
 		}
 	}
-	for k := kindLabeled; k <= lastKind; k++ {
+	for k := kindLabeled; k < kindBeginCommuting; k++ {
 		if !seen[k] {
 			t.Errorf("no record of kind %d", k)
 		}

@@ -60,6 +60,8 @@ const (
 	LevelRestored = 11
 	// LevelUndeclared also retires the empty declaration of a service; see declaration.go.
 	LevelUndeclared = LevelRestored
+	// LevelCommute adds the lock mode C, and marks the operations that have such a lock.
+	LevelCommute = LevelRestored
 
 	levelTop = LevelRestored // the highest in this source; a binary may support less, see Level
 )
@@ -67,6 +69,8 @@ const (
 // needs returns the lowest level at which a kind of record may be written.
 func (k kind) needs() uint32 {
 	switch {
+	case k >= kindBeginCommuting:
+		return LevelCommute
 	case k >= kindLabeled:
 		return LevelHistory
 	case k >= kindBeginExtended:

@@ -12,7 +12,7 @@ func AppendOwned(dst []byte, owner string) []byte { return str(append(dst, byte(
 
 // owned reads an OWNED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) owned() (owner string, within kind) {
-	return r.name(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindOpen, kindOpenChecked, kindLabeled)
+	return r.name(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindBeginCommuting, kindOpen, kindOpenChecked, kindLabeled)
 }
 
 func (r *reader) name() string { return string(r.take(r.count(MaxNameBytes, "bytes of a name"))) }

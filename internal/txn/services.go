@@ -17,14 +17,14 @@ func CommandServices(command []byte) []string {
 		for i := range c.Branches {
 			names = append(names, c.Branches[i].Service)
 		}
-	case kindBeginActions, kindBeginExtended:
+	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		c := r.beginActions(k, same)
 		for i := range c.Branches {
 			if a := c.Branches[i].Act; a == nil || a.Kind == Undoable {
 				names = append(names, c.Branches[i].Service)
 			}
 		}
-	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		c := r.enlistActions(k, same)
 		for i := range c.Ops {
 			if a := c.Ops[i].Act; a == nil || a.Kind == Undoable {
@@ -71,14 +71,14 @@ func eachAction(command []byte, f func(service string, a *Action, payload []byte
 	same := func(name string) string { return name }
 	r := &reader{b: command[1:]}
 	switch k := kind(command[0]); k { //nolint:exhaustive // the others have no actions
-	case kindBeginActions, kindBeginExtended:
+	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		c := r.beginActions(k, same)
 		for i := range c.Branches {
 			if b := &c.Branches[i]; b.Act != nil {
 				f(b.Service, b.Act, b.Ops[0])
 			}
 		}
-	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn:
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		c := r.enlistActions(k, same)
 		for i := range c.Ops {
 			if op := &c.Ops[i]; op.Act != nil {

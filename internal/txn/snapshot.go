@@ -24,7 +24,7 @@ import (
 //	10  everything in LevelDoubt
 //	11  order queues, validation, instances and declared operations
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
-//	13  everything in LevelRestored
+//	13  everything in LevelRestored and LevelCommute
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -271,6 +271,9 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 		if level >= LevelOwnBranches {
 			dst = flag(dst, b.Own)
 		}
+		if level >= LevelCommute {
+			dst = appendIndices(dst, b.Commuting)
+		}
 	}
 	if level >= LevelActions {
 		dst = uv(uv(flag(dst, t.Voted), t.beganAheadMs), t.decidedAheadMs)
@@ -401,6 +404,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		}
 		if version >= snapshotVersion12 {
 			b.Own = r.bool()
+		}
+		if version >= snapshotVersion13 {
+			b.Commuting = r.commuting(int(b.Count))
 		}
 		if r.err != nil {
 			return t

@@ -90,6 +90,9 @@ func (s *State) applyEnlist(c *Enlist) {
 			to.Index = uint32(len(*list))
 			*list = append(*list, op.Payload)
 			b.Count++
+			if op.Commutes {
+				b.Commuting = append(b.Commuting, to.Index)
+			}
 		}
 		for _, j := range op.After {
 			b := &t.Branches[to.Branch]

@@ -107,6 +107,8 @@ type Branch struct {
 	// and the leader computes it.
 	Count  uint32
 	Digest [32]byte
+	// Commuting has the indexes in Ops of the operations that requested a lock in mode C. It is also kept.
+	Commuting []uint32
 
 	// Fate is FateOpen exactly until the decision. Any fate other than FateOpen, FateFinishing and FatePosted
 	// is final, unless the participant later contradicts an operator's settlement.

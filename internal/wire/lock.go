@@ -1,6 +1,9 @@
 package wire
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // LockMode is the mode of a declared key.
 type LockMode uint8
@@ -14,6 +17,11 @@ const (
 	Commute
 )
 
+var lockModeNames = map[LockMode]string{Exclusive: "exclusive", Shared: "shared", Update: "update", Commute: "commute"}
+
+// Name returns the mode's name in the API, or "" if it is unknown.
+func (m LockMode) Name() string { return lockModeNames[m] }
+
 // WholeService is the key that stands for a service itself.
 const WholeService = "/"
 
@@ -21,6 +29,11 @@ const WholeService = "/"
 type DeclaredLock struct {
 	Key  string   `json:"Key"`
 	Mode LockMode `json:"Mode"`
+}
+
+// Commutes reports whether one of the locks has the mode Commute.
+func Commutes(locks []DeclaredLock) bool {
+	return slices.ContainsFunc(locks, func(l DeclaredLock) bool { return l.Mode == Commute })
 }
 
 // ServiceLock is a key of a service.
@@ -32,7 +45,7 @@ type ServiceLock struct {
 // LockWait is a transaction's outstanding lock request.
 type LockWait struct {
 	Key  string   `json:"Key"`
-	Mode string   `json:"Mode"` // IS, IX, S, SIX, X
+	Mode string   `json:"Mode"` // IS, IX, S, SIX, U, UIX, X or C
 	For  []string `json:"For"`  // ids of at most 8 blocking transactions
 }
 
@@ -59,7 +72,7 @@ type Lock struct {
 // LockHolder is a transaction that holds or waits for a lock.
 type LockHolder struct {
 	Transaction string    `json:"Transaction"`
-	Mode        string    `json:"Mode"`  // IS, IX, S, U, SIX, X
+	Mode        string    `json:"Mode"`  // as in LockWait
 	Age         time.Time `json:"Age"`   // of the transaction
 	Since       time.Time `json:"Since"` // when it acquired the lock or began to wait; zero if unknown
 }

@@ -12,7 +12,7 @@ type WaitMode uint8
 
 // The wait modes of the API.
 const (
-	WaitDefault   WaitMode = iota // WaitDecided, or WaitCompleted if a service has isolation "participant"
+	WaitDefault   WaitMode = iota // WaitDecided, or WaitCompleted if a service has isolation "participant" or an operation commutes
 	WaitDecided                   // at the decision
 	WaitCompleted                 // when every branch has acknowledged
 	WaitNone                      // as soon as the transaction is durable

@@ -26,6 +26,8 @@ type Mop struct {
 	Key    string  `json:"key"`
 	Value  int64   `json:"value,omitempty"` // the appended value; positive and unique per key
 	List   []int64 `json:"list,omitempty"`  // the result of a read
+	// Commutes marks an append whose position among adjacent such appends means nothing; see replay.Normalize.
+	Commutes bool `json:"commutes,omitempty"`
 }
 
 // Event is one entry of a history. A history lists its events in real-time order.
@@ -149,7 +151,7 @@ func (r *Recorder) Events() []Event {
 func bare(mops []Mop) []Mop {
 	out := make([]Mop, len(mops))
 	for i, m := range mops {
-		out[i] = Mop{Append: m.Append, Key: m.Key, Value: m.Value}
+		out[i] = Mop{Append: m.Append, Key: m.Key, Value: m.Value, Commutes: m.Commutes}
 	}
 	return out
 }

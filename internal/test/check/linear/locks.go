@@ -13,16 +13,17 @@ import (
 type Mode uint8
 
 // The lock modes. An update lock can be granted while readers hold the key, but later readers wait for it.
-// Two update locks exclude each other.
+// Two update locks exclude each other. Commute is compatible only with itself.
 const (
 	Shared Mode = 1 << iota
 	Update
 	Exclusive
+	Commute
 )
 
 func (m Mode) String() string {
 	var all []string
-	for i, name := range []string{"shared", "update", "exclusive"} {
+	for i, name := range []string{"shared", "update", "exclusive", "commute"} {
 		if m&(1<<i) != 0 {
 			all = append(all, name)
 		}
@@ -30,11 +31,18 @@ func (m Mode) String() string {
 	return strings.Join(all, "+")
 }
 
-// covers reports whether holding m already satisfies a request for n.
-func (m Mode) covers(n Mode) bool { return m >= n }
+// with returns the mode that a holder of m, which is 0 for none, has once it is also granted n.
+func (m Mode) with(n Mode) Mode {
+	if m != 0 && m != n && (m == Commute || n == Commute) {
+		return Exclusive
+	}
+	return max(m, n)
+}
 
 // beside reports whether m can be granted while another transaction holds n.
-func (m Mode) beside(n Mode) bool { return m < Exclusive && n == Shared }
+func (m Mode) beside(n Mode) bool {
+	return m < Exclusive && n == Shared || m == Commute && n == Commute
+}
 
 // Locks records the lock grants that clients observed. It is safe for concurrent use. The zero value is
 // ready to use.
@@ -202,7 +210,7 @@ var lockModel = porcupine.Model{
 // apply reports whether u is legal and returns the next state. States are never modified in place.
 func (h held) apply(u use) (bool, held) {
 	mine := h[u.id]
-	if u.what != ends && mine.covers(u.mode) {
+	if u.mode = mine.with(u.mode); u.what != ends && u.mode == mine {
 		return true, h
 	}
 	if u.what == ends {

@@ -24,7 +24,8 @@ type part struct {
 	told  map[txnid.ID]bool   // branches whose results the client has received
 	lives int
 
-	written, read map[string]fence
+	written, read, commuted map[string]fence
+	reservations            map[int64]bool // the values of commuting appends
 }
 
 // OlderTerm is the reason with which a participant rejects a call from an older term.
@@ -58,13 +59,17 @@ type work struct {
 
 // payload is the JSON encoding of one operation.
 type payload struct {
-	Append bool   `json:"append,omitempty"`
-	Key    string `json:"key"`
-	Value  int64  `json:"value,omitempty"`
+	Append   bool   `json:"append,omitempty"`
+	Key      string `json:"key"`
+	Value    int64  `json:"value,omitempty"`
+	Commutes bool   `json:"commutes,omitempty"`
 }
 
 func newPart(w *World, name string) *part {
-	return &part{w: w, name: name, items: map[string][]item{}, rows: map[txnid.ID]sim.Outcome{}, open: map[txnid.ID]*branch{}, terms: map[txnid.ID]uint64{}, told: map[txnid.ID]bool{}, written: map[string]fence{}, read: map[string]fence{}}
+	return &part{
+		w: w, name: name, items: map[string][]item{}, rows: map[txnid.ID]sim.Outcome{}, open: map[txnid.ID]*branch{}, terms: map[txnid.ID]uint64{}, told: map[txnid.ID]bool{}, written: map[string]fence{}, read: map[string]fence{},
+		commuted: map[string]fence{}, reservations: map[int64]bool{},
+	}
 }
 
 // fenced checks that of two conflicting uses of a key, the later has the greater fencing token.
@@ -76,13 +81,18 @@ func (p *part) fenced(c *shard.Call, m *payload) {
 	if m.Append {
 		after = append(after, p.read[m.Key])
 	}
+	if !m.Commutes {
+		after = append(after, p.commuted[m.Key])
+	}
 	for _, f := range after {
 		if f.by != c.ID && f.token >= c.Token {
 			p.w.Fail("%s: %s uses %s with token %s, after %s with %s", p.name, c.ID, m.Key, c.Token, f.by, f.token)
 		}
 	}
 	used := p.read
-	if m.Append {
+	if m.Commutes {
+		used = p.commuted
+	} else if m.Append {
 		used = p.written
 	}
 	if used[m.Key].token < c.Token {
@@ -204,7 +214,7 @@ func chain(before [32]byte, n int, op []byte) [32]byte {
 	return sha256.Sum256(append(before[:], op...))
 }
 
-// run executes one operation in a branch. A read sees committed values and the branch's own appends.
+// run executes one operation in a branch. A read sees committed values, reservations and the branch's own appends.
 func (p *part) run(c *shard.Call, b *branch, op []byte) []byte {
 	var m payload
 	if err := json.Unmarshal(op, &m); err != nil {
@@ -213,11 +223,14 @@ func (p *part) run(c *shard.Call, b *branch, op []byte) []byte {
 	p.fenced(c, &m)
 	if m.Append {
 		b.items = append(b.items, work{m.Key, m.Value})
+		if m.Commutes {
+			return p.reserve(&m)
+		}
 		return []byte("null")
 	}
 	list := []int64{}
 	for _, i := range p.items[m.Key] {
-		if !i.pending {
+		if !i.pending || p.reservations[i.value] {
 			list = append(list, i.value)
 		}
 	}

@@ -31,6 +31,16 @@ func TestSessions(t *testing.T) {
 	}).MustMeet(situations...)
 }
 
+// TestCommute mixes commuting appends with readers and exclusive writers of the same keys. For even seeds, fencing
+// tokens are not checked, so that the history checkers must find any violation.
+func TestCommute(t *testing.T) {
+	sim.Seeds(t, 30, func(seed uint64, lines *sim.Lines) sim.Result {
+		opt := DefaultOptions()
+		opt.CommutePct, opt.Keys, opt.Trusting = 80, 2+int(seed/6%2), seed%2 == 0
+		return with(opt, nil)(seed, lines)
+	}).MustMeet(Commuted, Spread, Wounded, Deadlocked, OnePhase, Crashed)
+}
+
 // TestWithoutFaults: where nothing fails nobody waits in vain, over however many shards
 // a cycle of waiting could run.
 func TestWithoutFaults(t *testing.T) {

@@ -44,4 +44,5 @@ const (
 	Questioned sim.Situation = "question about a transaction that several clients use"
 	Unanswered sim.Situation = "such a question without an answer"
 	Absent     sim.Situation = "transaction that never began"
+	Commuted   sim.Situation = "reservation made beside that of another transaction"
 )

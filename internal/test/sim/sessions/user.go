@@ -99,7 +99,7 @@ func (u *user) begin(again []check.Mop) {
 		} else {
 			m = check.Mop{Append: w.IntN(2) == 0, Key: keyOf(w.IntN(w.opt.Services), w.IntN(w.opt.Keys))}
 		}
-		m.List = nil
+		m.List, m.Commutes = nil, false
 		mode := lock.S
 		if m.Append {
 			w.values++
@@ -130,6 +130,7 @@ func (u *user) begin(again []check.Mop) {
 			u.now[i] = u.now[i] || u.mops[j].Key == u.mops[i].Key
 		}
 	}
+	u.chooseCommuting()
 	u.step, u.results, u.tries = 0, make([][]byte, n), 0
 	w.history.BeginAs(u.process, u.id.String(), u.mops)
 	if w.IntN(3) == 0 {
@@ -172,6 +173,9 @@ func (u *user) key(i int) string {
 
 func (u *user) payload(i int) []byte {
 	m := &u.mops[i]
+	if m.Commutes {
+		return fmt.Appendf(nil, `{"append":true,"commutes":true,"key":%q,"value":%d}`, m.Key, m.Value)
+	}
 	return fmt.Appendf(nil, `{"append":%t,"key":%q,"value":%d}`, m.Append, m.Key, m.Value)
 }
 
@@ -184,7 +188,7 @@ func (u *user) acquire(i, first int) (granted func()) {
 	if u.modes[i] == lock.S && slices.Contains(u.where[:first], u.where[i]) {
 		return func() {}
 	}
-	mode := map[lock.Mode]linear.Mode{lock.S: linear.Shared, lock.U: linear.Update, lock.X: linear.Exclusive}[u.modes[i]]
+	mode := map[lock.Mode]linear.Mode{lock.S: linear.Shared, lock.U: linear.Update, lock.X: linear.Exclusive, lock.C: linear.Commute}[u.modes[i]]
 	return u.w.locks.Acquire(u.id.String(), u.mops[i].Key, mode)
 }
 
@@ -256,7 +260,11 @@ func (u *user) submit() {
 			at[name] = len(b.Branches)
 			b.Branches = append(b.Branches, txn.BeginBranch{Service: name})
 		}
-		b.Branches[at[name]].Ops = append(b.Branches[at[name]].Ops, u.payload(i))
+		branch := &b.Branches[at[name]]
+		if u.mops[i].Commutes {
+			branch.Commuting = append(branch.Commuting, uint32(len(branch.Ops)))
+		}
+		branch.Ops = append(branch.Ops, u.payload(i))
 		needs = append(needs, lock.Need{Key: u.key(i), Mode: u.modes[i]})
 		granted = append(granted, u.acquire(i, 0))
 	}
@@ -283,6 +291,7 @@ func (u *user) submit() {
 			case r.View.Txn.Abort != nil:
 				u.aborted(r.View)
 			default:
+				u.checkCommuting(r.View)
 				for _, yes := range granted {
 					yes()
 				}
@@ -390,7 +399,7 @@ func (u *user) enlist(first, n int, locksOnly bool, granted func(*shard.View)) {
 			services = append(services, name)
 			c.Branches = append(c.Branches, txn.EnlistBranch{Service: name})
 		}
-		c.Ops = append(c.Ops, txn.EnlistOp{Branch: at[name], Now: u.now[i], Payload: u.payload(i)})
+		c.Ops = append(c.Ops, txn.EnlistOp{Branch: at[name], Now: u.now[i], Payload: u.payload(i), Commutes: u.mops[i].Commutes})
 		needs = append(needs, lock.Need{Key: u.key(i), Mode: u.modes[i]})
 		told = append(told, u.acquire(i, first))
 	}
@@ -467,7 +476,7 @@ func (u *user) seal() {
 	u.w.locks.End(u.id.String())
 	var ask func()
 	ask = func() {
-		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event { return &shard.Seal{Token: t, ID: u.id, Wait: shard.WaitDecided} }, func(r *shard.Reply) {
+		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event { return &shard.Seal{Token: t, ID: u.id, Wait: shard.WaitDefault} }, func(r *shard.Reply) {
 			switch {
 			case r == nil || r.Err != nil:
 				u.again(ask)
@@ -486,6 +495,7 @@ func (u *user) decided(v *shard.View) {
 		u.aborted(v)
 		return
 	}
+	u.checkCommuting(v)
 	u.w.locks.Ended(u.id.String(), true)
 	u.committed()
 }

@@ -39,6 +39,7 @@ type Options struct {
 	NoPct        int   // per prepare: the participant votes no
 	SilentPct    int   // per step: the client dies
 	SettlePct    int   // per unacknowledged branch: an operator settles it
+	CommutePct   int   // per append: it locks its key in mode C
 	CalmAtUs     int64 // latest time at which faults stop; 0 means when all work is done
 	LocksOff     bool  // planted bug: clients lock keys that no other client uses
 	Trusting     bool  // participants do not check fencing tokens
@@ -276,8 +277,10 @@ func (w *World) audit() {
 			w.Hit(Unknown)
 		}
 	}
+	final := w.lists()
+	replay.Normalize(w.decided, txns, final)
 	w.report.Anomalies = check.Check(txns, check.StrictSerializable)
-	w.report.Replay = replay.Run(w.decided, txns, w.lists())
+	w.report.Replay = replay.Run(w.decided, txns, final)
 	w.report.Locks = w.locks.Check()
 	w.Met[Granted] += w.locks.Granted()
 }
