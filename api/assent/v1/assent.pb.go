@@ -117,6 +117,9 @@ const (
 	// Current readers may continue, but no other transaction may begin to read or update. For work
 	// that reads first and then writes.
 	LockMode_LOCK_MODE_UPDATE LockMode = 3
+	// Other transactions may hold the same key in this mode, and in no other. Only the declaration
+	// of an operation can name it.
+	LockMode_LOCK_MODE_COMMUTE LockMode = 4
 )
 
 // Enum value maps for LockMode.
@@ -126,12 +129,14 @@ var (
 		1: "LOCK_MODE_EXCLUSIVE",
 		2: "LOCK_MODE_SHARED",
 		3: "LOCK_MODE_UPDATE",
+		4: "LOCK_MODE_COMMUTE",
 	}
 	LockMode_value = map[string]int32{
 		"LOCK_MODE_UNSPECIFIED": 0,
 		"LOCK_MODE_EXCLUSIVE":   1,
 		"LOCK_MODE_SHARED":      2,
 		"LOCK_MODE_UPDATE":      3,
+		"LOCK_MODE_COMMUTE":     4,
 	}
 )
 
@@ -166,7 +171,8 @@ func (LockMode) EnumDescriptor() ([]byte, []int) {
 type WaitMode int32
 
 const (
-	// Decided, or completed if a service is registered with isolation "participant".
+	// Decided, or completed if a service is registered with isolation "participant", or an operation
+	// has a lock in the mode "commute".
 	WaitMode_WAIT_MODE_UNSPECIFIED WaitMode = 0
 	// At the decision.
 	WaitMode_WAIT_MODE_DECIDED WaitMode = 1
@@ -1880,7 +1886,7 @@ type LockOwner struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its id.
 	Transaction string `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// IS, IX, S, SIX, U, UIX or X.
+	// IS, IX, S, SIX, U, UIX, X or C.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
 	// When the transaction's first attempt began. Older transactions are served first.
 	Age *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
@@ -2125,7 +2131,7 @@ type DeadlockWait struct {
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// Absent: the whole service.
 	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// IS, IX, S, SIX, U, UIX or X.
+	// IS, IX, S, SIX, U, UIX, X or C.
 	Mode string `protobuf:"bytes,4,opt,name=mode,proto3" json:"mode,omitempty"`
 	// The transaction that blocks it.
 	WaitsFor      string `protobuf:"bytes,5,opt,name=waits_for,proto3" json:"waits_for,omitempty"`
@@ -4186,7 +4192,7 @@ type LockWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// With its service: "ledger/accounts/42".
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// IS, IX, S, SIX, U, UIX or X.
+	// IS, IX, S, SIX, U, UIX, X or C.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
 	// The ids of at most 8 transactions that block it. Empty for a caller without the read role.
 	For           []string `protobuf:"bytes,3,rep,name=for,proto3" json:"for,omitempty"`
@@ -7619,12 +7625,13 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x12WHEN_BEFORE_COMMIT\x10\x04\x12\x0e\n" +
 	"\n" +
 	"WHEN_CHECK\x10\x05\x12\f\n" +
-	"\bWHEN_OWN\x10\x06*j\n" +
+	"\bWHEN_OWN\x10\x06*\x81\x01\n" +
 	"\bLockMode\x12\x19\n" +
 	"\x15LOCK_MODE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13LOCK_MODE_EXCLUSIVE\x10\x01\x12\x14\n" +
 	"\x10LOCK_MODE_SHARED\x10\x02\x12\x14\n" +
-	"\x10LOCK_MODE_UPDATE\x10\x03*i\n" +
+	"\x10LOCK_MODE_UPDATE\x10\x03\x12\x15\n" +
+	"\x11LOCK_MODE_COMMUTE\x10\x04*i\n" +
 	"\bWaitMode\x12\x19\n" +
 	"\x15WAIT_MODE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11WAIT_MODE_DECIDED\x10\x01\x12\x17\n" +
