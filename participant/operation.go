@@ -82,6 +82,8 @@ func (d dispatcher) check(dialect *Dialect) error {
 			return fmt.Errorf("Config.Operations: %s is ReadOnly, so its Commit and Rollback would not be called: remove them", name)
 		case hasFinish && dialect.prepared:
 			return fmt.Errorf("Config.Operations: %s has a Commit or Rollback, but with this dialect the database commits and rolls back: remove them", name)
+		case dialect.prepared && slices.ContainsFunc(op.Locks, func(l LockTemplate) bool { return l.Mode == "commute" }):
+			return fmt.Errorf("Config.Operations: %s has the lock mode commute, but this dialect keeps rows locked until the commit: use a dialect that reserves, or an exclusive lock", name)
 		case !op.ReadOnly && !dialect.prepared && (op.Commit == nil || op.Rollback == nil):
 			return fmt.Errorf("Config.Operations: %s needs Commit and Rollback, or ReadOnly, or a dialect with prepared transactions", name)
 		}

@@ -12,7 +12,7 @@ from pydantic import BaseModel
 from sqlalchemy import create_engine, text
 from support import eventually, query, registered, wsgi_server
 
-from assent_tx import Aborted, Client, Operation, Participant, Refusal, Rejected, UsageError, current_call, new_id
+from assent_tx import Aborted, Client, Lock, Operation, Participant, Refusal, Rejected, UsageError, current_call, new_id
 from assent_tx.sqlalchemy import SQLAlchemy
 
 LOCAL = "http://127.0.0.1:1"  # never registered or called
@@ -213,6 +213,7 @@ def test_misuse_names_its_cause(engine, database):
         ("needs AsyncSQLAlchemy", lambda: participant().operation(asynchronous)),
         (r"must take \(db, payload\)", lambda: participant().operation(lambda payload: None)),
         ("already has", lambda: participant().operation(name="write")(insert)),
+        ("commute", lambda: participant().operation(locks=[Lock("a", "commute")])(insert)),
         ("params=", lambda: participant().operation(locks=["a/{typo}"])(insert)),
         ("must be PostgreSQL", lambda: SQLAlchemy(create_engine("sqlite://"))),
         ("no call is in scope", current_call),

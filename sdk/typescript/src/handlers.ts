@@ -94,6 +94,8 @@ export class Handlers<Db> {
     if (kind === "actions" && locks && !undo)
       throw new UsageError(`${name} runs after the commit and takes no locks, because it has no undo`);
     for (const lock of locks ?? []) {
+      if (typeof lock !== "string" && String(lock.mode) === "commute")
+        throw new UsageError(`${name} cannot use the lock mode commute, which is only for reservations: use exclusive`);
       for (const [, param = ""] of (typeof lock === "string" ? lock : lock.key).matchAll(/\{([^}]*)\}/g)) {
         if (!Object.hasOwn(params, param))
           throw new UsageError(`a lock of ${name} uses {${param}}: declare its type, as in params: { ${param}: "integer" }`);

@@ -453,6 +453,8 @@ test("a misconfigured participant names the cause", async () => {
     () => participant("x", database, options).operation("a", z.any(), assert.fail, { locks: ["a/{id}"] }),
     misuse(/declare its type/),
   );
+  const commuting = { locks: [{ key: "a", mode: "commute" }] };
+  assert.throws(() => participant("x", database, options).operation("a", z.any(), assert.fail, commuting), misuse(/commute/));
   assert.throws(() => services[0].operation("late", z.any(), assert.fail), misuse(/too late/));
   await assert.rejects(participant("x", database, options).register(), misuse(/no operations/));
   await assert.rejects(participant("shop-db", database, options).operation("a", z.any(), assert.fail).register(), {

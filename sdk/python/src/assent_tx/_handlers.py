@@ -143,6 +143,8 @@ class Handler:
     def declare(self, locks: Locks, params: Mapping[str, str] | None) -> dict[str, Any]:
         """Return the declaration of lock templates, with the types of their parameters."""
         locks, types = lock_list(locks), dict(params or {})
+        if any(str(lock.mode) == "commute" for lock in locks):
+            raise UsageError(f"{self._name} cannot use the lock mode commute, which is for reservations: use exclusive")
         for name in (name for lock in locks for name in re.findall(r"\{([^{}]*)\}", lock.key) if name not in types):
             annotation, suffix = self._fields.get(name), ""
             if typing.get_origin(annotation) is list:
