@@ -34,7 +34,7 @@ SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|
 
 # The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
 # start few goroutines or are expensive to build with it.
-CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|console|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|test/(client|own)
+CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|console|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|test/(client|own|reservations)
 CONCURRENT  = /assent/(assenttest|discovery|participant|internal/($(CONCURRENT_INTERNAL)))$$
 OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|demo/.*|typed))$$
 

@@ -23,7 +23,7 @@ run_part() {
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
 		run ./internal/test/mysqltest ./internal/agent/mysql
-		run ./participant -run MySQL
+		run ./participant ./internal/test/reservations -run MySQL
 		run ./internal/declare -run WithServer
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
