@@ -33,8 +33,8 @@ var assentTable = regexp.MustCompile(`\bassent_(outcome|watermark|cluster)\b`)
 // f must do all its work through local, and must not end it: a commit fails. It may take other steps of tx.
 // If f or its local transaction fails, tx can no longer commit. Own returns f's error unchanged.
 //
-// Own takes its connection before its keys. If the pool is bounded, make Own the first step and take the others in f:
-// the coordinator cannot resolve a deadlock in which a transaction holds keys and waits for a connection.
+// If the pool is bounded, make Own the first step and take the others in f. It then holds no key while it waits for a
+// connection, which is a wait that the coordinator cannot see. After other steps, Own takes its keys first, as Join does.
 //
 // A transaction can have one own branch per service, and no other operation on that service.
 func (tx *Tx) Own(ctx context.Context, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) error {
@@ -59,20 +59,28 @@ type ownOperation struct {
 var errMaybePrepared = errors.New("the local transaction may have been prepared")
 
 // own follows the sequence in sdk/sql/README.md.
-func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.Context, *sql.Tx) error, locks []Lock) error {
+func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.Context, *sql.Tx) error, locks []Lock) (err error) {
 	if d.Service == "" || d.DB == nil {
 		return errors.New("assent: OwnDatabase needs a Service and a DB")
 	}
 	failed := func(err error) error { return fmt.Errorf("assent: own branch of %s: %w", d.Service, err) }
-	conn, release, err := tx.connect(ctx, d.DB)
+	step, keysFirst := newOwnStep(id, d.Service, locks), tx.joinKey != "" || tx.step.Load() > 1
+	var tickets []json.RawMessage
+	if keysFirst {
+		if tickets, err = tx.enlist(ctx, step, 1); err != nil {
+			return err
+		}
+	}
+	conn, release, err := tx.connect(ctx, d.DB, keysFirst)
 	if err != nil {
-		tx.end(failed(err)) // there is no branch yet that would vote no
+		tx.end(failed(err)) // there may be no branch yet that would vote no
 		return failed(err)
 	}
 	defer release()
-	tickets, err := tx.enlist(ctx, newOwnStep(id, d.Service, locks), 1)
-	if err != nil {
-		return err
+	if !keysFirst {
+		if tickets, err = tx.enlist(ctx, step, 1); err != nil {
+			return err
+		}
 	}
 	options := &sql.TxOptions{Isolation: d.Isolation}
 	local, err := conn.BeginTx(ctx, options)

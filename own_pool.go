@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// An own branch holds a connection while it waits for keys. The transaction that has those keys may need the same pool
-// before it can end, for a query or for a participant in this process. Own branches therefore never fill a pool.
-// That transaction may also still need an own branch, so branches that may follow other steps have one more slot.
+// The coordinator cannot see a wait for a connection, so it cannot resolve a deadlock that includes one. A branch that
+// is its transaction's first step therefore takes its connection before its keys. Any other may already hold keys, so it
+// waits for its own keys without a connection, and then has an extra slot that first steps cannot take. A pool of three
+// or more also keeps a connection for queries and participants.
 
 const (
-	// spareConns is the number of connections that own branches leave, but at most half of the pool.
+	// spareConns is the number of connections that first steps leave, if the pool has more.
 	spareConns = 2
 	// watchInterval is how often a transaction is looked up while it waits for a connection.
 	watchInterval = time.Second
@@ -42,9 +43,9 @@ func takeSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func()
 	poolShares.mu.Lock()
 	share := poolShares.of[db]
 	if share == nil {
-		spare := min(spareConns, conns/2)
+		spare := min(spareConns, conns-1)
 		share = &poolShare{slots: make(chan struct{}, conns-spare)}
-		if spare > 1 {
+		if spare > 0 {
 			share.extra = make(chan struct{}, 1)
 		}
 		poolShares.of[db] = share
@@ -79,14 +80,14 @@ func takeSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func()
 }
 
 // connect waits for an own branch's connection for as long as the transaction is active.
-func (tx *Tx) connect(ctx context.Context, db *sql.DB) (conn *sql.Conn, release func(), err error) {
+func (tx *Tx) connect(ctx context.Context, db *sql.DB, mayHoldKeys bool) (conn *sql.Conn, release func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer time.AfterFunc(watchInterval, func() {
 		tx.watch(ctx)
 		cancel()
 	}).Stop()
-	releaseSlot, err := takeSlot(ctx, db, tx.joinKey != "" || tx.step.Load() > 1)
+	releaseSlot, err := takeSlot(ctx, db, mayHoldKeys)
 	if err == nil {
 		if conn, err = db.Conn(ctx); err == nil {
 			return conn, func() { _ = conn.Close(); releaseSlot() }, nil

@@ -57,6 +57,39 @@ var poolCases = []clientCase{
 		release()
 		s.allCommit(responses)
 	}},
+	{name: "pool: branches that wait for a key let its holder join", doc: ownDoc, needs: []string{"run", "own", "join", "bounded_pool"}, alone: true, run: func(s *scene) {
+		holder, key := s.begin(), newMarker()
+		s.noteID(holder)
+		defer s.direct(http.MethodPost, "/v1/transactions/"+holder+"/rollback", "{}")
+		s.direct(http.MethodPost, "/v1/transactions/"+holder+"/locks", fmt.Sprintf(`{"step":1,"locks":[{"service":%q,"key":%q}]}`, ownService, key))
+		branch := func() *request {
+			r := s.own("add")
+			r.Own.Locks = []lock{{Key: key, Mode: "shared"}}
+			return r
+		}
+		joins := map[string]<-chan []byte{}
+		for range maxPool {
+			id := s.begin()
+			s.noteID(id)
+			joins[id] = s.send(joining(id, branch()))
+		}
+		var runs []<-chan []byte
+		for range maxPool {
+			runs = append(runs, s.send(branch()))
+		}
+		if !conformance.Poll(s.world.timeout, func() bool { return len(s.requests(stepRequest)) > maxPool }) {
+			s.Fatalf("not every join has requested its keys: it must do so before it waits for a connection")
+		}
+		commit := func(id string, join <-chan []byte) {
+			s.await(join, returned)
+			s.direct(http.MethodPost, "/v1/transactions/"+id+"/commit", "{}")
+		}
+		commit(holder, s.send(joining(holder, branch())))
+		for id, join := range joins {
+			commit(id, join)
+		}
+		s.allCommit(runs)
+	}},
 }
 
 // allCommit checks that concurrent requests commit, and that each has its effect once.

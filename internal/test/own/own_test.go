@@ -435,7 +435,7 @@ func (s *system) spareConnections(t *testing.T) {
 // A transaction that already has a key gets a connection, although branches that wait for that key hold their whole share.
 func (s *system) holderConnects(t *testing.T) {
 	shop := s.shopWith(t, func(context.Context, *pgx.ConnConfig) error { return nil })
-	shop.DB.SetMaxOpenConns(4)
+	shop.DB.SetMaxOpenConns(2)
 	key := assent.Exclusive("orders/held")
 	own := func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, shop, statements(), key) }
 	join := func(ctx context.Context, tx *assent.Tx) error {
@@ -452,7 +452,7 @@ func (s *system) holderConnects(t *testing.T) {
 					}
 				})
 			}
-			eventually(t, "the waiters have connections", func() bool { return shop.DB.Stats().InUse == 2 })
+			eventually(t, "a waiter has a connection", func() bool { return shop.DB.Stats().InUse == 1 })
 			return branch(ctx, tx)
 		})
 		waiters.Wait()

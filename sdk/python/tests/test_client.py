@@ -417,7 +417,8 @@ def test_tls_verifies_the_node_and_presents_the_certificate(tmp_path, monkeypatc
                 get(server, 0.5, **incomplete)
 
 
-def test_a_waiter_that_gives_up_leaves_no_connection_taken():
+@pytest.mark.parametrize("size", [2, 3])
+def test_a_waiter_that_gives_up_leaves_no_connection_taken(size):
     async def wait(turn):
         await asyncio.wait([asyncio.wrap_future(turn)])
 
@@ -425,7 +426,7 @@ def test_a_waiter_that_gives_up_leaves_no_connection_taken():
         raise TimeoutError
 
     async def main():
-        admission = Admission(3)
+        admission = Admission(size)
         await admission.enter(2, give_up)
         with pytest.raises(TimeoutError):
             await admission.enter(2, give_up)

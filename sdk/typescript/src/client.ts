@@ -1,6 +1,6 @@
 import { Api, asTransaction } from "./api.js";
 import { Attempt } from "./attempt.js";
-import { type Database, serverError, SPARE } from "./database.js";
+import { type Database, serverError } from "./database.js";
 import { backoffMs, Deadline } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import { Ids } from "./ids.js";
@@ -139,7 +139,7 @@ export class Assent<Db = never> {
       let commitRequested = false;
       try {
         const perform = (db?: Db): Promise<T> => attempt.perform(() => inside(attempt.id, () => work(new Tx(attempt, db))));
-        const value = await (own ? own.prepare(attempt, locks, SPARE.run, perform) : perform()).finally(stopHeartbeats);
+        const value = await (own ? own.prepare(attempt, locks, perform) : perform()).finally(stopHeartbeats);
         commitRequested = true;
         await attempt.commit(options.wait);
         return value;
@@ -177,7 +177,7 @@ export class Assent<Db = never> {
     try {
       if (!Array.isArray(options.locks))
         throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
-      return await own.prepare(joined, options.locks, SPARE.join, (db) =>
+      return await own.prepare(joined, options.locks, (db) =>
         joined.perform(() => inside(id, () => work(db, new Tx(joined, db)))),
       );
     } catch (error) {

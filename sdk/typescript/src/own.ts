@@ -1,7 +1,8 @@
 import type { Attempt } from "./attempt.js";
-import { abandon, type Connection, type Database, explain, install, isStatementError, once } from "./database.js";
+import { abandon, type Connection, type Database, explain, install, isStatementError, once, SPARE } from "./database.js";
 import { ignore } from "./deadline.js";
 import { messageOf, UsageError } from "./errors.js";
+import { Joined } from "./joined.js";
 import { stringify } from "./json.js";
 import { encodeLocks, type Lock } from "./transaction.js";
 
@@ -27,8 +28,16 @@ export class OwnBranches<Db> {
    * Adds a branch to the transaction, calls `work` in a local transaction, and prepares that. The local transaction has
    * ended when this returns or throws.
    */
-  async prepare<T>(attempt: Attempt, locks: readonly Lock[], spare: number, work: (db: Db) => Promise<T>): Promise<T> {
-    // The connection comes before the keys: the coordinator cannot see a deadlock in which a key's holder waits for the pool.
+  async prepare<T>(attempt: Attempt, locks: readonly Lock[], work: (db: Db) => Promise<T>): Promise<T> {
+    const enlist = (): Promise<unknown> => attempt.enlist({ service: this.service, when: "own", locks: encodeLocks(locks) });
+    // The coordinator cannot see a wait for the pool, so `run` holds no key during it. A join's transaction may hold keys
+    // already, so joins must not fill the pool while they wait for theirs.
+    let ticket: unknown;
+    let spare: number = SPARE.run;
+    if (attempt instanceof Joined) {
+      ticket = await enlist();
+      spare = this.#database.size > SPARE.run ? SPARE.join : 0; // even in a pool of two, a join must get past `run`
+    }
     const connecting = this.#database.connect(spare, attempt.deadline);
     const connection = await attempt.whileActive(connecting).catch((error: unknown) => {
       abandon(connecting);
@@ -37,7 +46,7 @@ export class OwnBranches<Db> {
     if (!connection) throw new Error(`no connection to the database of ${this.service} became available in time`);
     try {
       await this.#install(connection);
-      const ticket = await attempt.enlist({ service: this.service, when: "own", locks: encodeLocks(locks) });
+      ticket ??= await enlist();
       return await this.#transact(connection, ticket, work);
     } finally {
       connection.release();

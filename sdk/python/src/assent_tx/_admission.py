@@ -29,7 +29,8 @@ class Admission:
 
     async def enter(self, spare: int, wait: Wait) -> None:
         """Wait for a connection that leaves `spare` others."""
-        limit = max(self._size - spare, 1)
+        least = 2 if spare == SPARE_FOR_JOIN else 1  # even in a pool of two, a join must get past `run`
+        limit = max(self._size - spare, min(least, self._size), 1)
         with self._lock:
             if self._held < limit:
                 self._held += 1

@@ -29,22 +29,25 @@ class OwnBranch:
     async def run(self, work: Callable[[Any], Coro[T]]) -> T:
         """Run the work and prepare it. The connection is released before the caller waits for a decision."""
         attempt, admission = self._attempt, self._database.admission
+        operation = present(service=self._database.service, when="own", locks=wire_locks(self._locks))
+        # The coordinator cannot see a wait for a pool, so `run` holds no key during it. A join's transaction may hold
+        # keys already, so joins must not fill the pool while they wait for theirs.
+        ticket = await attempt.add_own_branch(operation) if attempt.joiner else None
         if admission:
             await admission.enter(SPARE_FOR_JOIN if attempt.joiner else SPARE_FOR_RUN, attempt.await_connection)
         try:
-            return await self._run(work)
+            return await self._run(operation, ticket, work)
         except _Ended as ended:
             raise await attempt.explain_end(str(ended)) from None
         finally:
             if admission:
                 admission.leave()
 
-    async def _run(self, work: Callable[[Any], Coro[T]]) -> T:
-        operation = present(service=self._database.service, when="own", locks=wire_locks(self._locks))
-        # The connection comes before the keys, because the coordinator cannot see a key's holder wait for a pool.
+    async def _run(self, operation: dict[str, Any], ticket: object, work: Callable[[Any], Coro[T]]) -> T:
         local = await self._database.begin(self._attempt.await_connection)
         try:
-            ticket = await self._attempt.add_own_branch(operation)
+            if not self._attempt.joiner:
+                ticket = await self._attempt.add_own_branch(operation)
             await _explained(local.call("enter_own", _json.dumps(ticket).decode()))
             self.entered = True
             result = await work(local.start_work())

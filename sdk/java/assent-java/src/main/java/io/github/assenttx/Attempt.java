@@ -98,15 +98,19 @@ final class Attempt {
     return result;
   }
 
-  /** Takes a connection, and then the keys. The coordinator cannot see a wait for a connection, so it could not resolve that deadlock. */
+  /**
+   * Takes a connection and the keys. The coordinator cannot see a wait for a connection, so a new transaction holds no key during it.
+   * A join's transaction may hold keys already, so joins must not fill the pool while they wait for theirs.
+   */
   private LocalWork enter(OwnDatabase own, TxOptions options) {
     String joined = own.service() + " has already joined transaction " + id + ", and can do so only once";
     List<Json> branch = List.of(Json.object("service", own.service(), "when", "own", "locks", Lock.encode(options.locks, null)));
     Json step = joinKey == null ? nextStep("operations", branch) : Json.object("step_key", joinKey, "operations", branch);
     try {
+      Json ticket = joinKey == null ? null : operate(step, 1).get(0);
       LocalWork local = connect(own, options);
       try {
-        local.enter("enter_own", operate(step, 1).get(0));
+        local.enter("enter_own", ticket == null ? operate(step, 1).get(0) : ticket);
         return local;
       } catch (Throwable e) {
         local.close();

@@ -98,7 +98,7 @@ class PoolTest {
   }
 
   @Test
-  void waitForAConnectionHoldsNoKeyAndEndsWithTheTransaction() throws Exception {
+  void joinTakesItsKeysAndWaitsForAConnectionUntilTheTransactionEnds() throws Exception {
     pool.setConnectionTimeout(0);
     Assent callee = servers.coordinator.client().own("shop-db", Database.of(pool)).build();
     exhaust();
@@ -108,7 +108,7 @@ class PoolTest {
         return Thread.interrupted();
       });
       Await.equal(1, pool.getHikariPoolMXBean()::getThreadsAwaitingConnection);
-      assertEquals(List.of(), caller.rollback(tx.id()).branches());
+      assertEquals(1, caller.rollback(tx.id()).branches().size());
       assertFalse(interrupted.get());
     }));
   }
@@ -125,8 +125,12 @@ class PoolTest {
         caller.run(TxOptions.defaults().tries(1), holder -> {
           holder.lock("shop-db", Lock.exclusive("hot"));
           for (int i = 0; i < SIZE; i++) {
+            TxOptions ownKey = TxOptions.locking(Lock.exclusive("cold/" + i));
             waiters.add(THREADS.submit(() -> caller.call(TxOptions.defaults(),
-                tx -> THREADS.submit(() -> callee.join(tx.headers()::get, TxOptions.locking(Lock.shared("hot")), joined -> true)).get())));
+                tx -> THREADS.submit(() -> callee.join(tx.headers()::get, ownKey, joined -> {
+                  joined.lock("shop-db", Lock.shared("hot"));
+                  return true;
+                })).get())));
           }
           Await.equal(SIZE - 2, pool.getHikariPoolMXBean()::getActiveConnections);
           holder.defer("bank", Map.of());
