@@ -131,7 +131,7 @@ func (p plan) reserveSteps(onePhase bool) []Step {
 		steps[i] = Step{Operation: in.args.bind(in.statements), Index: i, NeedsRows: !in.commutes(), source: in.statements}
 	}
 	if onePhase {
-		steps = append(steps, p.endSteps(participant.PhaseCommit)...)
+		return slices.Concat(steps, p.endSteps(participant.PhaseCommit))
 	}
 	return steps
 }

@@ -28,7 +28,8 @@ func Normalize(decisions []Decision, txns []check.Txn, final map[string][]int64)
 		}
 	}
 	sortRuns := func(key string, list []int64) {
-		for start, end := 0, 0; start < len(list); start = end + 1 {
+		var end int
+		for start := 0; start < len(list); start = end + 1 {
 			for end = start; end < len(list); end++ {
 				if _, commutes := ranks[version{key, list[end]}]; !commutes {
 					break
