@@ -13,6 +13,7 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.views.decorators.csrf import csrf_exempt
 
+from ._admission import Admission, admission_for
 from ._checkout import Wait, in_thread
 from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
 from ._errors import UsageError
@@ -71,6 +72,13 @@ class Django(Database[BaseDatabaseWrapper]):
         pool = connections.settings[self._using]["OPTIONS"].get("pool")
         options = pool if isinstance(pool, dict) else {}
         return int(options.get("max_size") or options.get("min_size", 4)) if pool else None
+
+    @property
+    def admission(self) -> Admission | None:  # type: ignore[override]  # it depends on the thread
+        connection: Any = connections[self._using]
+        size = self.pool_size
+        # A thread that has a connection keeps it until its request ends, so making it wait would free nothing.
+        return admission_for(connection.pool, size) if size and connection.connection is None else None
 
     def _connection(self) -> BaseDatabaseWrapper:
         connection = connections[self._using]
