@@ -194,18 +194,15 @@ func TestKeyedSteps(t *testing.T) {
 			listOp("a", "append", "x", value, wire.Exclusive, true), listOp("a", "list", "x", 0, wire.Shared, true),
 		}})
 	}
-	seen := map[uint32]string{}
-	var one, other string
-	for i := 0; other == ""; i++ {
-		key := fmt.Sprintf("key-%d", i)
-		n := driver.KeyedStep(sha256.Sum256([]byte(key)), 0)
-		if n < 1<<31 {
-			t.Fatalf("%s: step %d may be a client's", key, n)
+	const one, other = "key-107741", "key-112616"
+	number := func(key string) uint32 { return driver.KeyedStep(sha256.Sum256([]byte(key)), 0) }
+	if number(one) != number(other) {
+		t.Fatalf("%s and %s no longer collide", one, other)
+	}
+	for i := range 100 {
+		if n := number(fmt.Sprint("key-", i)); n < 1<<31 {
+			t.Fatalf("key-%d: step %d may be a client's", i, n)
 		}
-		if one = seen[n]; one != "" {
-			other = key
-		}
-		seen[n] = key
 	}
 	for i, c := range []struct {
 		key      string
