@@ -118,6 +118,7 @@ func (v *pageRequest) fail(err error) {
 // Redirect responds with 303 See Other. Unlike http.Redirect, it keeps a relative URL relative, because a
 // proxy may have stripped a path prefix from the request.
 func Redirect(w http.ResponseWriter, to string) {
+	resetWriteDeadline(w)
 	w.Header().Set("Location", to)
 	w.WriteHeader(http.StatusSeeOther)
 }

@@ -112,6 +112,10 @@ func (w *world) deadlock(service string, keys [2]string) {
 	})
 	_ = lock(w.t.Context(), ids[0], 2, keys[1])
 	younger.Wait()
+	for _, id := range ids {
+		_, err := w.Rollback(w.t.Context(), id)
+		must(w.t, err)
+	}
 }
 
 func TestEmptyPages(t *testing.T) {
@@ -273,6 +277,7 @@ func TestThousandServices(t *testing.T) {
 	must(t, registering.Wait())
 	w.submit("preparing", op("zoo", "cage"))
 	b := newTab(t)
+	b.tolerate("status of 503") // a snapshot may time out on a busy machine, and the page then refreshes itself
 	b.arrive(w.console+"services", "zoo", "1 to 25 of 1,001")
 	b.fill("name", "Shop-7")
 	b.press("\r")

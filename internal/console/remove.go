@@ -33,13 +33,18 @@ func remove(ctx context.Context, v *pageRequest) (flash, error) {
 	defer cancel()
 	name := v.Query.Get("service")
 	s, err := v.api.DeleteService(brief, name)
-	if err != nil && !hasReason(err, reason.PermissionDenied) { // a remote leader's response may miss the deadline
+	// A remote leader's response may miss the deadline, or count only its own shard's transactions.
+	if s.State != "removed" && !hasReason(err, reason.PermissionDenied) {
 		if now, unread := v.api.Service(ctx, name); unread == nil && now.State == "draining" {
-			err = nil
+			s, err = now, nil
+		} else if hasReason(unread, reason.NotFound) && !hasReason(err, reason.NotFound) {
+			s.State, err = "removed", nil
 		}
 	}
+	if s.State == "removed" || err == nil && s.OpenTransactions == 0 {
+		v.Query.Del("back") // the previous page was about the service, which is gone or about to be
+	}
 	if s.State == "removed" {
-		v.Query.Del("back") // the previous page was about the removed service
 		return flash{Text: "You removed " + name + "."}, err
 	}
 	return flash{Text: name + " no longer accepts new work.", More: "It will be removed once nothing is open there."}, err

@@ -34,6 +34,11 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 // writeTimeout is how long a browser may take to receive a page.
 const writeTimeout = 30 * time.Second
 
+// resetWriteDeadline must precede a response, because the work may have outlasted the server's write timeout.
+func resetWriteDeadline(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not supported by every ResponseWriter
+}
+
 func (v *pageRequest) render(status int, name string) {
 	var page bytes.Buffer
 	if err := templates()[name].Execute(&page, v); err != nil {
@@ -41,7 +46,7 @@ func (v *pageRequest) render(status int, name string) {
 		http.Error(v.w, "This page cannot be shown. See the node's log.", http.StatusInternalServerError)
 		return
 	}
-	_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not supported by every ResponseWriter
+	resetWriteDeadline(v.w)
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(status)
 	// HTML escaping does not touch control and bidirectional characters, which could be used to disguise a

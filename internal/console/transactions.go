@@ -92,6 +92,9 @@ func listQueryOf(v *pageRequest) (q wire.SearchQuery, err error) {
 	if q.Labels, err = search.ExactLabels(v.Query["label"]); err != nil {
 		return q, err
 	}
+	if _, err := search.ParseFilters(nil, q.Service, q.Key); err != nil {
+		return q, err
+	}
 	age := func(name string) (time.Duration, error) {
 		text := v.Query.Get(name)
 		if text == "" {
