@@ -33,10 +33,10 @@ packages = $$($(GO) list -tags integration ./... | grep $(1) -E '$(2)')
 SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|order|sessions|single|steady)$$
 
 # The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
-# start few goroutines or are expensive to build with it.
-CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|console|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|test/(client|own|reservations)
+# start few goroutines or are expensive with it.
+CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|test/(client|own|reservations)
 CONCURRENT  = /assent/(assenttest|discovery|participant|internal/($(CONCURRENT_INTERNAL)))$$
-OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|demo/.*|typed))$$
+OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|console|demo/.*|typed))$$
 
 # `make check` leaves out these packages, whose tests take longest.
 SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(cluster|replog|test/(arch|check|client|e2e|sim/(cluster|exhaust|order|sessions|steady))))$$
@@ -145,7 +145,7 @@ test-go: ## the part of `make test test-integration` that needs no Node.js, Pyth
 test-real-time:
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') \
-		./internal/test/e2e $$($(TIERS) packages integration | grep -vE '$(CONCURRENT)|$(SIMULATIONS)|/internal/test/sdks$$')
+		./internal/test/e2e $$($(TIERS) packages integration | grep -vE '$(CONCURRENT)|$(SIMULATIONS)|/internal/test/sdks$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES))')
 	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) ./participant ./internal/replog ./internal/agent/postgres ./internal/cluster \
 		$$($(GO) list $(INTEGRATION) ./... | grep -E '$(CONCURRENT)' $(if $(GO_ONLY),| grep -vE '$(TOOLCHAIN_PACKAGES)'))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
