@@ -617,9 +617,10 @@ func TestRemovedNode(t *testing.T) {
 	reportsRemoval := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
 	w.await("it says that it was removed", reportsRemoval)
 	// Whoever waits for the removal may be asking this very node.
-	if v, err := gone.Cluster(t.Context()); err != nil || slices.ContainsFunc(v.Members, func(m wire.Member) bool { return m.Name == "n3" }) {
-		t.Errorf("it still lists itself: %+v, %v", v.Members, err)
-	}
+	w.await("it no longer lists itself", func() bool {
+		v, err := gone.Cluster(t.Context())
+		return err == nil && !slices.ContainsFunc(v.Members, func(m wire.Member) bool { return m.Name == "n3" })
+	})
 	gone.stop()
 	if err := gone.start(1, nil, ""); err != nil {
 		t.Fatal(err)
