@@ -400,7 +400,8 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 	fmt.Fprintf(&text, `restored cluster %s as incarnation %d, node %s, in %s
 state as of %s; transactions in doubt at that time: %d; transactions that may become hazards: %d
 
-Make sure that no node of the old cluster is running, then start this one:
+Make sure that no node of the old cluster is running, then start this one. Add its usual --config
+or flags, except join: the backup does not restore its addresses, TLS or authentication.
 
   assent serve --data %s --node %s
 `, id.Cluster, id.Incarnation, id.Member, c.Data, head.TakenAt.Format(time.RFC3339), doubt, restored, shellWord(c.Data), c.Node)
