@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestManualExamplesRunAsWritten runs the quickstart and the examples of the API reference and of the guides to the Go client
-// and the history in one shell, changing only the ports.
+// TestManualExamplesRunAsWritten runs the quickstart and the examples of the API reference and of the guides to the Go client,
+// the history and idempotency keys in one shell, changing only the ports.
 func TestManualExamplesRunAsWritten(t *testing.T) {
 	t.Parallel()
 	repo, err := filepath.Abs(filepath.Join("..", "..", ".."))
@@ -23,6 +23,7 @@ func TestManualExamplesRunAsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	steps, cleanup := quickstart(t)
+	keyed := strings.TrimSpace(blocks(t, "docs/guides/idempotency.md", "sh", "--idempotency-key")[0])
 	runExamples(t, "bash", []string{
 		"set -euo pipefail",
 		steps,
@@ -30,6 +31,8 @@ func TestManualExamplesRunAsWritten(t *testing.T) {
 		strings.Join(blocks(t, "docs/reference/api.md", "", "curl "), "\n"),
 		`assent() { bin/assent "$@"; }`,
 		strings.Join(blocks(t, "docs/guides/history.md", "sh", "assent "), "\n"),
+		keyed + " | grep -E 'STATE +commit'",
+		keyed + " | grep REPLAYED",
 		cleanup,
 	}, append(shownLines(t, "docs/guides/go-client.md"), `"reason":"VOTED_NO"`, `{"line":2,"status":200,`, "order=4711", "history is complete")...)
 }
