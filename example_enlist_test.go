@@ -48,7 +48,7 @@ func ExampleClient_Enlist() {
 	defer client.Close()
 	service := httptest.NewServer(points(client))
 	defer service.Close()
-	caller := &http.Client{Transport: &participant.Transport{}} // tells the service the transaction
+	caller := &http.Client{Transport: &participant.Transport{}} // sends the transaction's id to the service
 	defer caller.CloseIdleConnections()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

@@ -65,7 +65,7 @@ func TestVotesAndCommitsWaitForSynchronousStandby(t *testing.T) {
 				go func() {
 					answer, err := call(ctx)
 					if err == nil {
-						err = fmt.Errorf("told %+v", answer)
+						err = fmt.Errorf("response = %+v", answer)
 					} else {
 						err = nil
 					}

@@ -15,7 +15,7 @@ cd "$(dirname "$0")/.."
 sim='internal/test/sim/single|^TestSeeds$|-seeds=399'
 # The same for the sessions: 99 seeds.
 sessions='internal/test/sim/sessions|^TestSessions$|-seeds=99'
-commute='internal/test/sim/sessions|^TestCommute$|-seeds=29'
+commute='internal/test/sim/sessions|^TestCommuteLocksStaySerializable$|-seeds=29'
 # The same for clusters.
 cluster='internal/test/sim/cluster|^TestSeeds$|-seeds=299'
 # The same for actions, and their exhaustive search.
@@ -42,7 +42,7 @@ failover-forgets-decided     |$cluster
 failover-keeps-deadline      |$cluster
 forget-without-watermark     |$sim
 forgotten-below-now          |$sim
-foreign-give-way-once        |internal/test/sim/sessions|^TestDeaths$|
+foreign-give-way-once        |internal/test/sim/sessions|^TestWaitersProceedAfterShardCrashes$|
 foreign-answered-by-follower |$cluster
 foreign-any-request          |$sessions
 foreign-never-inquires       |internal/shard|^TestLostReleaseIsFound$|
@@ -108,7 +108,7 @@ step-sent-before-granted     |$sessions
 undeclared-keys-shared       |internal/driver|^TestKeysAreLockedInTheirDeclaredModes$|
 unknown-is-success           |$sim
 victim-is-prepared           |$sessions
-locks-of-any-registration    |internal/test/sim/sessions|^TestMoves$|
+locks-of-any-registration    |internal/test/sim/sessions|^TestLocksSurviveRepartitioning$|
 removal-misses-locks         |internal/shard|^TestRemovalWaitsForLocks$|
 acting-gives-way             |$actions
 acting-gives-way             |internal/shard|^TestStartedSagaIsWoundedOnlyWhileWaitingForALock$|

@@ -8,7 +8,7 @@ import (
 )
 
 // Nodes that predate service health encode and decode a Use as a plain number.
-func TestUseEncodingIsCompatibleWithOlderNodes(t *testing.T) {
+func TestServiceUsageEncodingIsCompatibleWithOlderNodes(t *testing.T) {
 	at := time.UnixMilli(1_750_000_000_000).UTC()
 	told := []Use{{Open: 3}, {Open: 1, Failed: at, Health: ServiceHealth{Failures: 2, FailingSince: at, LastError: "refused"}}}
 	text, err := json.Marshal(told)

@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 }
 
 // The Go client passes every case, and fails each of them once the right fault is planted in it.
-func TestSuite(t *testing.T) {
+func TestGoClientConformsAndPlantedFaultsFail(t *testing.T) {
 	dsn := pgtest.Start(t, "max_prepared_transactions = 100").DSN("postgres")
 	for _, c := range clientsuite.Cases() {
 		if !slices.ContainsFunc(faults, func(f fault) bool { return regexp.MustCompile(f.fails).MatchString(c.Name) }) {

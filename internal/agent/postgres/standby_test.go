@@ -67,14 +67,14 @@ func TestVotesAndCommitsWaitForSynchronousStandby(t *testing.T) {
 				"prepare": func(ctx context.Context) error {
 					vote, err := v.a.Prepare(ctx, c)
 					if err == nil {
-						return fmt.Errorf("told: %+v", vote)
+						return fmt.Errorf("vote = %+v", vote)
 					}
 					return nil
 				},
 				"commit": func(ctx context.Context) error {
 					o, err := v.a.Finish(ctx, finishCall(v.old, participant.PhaseCommit))
 					if err == nil {
-						return fmt.Errorf("told: %s", o)
+						return fmt.Errorf("outcome = %s", o)
 					}
 					return nil
 				},

@@ -99,7 +99,7 @@ func kinds(found []Anomaly) []string {
 }
 
 // Each file holds a history and the exact anomalies that Check must find.
-func TestHistories(t *testing.T) {
+func TestCheckFindsExactlyTheListedAnomalies(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 20 {
 		t.Fatalf("%d histories, %v", len(files), err)

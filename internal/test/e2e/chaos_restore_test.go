@@ -162,7 +162,7 @@ func (c *chaos) differencesAreListed(ctx context.Context, torn string) error {
 			continue
 		case listed[id]:
 		case told == "aborted", slices.ContainsFunc(missing, func(l leg) bool { return !strings.Contains(orphans[l.place], id) }):
-			return fmt.Errorf("transfer %s has %v of %v, and its client was told %q, but it is neither a hazard nor an orphan", id, booked[id], wanted, told)
+			return fmt.Errorf("transfer %s has %v of %v, and its client received %q, but it is neither a hazard nor an orphan", id, booked[id], wanted, told)
 		}
 		differences++
 	}

@@ -349,5 +349,5 @@ func (s story) play(ctx context.Context, a *agency) played {
 	case told.Aborted() && told.Abort.Reason == "PREPARED_TOO_LONG":
 		return played{id: told.ID, slow: true}
 	}
-	return played{err: fmt.Errorf("the client was told %+v, %+v", *told, told.Abort)}
+	return played{err: fmt.Errorf("the client received %+v, %+v", *told, told.Abort)}
 }

@@ -9,7 +9,7 @@ import (
 
 // Events due at the same time run in the order in which they were scheduled, and none runs in
 // the past.
-func TestEvents(t *testing.T) {
+func TestEventsRunInScheduledOrder(t *testing.T) {
 	type due struct{ atUs, n int64 }
 	var e Events
 	var asked, happened []due

@@ -161,7 +161,7 @@ func TestViolationReportListsOperations(t *testing.T) {
 }
 
 // A history that is too long to check must not pass.
-func TestTooManyOperationsIsAProblem(t *testing.T) {
+func TestCheckerRejectsOverlongHistory(t *testing.T) {
 	var s Status
 	for range MaxOperations {
 		s.Ask("T", Look)(NotFound)

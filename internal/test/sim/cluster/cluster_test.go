@@ -15,8 +15,8 @@ func TestSeeds(t *testing.T) {
 	sim.Seeds(t, 300, Run).MustMeet(slices.Concat(ofClients, situations)...)
 }
 
-// TestCommute runs commuting appends beside readers and exclusive writers, over replicated shards.
-func TestCommute(t *testing.T) {
+// This runs commuting appends beside readers and exclusive writers, over replicated shards.
+func TestCommuteLocksStaySerializable(t *testing.T) {
 	sim.Seeds(t, 20, func(seed uint64, lines *sim.Lines) sim.Result {
 		opt := sessions.Options{Transactions: 60, Clients: 5, Services: 2, Keys: 2, Shards: 2 + int(seed%3), NoPct: 2, CommutePct: 80, CalmAtUs: 40_000_000}
 		r := sessions.RunOn(seed, opt, lines, func(w *sessions.World) sessions.Cluster { return build(w, false) })

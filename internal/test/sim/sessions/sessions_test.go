@@ -31,9 +31,9 @@ func TestSessions(t *testing.T) {
 	}).MustMeet(situations...)
 }
 
-// TestCommute mixes commuting appends with readers and exclusive writers of the same keys. For even seeds, fencing
+// This mixes commuting appends with readers and exclusive writers of the same keys. For even seeds, fencing
 // tokens are not checked, so that the history checkers must find any violation.
-func TestCommute(t *testing.T) {
+func TestCommuteLocksStaySerializable(t *testing.T) {
 	sim.Seeds(t, 30, func(seed uint64, lines *sim.Lines) sim.Result {
 		opt := DefaultOptions()
 		opt.CommutePct, opt.Keys, opt.Trusting = 80, 2+int(seed/6%2), seed%2 == 0
@@ -53,7 +53,7 @@ func TestWithoutFaults(t *testing.T) {
 
 // A service is removed and registered again with different partitions while its keys are
 // locked and some clients still use the old registration.
-func TestMoves(t *testing.T) {
+func TestLocksSurviveRepartitioning(t *testing.T) {
 	opt := DefaultOptions()
 	opt.Moves, opt.Trusting, opt.Shards = true, true, 3
 	sim.Seeds(t, 30, with(opt, nil)).MustMeet(Moved, Committed)
@@ -74,7 +74,7 @@ func TestShortQueues(t *testing.T) {
 
 // When only shards crash, cross-shard requests are retried and waiters soon proceed. Lock
 // timeouts are rare, because they take several crashes of the same shard.
-func TestDeaths(t *testing.T) {
+func TestWaitersProceedAfterShardCrashes(t *testing.T) {
 	b := sim.Seeds(t, 30, with(Options{Transactions: 200, Clients: 12, Services: 2, Keys: 2, CrashPct: 1}, nil))
 	if n := b.Met[TimedOut]; n > b.Runs/10 {
 		t.Errorf("in %d runs %d waited for a lock until their timeout", b.Runs, n)
@@ -95,7 +95,7 @@ func TestLinearLocks(t *testing.T) {
 }
 
 // Several clients query and decide the same transactions.
-func TestStatus(t *testing.T) {
+func TestTransactionStateIsLinearizable(t *testing.T) {
 	sim.Seeds(t, 150, func(seed uint64, lines *sim.Lines) sim.Result { return RunStatus(seed, DefaultOptions(), lines) }).
 		MustMeet(Committed, Aborted, Unanswered, Crashed)
 }

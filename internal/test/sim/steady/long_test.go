@@ -28,9 +28,9 @@ func TestRealLimits(t *testing.T) {
 	}
 }
 
-// TestHour compares a healthy hour with one that has an unresponsive service, an unreachable
+// This compares a healthy hour with one that has an unresponsive service, an unreachable
 // shard and a clock ten minutes fast. Transactions that use none of these must be unaffected.
-func TestHour(t *testing.T) {
+func TestHourOfFaultsSparesUnrelatedTransactions(t *testing.T) {
 	calm := Options{Shards: 4, Services: 9, Groups: 20, EveryUs: 200 * ms, CalmUs: 5 * minute, TroubleUs: hour, AnswerUs: 5 * ms, RetentionMs: 600_000, ClockMs: make([]int64, 4)}
 	troubled := calm
 	troubled.Silent, troubled.Away, troubled.TroublePct, troubled.ClockMs = true, true, 30, []int64{0, 600_000, 0, 0}

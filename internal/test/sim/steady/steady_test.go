@@ -11,7 +11,9 @@ import (
 func swarm(seed uint64, lines *sim.Lines) sim.Result { return Run(seed, Swarm(seed), lines).Result }
 
 // A fault does not affect transactions that do not use the faulty component.
-func TestSteady(t *testing.T) { sim.Seeds(t, 16, swarm).MustMeet(situations...) }
+func TestFaultsSpareUnrelatedTransactions(t *testing.T) {
+	sim.Seeds(t, 16, swarm).MustMeet(situations...)
+}
 
 // The same seed produces the same run.
 func TestSameSeed(t *testing.T) { sim.SameSeed(t, 2, swarm) }
