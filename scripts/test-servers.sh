@@ -60,7 +60,8 @@ run_part() {
 		run ./internal/agent/nats ./internal/agent/rabbitmq -crashes 10
 		;;
 	audits)
-		run ./internal/test/e2e -v -run 'TestShop|TestDemoFull$' -kill.slow -kill.rounds "${AUDIT_ROUNDS:-3}"
+		# One shop at a time, so that restarting servers get enough CPU time.
+		run ./internal/test/e2e -v -parallel 1 -run 'TestShop|TestDemoFull$' -kill.slow -kill.rounds "${AUDIT_ROUNDS:-3}"
 		;;
 	esac
 }

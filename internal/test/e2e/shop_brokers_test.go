@@ -26,6 +26,9 @@ func TestShopBrokers(t *testing.T) {
 	var all sync.WaitGroup // they mostly wait for restarts: t.Parallel would run only one for each core
 	for _, kind := range shop.Brokers {
 		all.Go(func() { t.Run(kind.Name, func(t *testing.T) { testBroker(t, kind) }) })
+		if *killSlowServers {
+			all.Wait() // the load of several shops can starve a restarting RabbitMQ for minutes
+		}
 	}
 	all.Wait()
 }
