@@ -117,14 +117,11 @@ func (m *model) guard(ctx context.Context, c *modelCall, phase string, size int)
 	recorded := m.rows[key] != nil
 	m.mu.Unlock()
 	if work.Wait > 0 && !recorded {
-		if m.bug != "cancels work at a hang-up" {
-			ctx = context.WithoutCancel(ctx)
-		}
-		select {
-		case <-time.After(work.Wait):
-		case <-ctx.Done():
+		if m.bug == "cancels work at a hang-up" {
+			<-ctx.Done() // a timer for the work could fire first if the process stalls
 			return modelAnswer{http.StatusServiceUnavailable, nil}
 		}
+		time.Sleep(work.Wait)
 	}
 	if work.Wait > 0 && m.bug == "overwrites a tombstone after slow work" {
 		m.mu.Lock()
