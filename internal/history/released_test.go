@@ -30,3 +30,15 @@ func TestReleasedArchiveIsReadAndContinued(t *testing.T) {
 		}
 	}
 }
+
+// Commit 386d762 wrote the same samples with idempotency keys.
+func TestReleasedArchiveKeepsItsKeys(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/386d762")))
+	})
+	f.wantHolders("as released", 1, 130)
+	f.addKeyed(131, 210)
+	f.wantHolders("after more records", 1, 210)
+}

@@ -41,30 +41,33 @@ func level9State(t testing.TB) *State {
 	return withEntry(t, New(0, 2), append(level9OfEach(), AppendBegin(nil, locked), AppendPutService(nil, instance))...)
 }
 
-// The file was written by commit 02e09d7.
-func TestLevel9IsAppliedAsReleased(t *testing.T) {
-	released, err := os.ReadFile("testdata/golden/snapshot-v11.bin")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if s := level9State(t); !bytes.Equal(snapshotOf(s), released) {
-		t.Errorf("state differs from the released snapshot:\n%s", s)
-	}
-	if s, err := Restore(0, 2, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
-		t.Errorf("the released snapshot does not round-trip: %v", err)
-	}
+// level11State has commuting operations, an idempotency key and a broker.
+func level11State(t testing.TB) *State {
+	bus := &Service{Name: "bus", Broker: "old", Actions: []ServiceAction{{Name: "publish", DoURL: "http://one/do"}}}
+	keyed := append(AppendKeyed(nil, testID(3), "shop", "order/4711"), openCommand(testID(3))...)
+	return withEntry(t, New(0, 1), append(level11OfEach(), keyed, AppendPutService(nil, bus), AppendAcceptBroker(nil, "bus", "new"))...)
 }
 
-// The file was written by commit d9ccf9b.
-func TestLevel10IsAppliedAsReleased(t *testing.T) {
-	released, err := os.ReadFile("testdata/golden/snapshot-v12.bin")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if s := level10State(t); !bytes.Equal(snapshotOf(s), released) {
-		t.Errorf("state differs from the released snapshot:\n%s", s)
-	}
-	if s, err := Restore(0, 1, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
-		t.Errorf("the released snapshot does not round-trip: %v", err)
+func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
+	for _, release := range []struct {
+		commit, file string // the commit wrote the file
+		state        *State
+	}{
+		{"02e09d7", "snapshot-v11.bin", level9State(t)},
+		{"d9ccf9b", "snapshot-v12.bin", level10State(t)},
+		{"386d762", "snapshot-v13.bin", level11State(t)},
+	} {
+		t.Run(release.commit, func(t *testing.T) {
+			released, err := os.ReadFile("testdata/golden/" + release.file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !bytes.Equal(snapshotOf(release.state), released) {
+				t.Errorf("state differs from the released snapshot:\n%s", release.state)
+			}
+			if s, err := Restore(0, release.state.shards, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
+				t.Errorf("the released snapshot does not round-trip: %v", err)
+			}
+		})
 	}
 }
