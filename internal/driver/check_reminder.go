@@ -62,7 +62,7 @@ func (m *checkReminders) due(r *runner, id txnid.ID) (*rm.Call, rm.Endpoint) {
 		return nil, rm.Endpoint{}
 	}
 	b := &t.Branches[i]
-	e, last := r.d.registry.Load().byName[b.Service], m.last[b.Service]
+	e, last := r.d.registry.Load().find(b.Service), m.last[b.Service]
 	// A service without an identity is not built on the SDK, and would only see a call that it does not expect.
 	if e == nil || e.service.Identity == "" || time.Since(last.at) < reminderInterval {
 		return nil, rm.Endpoint{}

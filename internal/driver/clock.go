@@ -47,7 +47,7 @@ func (r *runner) forgotten(c *shard.Call, identity string) txnid.ID {
 		if other.Service == c.Service || !other.From.Less(f) {
 			continue
 		}
-		if e := registry.byName[other.Service]; e == nil || e.service.Identity == "" || identity == "" || e.service.Identity == identity {
+		if e := registry.find(other.Service); e == nil || e.service.Identity == "" || identity == "" || e.service.Identity == identity {
 			f = other.From
 		}
 	}

@@ -45,7 +45,7 @@ func (d *Driver) checkDeclarations(spec *wire.ServiceSpec) error {
 	declared := spec.Declarations()
 	err := declare.Check(declared)
 	// An instance must be able to renew what an earlier release accepted, or its prepared branches could not end.
-	if e := d.registry.Load().byName[spec.Name]; err != nil && e != nil {
+	if e := d.registry.Load().find(spec.Name); err != nil && e != nil {
 		encoded := encodeDeclarations(declared)
 		if slices.ContainsFunc(e.service.Declarations(), func(stored []byte) bool { return bytes.Equal(stored, encoded) }) {
 			return nil

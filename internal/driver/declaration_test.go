@@ -59,7 +59,7 @@ func TestLocksAreLimitedInBytes(t *testing.T) {
 
 func TestHomeIsTheShardOfTheDerivedKey(t *testing.T) {
 	d := &Driver{cfg: Config{Shards: 8}}
-	d.registry.Store(&registry{byName: map[string]*registered{"bank": entryOf(&txn.Service{Name: "bank", Version: 1, Partitions: 8, Operations: declaring("{id}/balance")})}})
+	d.registry.Store(registryOf(&txn.Service{Name: "bank", Version: 1, Partitions: 8, Operations: declaring("{id}/balance")}))
 	for i := range 8 {
 		id := d.nearby(txnid.New(1, [10]byte{}), &wire.Operation{Service: "bank", Payload: []byte(`{"op":"debit","id":` + strconv.Itoa(i) + `}`)})
 		if got, want := id.Shard(8), txn.LockShard("bank", strconv.Itoa(i), 8, 8); got != want {
@@ -73,9 +73,15 @@ func TestJoinedTemplateIsAcceptedOnlyIfStored(t *testing.T) {
 	spec := &wire.ServiceSpec{Name: "bank", Operations: map[string]wire.Declaration{"debit": joined}}
 	for stored, want := range map[string]bool{string(declaring("a/{id}")): false, string(encodeDeclarations(spec.Declarations())): true} {
 		d := &Driver{}
-		d.registry.Store(&registry{byName: map[string]*registered{"bank": entryOf(&txn.Service{Name: "bank", Version: 1, Operations: []byte(stored)})}})
+		d.registry.Store(registryOf(&txn.Service{Name: "bank", Version: 1, Operations: []byte(stored)}))
 		if err := d.checkDeclarations(spec); (err == nil) != want {
 			t.Errorf("beside %s: error = %v, want accepted = %t", stored, err, want)
 		}
 	}
+}
+
+func registryOf(v *txn.Service) *registry {
+	reg := &registry{}
+	reg.byName.Set(v.Name, entryOf(v))
+	return reg
 }

@@ -3,7 +3,6 @@ package driver
 import (
 	"context"
 	"errors"
-	"maps"
 	"time"
 
 	"github.com/assent-tx/assent/internal/shard"
@@ -28,11 +27,11 @@ func (d *Driver) WaitReady(ctx context.Context) error {
 // The returned function restores the named services.
 func (d *Driver) LoseRegistry() (arrive func(names ...string)) {
 	whole := d.registry.Load()
-	d.registry.Store(&registry{byName: map[string]*registered{}})
+	d.registry.Store(&registry{})
 	return func(names ...string) {
-		next := &registry{byName: maps.Clone(d.registry.Load().byName)}
+		next := &registry{byName: *d.registry.Load().byName.Copy()}
 		for _, name := range names {
-			next.byName[name] = whole.byName[name]
+			next.byName.Set(name, whole.find(name))
 		}
 		d.registry.Store(next)
 	}

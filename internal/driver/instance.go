@@ -94,7 +94,7 @@ func (d *Driver) addInstanceHealth(ctx context.Context, services []wire.Service)
 				instance := &batch[i].Instances[j]
 				instance.Renewed = unixMs(renewed[wire.InstanceRef{Service: batch[i].Name, Instance: instance.Name}])
 				instance.Health = wire.InstanceHealth{FailingSince: failures[instance.Name].Since, LastError: failures[instance.Name].Error}
-				if e := d.registry.Load().byName[batch[i].Name]; e != nil && !instance.Health.FailingSince.IsZero() {
+				if e := d.registry.Load().find(batch[i].Name); e != nil && !instance.Health.FailingSince.IsZero() {
 					instance.Irreplaceable = e.service.Irreplaceable(storedInstanceName(instance.Name))
 				}
 			}

@@ -251,7 +251,7 @@ func (d *Driver) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, 
 		var derived derivation
 		if op.Own { // it has no payload to derive locks from
 			c.Branches[at].Own = true
-		} else if needs, derived, err = d.derive(needs, reg.byName[v.Name], &op.Operation, act, operationRef{id, s, i}); err != nil {
+		} else if needs, derived, err = d.derive(needs, reg.find(v.Name), &op.Operation, act, operationRef{id, s, i}); err != nil {
 			return nil, nil, err
 		}
 		if derived.commutes && executes {

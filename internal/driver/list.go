@@ -543,20 +543,19 @@ func (d *Driver) ServicesAt(ctx context.Context, name string) ([]wire.Service, e
 	if err := d.leads(0); err != nil {
 		return nil, err
 	}
-	copied := d.registry.Load().byName
+	copied := d.registry.Load()
 	if name != "" {
-		if e := copied[name]; e != nil {
+		if e := copied.find(name); e != nil {
 			list := []wire.Service{describeService(&shard.ServiceView{Service: *e.service})}
 			list[0].UnchangedOperations = e.unchangedOperations()
 			return list, d.addInstanceHealth(ctx, list)
 		}
 		return nil, nil
 	}
-	list := make([]wire.Service, 0, len(copied))
-	for _, e := range copied {
+	list := make([]wire.Service, 0, copied.byName.Len())
+	for _, e := range copied.byName.Scan {
 		list = append(list, describeService(&shard.ServiceView{Service: *e.service}))
 	}
-	slices.SortFunc(list, func(a, b wire.Service) int { return cmp.Compare(a.Name, b.Name) })
 	return list, d.addInstanceHealth(ctx, list)
 }
 

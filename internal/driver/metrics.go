@@ -24,10 +24,10 @@ type Metrics struct {
 	lockWait     prometheus.Histogram
 	prepare      prometheus.Histogram // begun to decided
 	finish       prometheus.Histogram // decided to ended
-	retries      *prometheus.CounterVec
-	hazards      *prometheus.CounterVec
-	delivered    *prometheus.CounterVec
-	stuck        *prometheus.CounterVec
+	retries      *serviceCounter
+	hazards      *serviceCounter
+	delivered    *serviceCounter
+	stuck        *serviceCounter
 	blocked      prometheus.Counter
 	stepWait     prometheus.Histogram
 	deadlocks    prometheus.Counter
@@ -35,8 +35,8 @@ type Metrics struct {
 	needless     prometheus.Counter
 	grants       prometheus.Counter
 	cycles       prometheus.Histogram
-	calls        *prometheus.HistogramVec // by service, phase, result
-	noKeys       *prometheus.CounterVec
+	calls        *serviceSeries[prometheus.Observer] // by service, phase, result
+	noKeys       *serviceCounter
 	batch        prometheus.Histogram
 	batchBytes   prometheus.Histogram
 	appendTime   prometheus.Histogram
@@ -65,6 +65,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		reg.MustRegister(c)
 		return c
 	}
+	byService := func(name, help string, labels ...string) *serviceCounter {
+		return newServiceSeries(counter(name, help, append([]string{"service"}, labels...)...), maxShownServices)
+	}
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
 		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "assent_" + name, Help: help, Buckets: buckets})
 		reg.MustRegister(h)
@@ -73,11 +76,11 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		transactions: counter("transactions_total", "Transactions decided, by outcome and abort reason.", "outcome", "reason"),
 		refused:      counter("requests_refused_total", "Requests rejected by a shard, by reason.", "reason"),
-		retries:      counter("call_retries_total", "Calls to participants that got no definite response and will be retried.", "service", "phase"),
-		hazards:      counter("hazards_total", "Branches whose outcome differs from the decision.", "service", "kind"),
-		delivered:    counter("posted_actions_total", "After-commit actions that have finished.", "service", "outcome"),
-		stuck:        counter("undos_stuck_total", "Actions of aborted transactions that could not be undone for a minute. Their undos are still retried.", "service"),
-		noKeys:       counter("undeclared_key_operations_total", "Operations without keys, each of which locks its whole service exclusively. Declare keys to let transactions run concurrently.", "service"),
+		retries:      byService("call_retries_total", "Calls to participants that got no definite response and will be retried.", "phase"),
+		hazards:      byService("hazards_total", "Branches whose outcome differs from the decision.", "kind"),
+		delivered:    byService("posted_actions_total", "After-commit actions that have finished.", "outcome"),
+		stuck:        byService("undos_stuck_total", "Actions of aborted transactions that could not be undone for a minute. Their undos are still retried."),
+		noKeys:       byService("undeclared_key_operations_total", "Operations without keys, each of which locks its whole service exclusively. Declare keys to let transactions run concurrently."),
 		lockWait:     histogram("lock_wait_seconds", "Time from applying BEGIN until all locks are granted.", times),
 		prepare:      histogram("decision_seconds", "Time from applying BEGIN to applying the decision.", times),
 		finish:       histogram("finish_seconds", "Time from applying the decision to applying the last acknowledgement.", times),
@@ -106,10 +109,11 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		m.failovers.WithLabelValues(result)
 	}
 	m.messages = counter("shard_messages_total", "Messages sent to other shards, by destination shard. Grows with the number of transactions that lock keys on several shards.", "to")
-	m.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	calls := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "assent_call_seconds", Help: "Calls to participants, by service, phase and result.", Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
 	}, []string{"service", "phase", "result"})
-	reg.MustRegister(m.calls, &stateCollector{m: m}, serviceCollector{m})
+	m.calls = newServiceSeries(calls, maxTimedServices)
+	reg.MustRegister(calls, &stateCollector{m: m}, serviceCollector{m})
 	m.committed = m.transactions.WithLabelValues("committed", "")
 	m.abortedVote = m.transactions.WithLabelValues("aborted", string(reason.VotedNo))
 	m.abortedOther = m.transactions.WithLabelValues("aborted", string(reason.Timeout))
@@ -152,13 +156,13 @@ func (m *Metrics) CountMembers(count func() (up, down int)) { m.members.Store(&c
 
 func (m *Metrics) called(c *rm.Call, res *rm.Result, span *telemetry.Span) {
 	if m != nil {
-		measure(m.calls.WithLabelValues(c.Service, c.Phase.String(), res.Kind.String()), res.Took.Seconds(), span)
+		measure(m.calls.with(c.Service, c.Phase.String(), res.Kind.String()), res.Took.Seconds(), span)
 	}
 }
 
 func (m *Metrics) undeclared(service string) {
 	if m != nil {
-		m.noKeys.WithLabelValues(service).Inc()
+		m.noKeys.with(service).Inc()
 		m.lately.noKeys.add(m.lately.now(), service)
 	}
 }
@@ -168,13 +172,12 @@ func (m *Metrics) forgetService(name string) {
 	if m == nil {
 		return
 	}
-	label := prometheus.Labels{"service": name}
-	m.calls.DeletePartialMatch(label)
-	m.retries.DeletePartialMatch(label)
-	m.hazards.DeletePartialMatch(label)
-	m.delivered.DeletePartialMatch(label)
-	m.stuck.DeletePartialMatch(label)
-	m.noKeys.DeletePartialMatch(label)
+	m.calls.forget(name)
+	m.retries.forget(name)
+	m.hazards.forget(name)
+	m.delivered.forget(name)
+	m.stuck.forget(name)
+	m.noKeys.forget(name)
 }
 
 func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
@@ -205,13 +208,13 @@ func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 	case shard.NoticeRefused:
 		m.refused.WithLabelValues(string(e.Reason)).Inc()
 	case shard.NoticeRetry:
-		m.retries.WithLabelValues(e.Service, e.Phase.String()).Inc()
+		m.retries.with(e.Service, e.Phase.String()).Inc()
 	case shard.NoticeHazard:
-		m.hazards.WithLabelValues(e.Service, e.Text).Inc()
+		m.hazards.with(e.Service, e.Text).Inc()
 	case shard.NoticeDelivered:
-		m.delivered.WithLabelValues(e.Service, e.Text).Inc()
+		m.delivered.with(e.Service, e.Text).Inc()
 	case shard.NoticeStuck:
-		m.stuck.WithLabelValues(e.Service).Inc()
+		m.stuck.with(e.Service).Inc()
 	case shard.NoticeStaleEntry:
 		m.stale.Inc()
 	case shard.NoticeLeading:

@@ -64,7 +64,7 @@ func (d *Driver) addTickets(reg *registry, v *shard.View, results [][]byte) {
 			Transaction: v.Txn.ID.String(), Cluster: d.cluster, Branch: own.Branch + 1, Service: v.Txn.Branches[own.Branch].Service,
 			Term: own.Term, Token: own.Token, Shard: v.Txn.ID.Shard(d.cfg.Shards), Shards: d.cfg.Shards, TimeoutMs: own.TimeoutMs,
 		}
-		if e := reg.byName[t.Service]; e != nil {
+		if e := reg.find(t.Service); e != nil {
 			t.Identity = e.service.Identity
 		}
 		results[own.Operation], _ = json.Marshal(t) //nolint:errchkjson // strings and numbers always encode

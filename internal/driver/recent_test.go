@@ -27,15 +27,3 @@ func TestRecentSamplesExpireAndAreBounded(t *testing.T) {
 		t.Errorf("%d are counted", n)
 	}
 }
-
-func TestShownServicesAreBounded(t *testing.T) {
-	for _, failing := range []int{1, maxShownServices + 1} {
-		all := make([]wire.Service, 2*maxShownServices)
-		for i := range failing {
-			all[len(all)-1-i].Health.Failures = 2
-		}
-		if shown := shownServices(all, func(s wire.Service) bool { return s.Health.Failures == 0 }); len(shown) != min(failing, maxShownServices) || shown[0].Health.Failures == 0 {
-			t.Errorf("%d fail, %d are shown", failing, len(shown))
-		}
-	}
-}

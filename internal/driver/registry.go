@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidwall/btree"
+
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
@@ -22,7 +24,13 @@ import (
 // registry is the local, read-only copy of shard 0's services. It is only a hint: a BEGIN record built
 // from it includes each service's generation, and the shard rejects outdated generations.
 type registry struct {
-	byName map[string]*registered
+	byName btree.Map[string, *registered] // successive copies share the nodes that have not changed
+}
+
+// find returns a service's entry, or nil.
+func (reg *registry) find(name string) *registered {
+	e, _ := reg.byName.Get(name)
+	return e
 }
 
 // registered is one service's entry in the registry. It is immutable.
@@ -41,33 +49,37 @@ func (r *runner) publish() {
 	if r.idx != 0 || st.RegistryVersion() == r.published {
 		return
 	}
-	r.published = st.RegistryVersion()
-	old := r.d.registry.Load()
-	services := st.Services()
-	var changed []*registered
-	next := &registry{byName: make(map[string]*registered, len(services))}
-	for _, v := range services {
-		e := old.byName[v.Name]
-		if e == nil || e.service != v {
-			e = &registered{service: v, offered: offeredToNewWork(v), level: st.Level(), endpoint: r.d.endpoint(v.Offered()), declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) })}
-			r.endpoints++
-			e.endpoint.Version = r.endpoints
-			changed = append(changed, e)
+	next := &registry{byName: *r.d.registry.Load().byName.Copy()}
+	names, known := st.ServicesChangedSince(r.published)
+	if !known {
+		names = next.byName.Keys()
+		for _, v := range st.Services() {
+			names = append(names, v.Name)
 		}
-		next.byName[v.Name] = e
 	}
-	for name := range old.byName { // order does not matter: each is dropped independently
-		if next.byName[name] == nil {
+	r.published = st.RegistryVersion()
+	var changed []*registered
+	for _, name := range names {
+		switch v, old := st.Service(name), next.find(name); {
+		case v == nil:
+			next.byName.Delete(name)
 			r.d.metrics.forgetService(name)
 			r.d.hints.forget(name)
 			r.d.caller.Update(name, rm.Endpoint{}) // drops what is known about its instances
+		case old == nil || old.service != v:
+			e := &registered{
+				service: v, offered: offeredToNewWork(v), level: st.Level(), endpoint: r.d.endpoint(v.Offered()),
+				declarations: sync.OnceValue(func() *declarations { return compileDeclarations(v) }),
+			}
+			r.endpoints++
+			e.endpoint.Version = r.endpoints
+			next.byName.Set(name, e)
+			changed = append(changed, e)
 		}
 	}
 	r.d.registry.Store(next)
 	for _, e := range changed {
-		if len(next.byName) <= maxShownServices {
-			r.d.metrics.showService(e.service.Name)
-		}
+		r.d.metrics.showService(e.service.Name)
 		r.d.caller.Update(e.service.Name, e.endpoint)
 		for _, other := range r.d.runners[1:] {
 			other.post(&shard.ServiceBack{Name: e.service.Name})
@@ -155,7 +167,7 @@ func (d *Driver) split(reg *registry, home uint32, set []lock.Need) (here []lock
 
 // active returns what the named service offers, or an error if it is unknown or draining.
 func (reg *registry) active(name string) (*txn.Service, *reason.Error) {
-	switch e := reg.byName[name]; {
+	switch e := reg.find(name); {
 	case e == nil:
 		return nil, unknownError(name)
 	case e.service.Draining:
@@ -166,7 +178,7 @@ func (reg *registry) active(name string) (*txn.Service, *reason.Error) {
 }
 
 func (reg *registry) partitions(service string) uint32 {
-	if e := reg.byName[service]; e != nil {
+	if e := reg.find(service); e != nil {
 		return e.service.Partitions
 	}
 	return 1
@@ -181,7 +193,7 @@ func (d *Driver) nearby(id txnid.ID, op *wire.Operation) txnid.ID {
 	reg, segment := d.registry.Load(), ""
 	partitions := reg.partitions(op.Service)
 	if partitions > 1 {
-		segment, _, _ = strings.Cut(reg.byName[op.Service].firstKey(op), "/")
+		segment, _, _ = strings.Cut(reg.find(op.Service).firstKey(op), "/")
 	}
 	return id.At(txn.LockShard(op.Service, segment, partitions, d.cfg.Shards), d.cfg.Shards)
 }
@@ -222,7 +234,7 @@ func (d *Driver) Registrations(ctx context.Context, services []string) ([]string
 func (reg *registry) is(services, prints []string) bool {
 	for i, name := range services {
 		here := ""
-		if e := reg.byName[name]; e != nil {
+		if e := reg.find(name); e != nil {
 			here = fingerprint(e.service)
 		}
 		if here != prints[i] {

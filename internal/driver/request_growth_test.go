@@ -42,11 +42,11 @@ func TestRecordsGrowLinearly(t *testing.T) {
 	d := &Driver{}
 	d.cfg.Shards = 1
 	d.members.Store(&members{level: txn.Level})
-	reg := &registry{byName: map[string]*registered{}}
+	reg := &registry{}
 	for i := range large {
 		name := "s" + strconv.Itoa(i)
 		v := &txn.Service{Name: name, PrepareURL: "p", Actions: []txn.ServiceAction{{Name: "book", UndoURL: "u"}}}
-		reg.byName[name] = &registered{service: v, offered: v}
+		reg.byName.Set(name, &registered{service: v, offered: v})
 	}
 	key := func(i int) wire.DeclaredLock { return wire.DeclaredLock{Key: "k/" + strconv.Itoa(i)} }
 	for name, operation := range map[string]func(i int) wire.Operation{

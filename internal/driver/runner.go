@@ -303,7 +303,7 @@ func (r *runner) deliverReply(rep *shard.Reply) {
 func (r *runner) call(c *shard.Call) {
 	failpointCall("before-call", c.Phase)
 	done := &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}
-	e := r.d.registry.Load().byName[c.Service]
+	e := r.d.registry.Load().find(c.Service)
 	if e == nil {
 		done.Reason, done.Undelivered = "the service is not registered", true
 		r.lost = append(r.lost, done)

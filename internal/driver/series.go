@@ -11,9 +11,6 @@ import (
 // A counter that first appears with the value 1 hides its first event, because no increase is ever
 // observed. Counters whose labels are known in advance are therefore initialized to 0.
 
-// maxShownServices bounds the number of services with preinitialized counters, and with gauges.
-const maxShownServices = 1000
-
 // The abort reasons, and the rejection reasons that depend on more than the request itself.
 var (
 	abortReasons = []reason.Code{
@@ -58,14 +55,14 @@ func (m *Metrics) showService(name string) {
 		return
 	}
 	for _, phase := range []shard.Phase{shard.PhasePrepare, shard.PhaseCommit, shard.PhaseRollback, shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo} {
-		m.retries.WithLabelValues(name, phase.String())
+		m.retries.show(name, phase.String())
 	}
 	for _, fate := range []txn.Fate{txn.FateHazardUnknown, txn.FateHazardCommitted, txn.FateHazardRolledBack} {
-		m.hazards.WithLabelValues(name, fate.String())
+		m.hazards.show(name, fate.String())
 	}
 	for _, fate := range []txn.Fate{txn.FateDone, txn.FateDropped} {
-		m.delivered.WithLabelValues(name, fate.String())
+		m.delivered.show(name, fate.String())
 	}
-	m.stuck.WithLabelValues(name)
-	m.noKeys.WithLabelValues(name)
+	m.stuck.show(name)
+	m.noKeys.show(name)
 }

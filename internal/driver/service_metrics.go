@@ -1,8 +1,8 @@
 package driver
 
 import (
+	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -74,9 +74,15 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
 			!s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
 	}
-	for _, s := range shownServices(services, healthy) {
+	if len(services) > maxShownServices {
+		services = slices.DeleteFunc(services, healthy)
+	}
+	all := make([]*serviceGauges, len(services))
+	for i, s := range services {
+		g := &serviceGauges{name: s.Name}
+		all[i] = g
 		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{s.Name}, labels...)...)
+			g.readings = append(g.readings, reading{d, v, labels})
 		}
 		h := &s.Health
 		var silent, refusing float64
@@ -89,6 +95,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		default:
 			silent = secondsSince(h.FailingSince)
 		}
+		g.blocking = silent+refusing > 0 && h.InFlight+h.Waiting > 0
 		gauge(descFailing, silent, "silent")
 		gauge(descFailing, refusing, "refusing")
 		gauge(descOwed, float64(h.InFlight+h.Waiting))
@@ -115,12 +122,16 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descDisabled, float64(disabled[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))
 	}
+	for _, g := range worstServices(all) {
+		for _, r := range g.readings {
+			ch <- prometheus.MustNewConstMetric(r.desc, prometheus.GaugeValue, r.value, append([]string{g.name}, r.labels...)...)
+		}
+	}
 }
 
 // servicesHere returns every service's name and health, as seen by the shards that this node leads.
 func (d *Driver) servicesHere(ctx context.Context) ([]wire.Service, error) {
-	known := d.registry.Load().byName
-	names := slices.Sorted(maps.Keys(known))
+	names, known := d.registry.Load().byName.KeyValues()
 	parts := make([][]wire.Use, len(names))
 	for at := range d.cfg.Shards {
 		uses, err := d.OpenAt(ctx, at, names)
@@ -133,9 +144,9 @@ func (d *Driver) servicesHere(ctx context.Context) ([]wire.Service, error) {
 	}
 	list := make([]wire.Service, len(names))
 	for i, name := range names {
-		list[i].Name, list[i].Registered = name, unixMs(known[name].service.RegisteredMs)
-		list[i].OperationsPending = !known[name].service.Settled()
-		list[i].BrokerUnconfirmed = known[name].service.BrokerUnconfirmed()
+		list[i].Name, list[i].Registered = name, unixMs(known[i].service.RegisteredMs)
+		list[i].OperationsPending = !known[i].service.Settled()
+		list[i].BrokerUnconfirmed = known[i].service.BrokerUnconfirmed()
 		list[i].Add(parts[i])
 	}
 	return list, nil
@@ -158,12 +169,41 @@ func (d *Driver) instanceFailingSince(service string) (since time.Time) {
 	return since
 }
 
-// shownServices bounds the number of series. Beyond maxShownServices, healthy services are omitted.
-func shownServices(all []wire.Service, healthy func(wire.Service) bool) []wire.Service {
-	if len(all) > maxShownServices {
-		all = slices.DeleteFunc(all, healthy)
+// serviceGauges holds the gauges of one service. All services have the same gauges, in the same order.
+type serviceGauges struct {
+	name     string
+	readings []reading
+	blocking bool // it is failing while branches wait for it, which alerts derive from two gauges
+}
+
+type reading struct {
+	desc   *prometheus.Desc
+	value  float64 // higher is worse
+	labels []string
+}
+
+// worstServices selects at most maxShownServices. The gauges take turns to choose their worst service, so that a
+// problem that many services share cannot keep the alert for another from firing.
+func worstServices(all []*serviceGauges) (shown []*serviceGauges) {
+	if len(all) <= maxShownServices {
+		return all
 	}
-	return all[:min(len(all), maxShownServices)]
+	rankings := [][]*serviceGauges{slices.DeleteFunc(slices.Clone(all), func(g *serviceGauges) bool { return !g.blocking })}
+	for i := range all[0].readings {
+		ranking := slices.DeleteFunc(slices.Clone(all), func(g *serviceGauges) bool { return g.readings[i].value == 0 })
+		slices.SortStableFunc(ranking, func(a, b *serviceGauges) int { return cmp.Compare(b.readings[i].value, a.readings[i].value) })
+		rankings = append(rankings, ranking)
+	}
+	chosen := map[*serviceGauges]bool{}
+	for rank := range maxShownServices {
+		for _, ranking := range rankings {
+			if rank < len(ranking) && !chosen[ranking[rank]] {
+				chosen[ranking[rank]] = true
+				shown = append(shown, ranking[rank])
+			}
+		}
+	}
+	return shown[:min(len(shown), maxShownServices)]
 }
 
 func secondsSince(t time.Time) float64 {

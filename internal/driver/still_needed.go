@@ -61,7 +61,7 @@ func (d *Driver) latestService(ctx context.Context, l Lists, name string) (*txn.
 	}
 	var v *txn.Service
 	caughtUp := func(reg *registry) bool {
-		e := reg.byName[name]
+		e := reg.find(name)
 		if e == nil {
 			return false
 		}

@@ -214,7 +214,7 @@ func (d *Driver) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Beg
 			return nil, 0, err
 		}
 		var derived derivation
-		if needs, derived, err = d.derive(needs, reg.byName[v.Name], op, b.Branches[at].Act, operationRef{id: id, index: i}); err != nil {
+		if needs, derived, err = d.derive(needs, reg.find(v.Name), op, b.Branches[at].Act, operationRef{id: id, index: i}); err != nil {
 			return nil, 0, err
 		}
 		if derived.commutes {

@@ -55,7 +55,7 @@ func (s *sweeping) Services() map[string]sweep.Service {
 	}
 	if reg := s.d.registry.Load(); reg != s.registry {
 		s.registry, s.services = reg, make(map[string]sweep.Service)
-		for name, e := range reg.byName {
+		for name, e := range reg.byName.Scan {
 			if e.endpoint.InDoubtURL != "" {
 				s.services[name] = sweep.Service{Name: name, Generation: e.service.Generation, Version: e.endpoint.Version}
 			}
@@ -172,7 +172,7 @@ func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, erro
 // callService makes one call that belongs to no running transaction, and fills in its cluster and
 // identity. An indefinite result is an error.
 func (d *Driver) callService(ctx context.Context, c *rm.Call) (rm.Result, error) {
-	e := d.registry.Load().byName[c.Service]
+	e := d.registry.Load().find(c.Service)
 	if e == nil || e.service.Generation != c.Generation {
 		return rm.Result{}, errors.New("the service's registration has changed")
 	}

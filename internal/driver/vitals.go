@@ -43,8 +43,8 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	if d.metrics == nil {
 		return
 	}
-	l, known := &d.metrics.lately, d.registry.Load().byName
+	l, known := &d.metrics.lately, d.registry.Load()
 	v.LogLatency, v.LogWrites = percentile99(l.writes.counts(l.now()))
 	v.Refusals, v.NoKeys = l.refusals.counts(l.now()), l.noKeys.counts(l.now())
-	maps.DeleteFunc(v.NoKeys, func(service string, _ int) bool { return known[service] == nil })
+	maps.DeleteFunc(v.NoKeys, func(service string, _ int) bool { return known.find(service) == nil })
 }

@@ -71,7 +71,7 @@ func (d *Driver) WakeAt(ctx context.Context, at uint32, service string, idle boo
 }
 
 func (d *Driver) askIdle(ctx context.Context, at uint32, service string) (wire.Waking, error) {
-	e := d.registry.Load().byName[service]
+	e := d.registry.Load().find(service)
 	if e == nil || e.endpoint.StatusURL == "" {
 		return wire.Waking{}, nil // the service has no endpoint to probe
 	}

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"slices"
 	"sort"
 
 	"github.com/assent-tx/assent/internal/mutant"
@@ -15,6 +16,27 @@ func (s *State) Services() []*Service {
 	}
 	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
 	return list
+}
+
+// keptServiceChanges is the least number of changes that ServicesChangedSince can look back.
+const keptServiceChanges = 1024
+
+func (s *State) serviceChanged(name string) {
+	if len(s.changedServices) == 2*keptServiceChanges {
+		s.changedServices = slices.Clone(s.changedServices[keptServiceChanges:])
+	}
+	s.changedServices = append(s.changedServices, name)
+	s.registryVersion++
+}
+
+// ServicesChangedSince returns the services that were registered, changed or removed after a RegistryVersion of this
+// State, possibly with duplicates. It returns false if the version is 0 or too old: any service may have changed.
+func (s *State) ServicesChangedSince(version uint64) (names []string, known bool) {
+	changes, kept := s.registryVersion-version, uint64(len(s.changedServices))
+	if version == 0 || changes > kept {
+		return nil, false
+	}
+	return s.changedServices[kept-changes:], true
 }
 
 // applyPutService registers a service, or updates its endpoints and limits. Its identity changes only with
@@ -72,7 +94,7 @@ func (s *State) applyPutService(v *Service) {
 
 func (s *State) storeService(v *Service) {
 	s.services[v.Name] = v
-	s.registryVersion++
+	s.serviceChanged(v.Name)
 	s.serveVersion(v.Name, v.Generation, v.Version)
 }
 
@@ -85,7 +107,7 @@ func (s *State) applyDrainService(name string) {
 	v := *old
 	v.Draining = true
 	s.services[name] = &v
-	s.registryVersion++
+	s.serviceChanged(name)
 	k := s.serve(name, v.Generation)
 	k.drained = true
 	s.emit(Effect{Kind: EffectServiceDraining, Name: name, Service: &v})
@@ -98,7 +120,7 @@ func (s *State) applyRemoveService(name string) {
 	}
 	delete(s.services, name)
 	delete(s.served, name) // lastGeneration distinguishes removed generations from future ones
-	s.registryVersion++
+	s.serviceChanged(name)
 	s.emit(Effect{Kind: EffectServiceRemoved, Name: name})
 }
 

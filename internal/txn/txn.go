@@ -487,6 +487,7 @@ type State struct {
 	diverged error
 	// registryVersion changes whenever services does. Its value is not comparable between replicas.
 	registryVersion uint64
+	changedServices []string // the service behind each of the latest versions, oldest first
 
 	woken   []txnid.ID // scratch space for wake
 	effects *[]Effect  // collects the effects of the entry that is being applied
