@@ -68,7 +68,9 @@ func (s *Shard) openEntry() []byte {
 // command stores the entry from openEntry after the caller has appended one command to it.
 func (s *Shard) command(entry []byte) {
 	p := &s.proposals
-	p.bytes += len(entry) - max(len(p.open.entry), txn.HeaderBytes)
+	added := entry[max(len(p.open.entry), txn.HeaderBytes):]
+	s.assertTailLevel(added)
+	p.bytes += len(added)
 	p.open.entry = entry
 	p.open.commands++
 	if len(entry) >= s.cfg.MaxEntryBytes {
@@ -95,7 +97,9 @@ func (s *Shard) lazyCommand(add func(dst []byte) []byte) {
 	if len(p.lazy.entry) == 0 {
 		p.lazySinceUs = s.now.MonoUs
 	}
-	p.lazy.entry = add(p.lazy.entry)
+	entry := add(p.lazy.entry)
+	s.assertTailLevel(entry[len(p.lazy.entry):])
+	p.lazy.entry = entry
 	p.lazy.commands++
 }
 

@@ -38,6 +38,14 @@ func (s *Shard) checkLevel(command []byte) *reason.Error {
 	return upgradePending(needs, s.st.Level())
 }
 
+// assertTailLevel panics if a command that is about to be proposed has a field above the log's level. Once in the
+// log, that command would halt every replica, and again at every restart.
+func (s *Shard) assertTailLevel(command []byte) {
+	if level := s.st.Level(); level < txn.Level && txn.TailLevel(command) > level {
+		panic("shard: a command has a field above the log's level")
+	}
+}
+
 func upgradePending(needs, has uint32) *reason.Error {
 	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
 		"the request needs log level %d, but the log stays at level %d until every node is upgraded", needs, has)

@@ -123,10 +123,11 @@ func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
 	s.entryTime(term, timeMs)
 	r := &reader{b: entry[HeaderBytes:]}
 	for len(r.b) > 0 {
-		k := kind(r.byte())
+		k := r.kind()
 		if s.known(k, r) {
 			s.applyOne(k, term, r)
 		}
+		r.endRecord()
 		if r.err != nil {
 			return fmt.Errorf("entry %d, command %d: %w", index, k, r.err)
 		}
@@ -137,6 +138,9 @@ func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
 func (s *State) emit(e Effect) { *s.effects = append(*s.effects, e) }
 
 func (s *State) applyOne(k kind, term uint64, r *reader) {
+	if !s.allowsTail(r) {
+		return
+	}
 	switch k {
 	case kindBoot:
 		s.applyBoot(r)
@@ -168,8 +172,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 			s.applyAck(c)
 		}
 	case kindForget:
-		c := Forget{Count: r.uint32("count"), EndedBeforeMs: r.uint()}
-		if r.err == nil {
+		if c := r.forget(); r.err == nil {
 			s.applyForget(c)
 		}
 	case kindPutService:

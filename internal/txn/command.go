@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -13,8 +14,8 @@ import (
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
-// The log format. It is independent of the APIs' wire formats, and changes only through a new version or a new
-// kind of command. Integers are unsigned varints unless a width is given.
+// The log format. It is independent of the APIs' wire formats, and changes only through a new version, a new
+// kind of command or a new tagged field (tail.go). Integers are unsigned varints unless a width is given.
 //
 //	entry   = version(1) term(8, big endian) time_ms(8) command*
 //	command = kind(1) body
@@ -25,6 +26,7 @@ const (
 )
 
 // kind is the first byte of a command. The values are stored, and are ordered by the level that they require.
+// They stay below tailBit.
 type kind byte
 
 const (
@@ -234,6 +236,7 @@ type Ack struct {
 type Forget struct {
 	Count         uint32
 	EndedBeforeMs uint64
+	Sagas         uint32 // how many sagas to drop before their retention ends; requires LevelTags
 }
 
 // ---- encoding
@@ -447,9 +450,15 @@ func AppendAck(dst []byte, c Ack) []byte {
 
 // AppendForget appends a FORGET command.
 func AppendForget(dst []byte, c Forget) []byte {
+	start := len(dst)
 	dst = append(dst, byte(kindForget))
 	dst = uv(dst, uint64(c.Count))
-	return uv(dst, c.EndedBeforeMs)
+	dst = uv(dst, c.EndedBeforeMs)
+	var fields tail
+	if c.Sagas > 0 {
+		fields = append(fields, field{tagForgetSagas, uv(nil, uint64(c.Sagas))})
+	}
+	return appendTail(dst, start, fields)
 }
 
 // AppendPutService appends a PUT_SERVICE command. Apply sets Generation, the times and Draining.
@@ -537,6 +546,10 @@ func appendService(dst []byte, v *Service) []byte {
 type reader struct {
 	b   []byte
 	err error
+
+	// While a record with a tail is read, b has the rest of its body, and afterTail the following records.
+	tail      tail
+	afterTail []byte
 }
 
 func (r *reader) fail(what string) {
@@ -576,6 +589,9 @@ func (r *reader) count(limit int, what string) int {
 	return int(v)
 }
 
+// length reads a count that only the size of the input limits.
+func (r *reader) length(what string) int { return r.count(math.MaxInt32, what) }
+
 func (r *reader) take(n int) []byte {
 	if n > len(r.b) {
 		r.fail("cut short")
@@ -605,7 +621,7 @@ func (r *reader) bool() bool {
 }
 
 // bytes reads a byte string. The result aliases the input.
-func (r *reader) bytes() []byte { return r.take(r.count(len(r.b), "bytes")) }
+func (r *reader) bytes() []byte { return r.take(r.length("bytes")) }
 
 func (r *reader) string() string { return string(r.bytes()) }
 
@@ -689,6 +705,12 @@ func (r *reader) registered() *Service {
 		r.fail("identity too long")
 	}
 	return v
+}
+
+func (r *reader) forget() Forget {
+	c := Forget{Count: r.uint32("count"), EndedBeforeMs: r.uint()}
+	r.field(tagForgetSagas, func() { c.Sagas = r.uint32("sagas") })
+	return c
 }
 
 // open reads an Open.

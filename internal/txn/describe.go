@@ -29,31 +29,39 @@ func Describe(entry []byte) ([]string, error) {
 	r := &reader{b: entry[HeaderBytes:]}
 	var lines []string
 	for len(r.b) > 0 {
-		k := kind(r.byte())
+		k := r.kind()
 		if k < kindBoot || k > lastKind {
 			return lines, fmt.Errorf("%w: record kind %d", ErrFormat, k)
 		}
-		var around Audit
-		if k == kindOwned {
-			around.By, k = r.owned()
-		} else if k == kindAudited {
-			around, k = r.audited()
-		}
-		if k == kindKeyed {
-			var scoped scopedKey
-			_, scoped, k = r.keyed()
-			around.By = scoped.owner
-		}
-		if k == kindLabeled {
-			_, k = r.labeled()
-		}
-		subject := r.describe(k) + by(around.By)
+		k, caller := r.unwrap(k)
+		subject := r.describe(k) + by(caller)
+		r.endRecord()
 		if r.err != nil {
 			return lines, r.err
 		}
 		lines = append(lines, strings.TrimSuffix(kindNames[k]+" "+subject, " "))
 	}
 	return lines, nil
+}
+
+// unwrap reads the wrappers of a record that starts with k. It returns the innermost kind, and the identity that
+// the wrappers name.
+func (r *reader) unwrap(k kind) (kind, string) {
+	var around Audit
+	if k == kindOwned {
+		around.By, k = r.owned()
+	} else if k == kindAudited {
+		around, k = r.audited()
+	}
+	if k == kindKeyed {
+		var scoped scopedKey
+		_, scoped, k = r.keyed()
+		around.By = scoped.owner
+	}
+	if k == kindLabeled {
+		_, k = r.labeled()
+	}
+	return k, around.By
 }
 
 func (r *reader) describe(k kind) string {
@@ -83,7 +91,12 @@ func (r *reader) describe(k kind) string {
 	case kindAck:
 		return fmt.Sprintf("%s branch %d %s", r.id(), r.uint()+1, r.fate())
 	case kindForget:
-		return fmt.Sprintf("%d, ended before %d", r.uint(), r.uint())
+		c := r.forget()
+		text := fmt.Sprintf("%d, ended before %d", c.Count, c.EndedBeforeMs)
+		if c.Sagas > 0 {
+			text += fmt.Sprintf(", %d sagas", c.Sagas)
+		}
+		return text
 	case kindPutService:
 		return r.service().Name
 	case kindOpen:

@@ -106,10 +106,11 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(oneOfEach(), nil))
-	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach()) {
+	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach()) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(newerOfEach(), nil))
+	f.Add(bytes.Join(level12OfEach(), nil))
 	check := func(t *testing.T, s *State, commands []byte) {
 		var effects []Effect
 		err := s.Apply(s.Applied()+1, 1, entryOf(commands), &effects)
@@ -146,6 +147,7 @@ func FuzzDescribe(f *testing.F) {
 	f.Add(entryOf(level9OfEach()...))
 	f.Add(entryOf(level10OfEach()...))
 	f.Add(entryOf(level11OfEach()...))
+	f.Add(entryOf(level12OfEach()...))
 	f.Fuzz(func(t *testing.T, entry []byte) {
 		if _, err := Describe(entry); err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatal(err)
@@ -351,7 +353,7 @@ func TestRestoreRejectsStrayLocks(t *testing.T) {
 
 // An entry truncated inside a command halts the replica.
 func TestTruncatedEntriesHalt(t *testing.T) {
-	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach()) {
+	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach()) {
 		for n := 1; n < len(c); n++ {
 			s := New(0, 3)
 			s.level = Level

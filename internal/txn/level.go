@@ -68,7 +68,10 @@ const (
 	// LevelIdempotency adds idempotency keys; see idempotency.go.
 	LevelIdempotency = LevelRestored
 
-	levelTop = LevelRestored // the highest in this source; a binary may support less, see Level
+	// LevelTags adds tagged fields to records; see tail.go.
+	LevelTags = 12
+
+	levelTop = LevelTags // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.
@@ -105,7 +108,7 @@ func CommandLevel(command []byte) uint32 {
 	if len(command) == 0 {
 		return 0
 	}
-	return kind(command[0]).needs()
+	return max(kind(command[0]&^tailBit).needs(), TailLevel(command))
 }
 
 // known fails the reader if this binary does not know the record's kind, or the log has not reached its level.

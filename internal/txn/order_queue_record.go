@@ -78,7 +78,7 @@ func (s *State) appendQueues(dst []byte) []byte {
 
 func (s *State) restoreQueues(r *reader) {
 	s.order.lastTicket = r.uint()
-	for n := r.count(len(r.b), "reservations"); n > 0 && r.err == nil; n-- {
+	for n := r.length("reservations"); n > 0 && r.err == nil; n-- {
 		v := r.reservation()
 		if v.Ticket > s.order.lastTicket || s.order.reservations[v.ID] != nil {
 			r.fail("a reservation that is repeated, or has a ticket that was never issued")

@@ -22,7 +22,7 @@ func (r *reader) name() string { return string(r.take(r.count(MaxNameBytes, "byt
 
 // within reads the kind of a wrapped record, which must be one of those allowed.
 func (r *reader) within(allowed ...kind) kind {
-	k := kind(r.byte())
+	k := r.kind()
 	if r.err != nil || !slices.Contains(allowed, k) {
 		r.fail("a record that cannot be within this one")
 		return 0

@@ -4,6 +4,7 @@ package txn
 
 import (
 	"errors"
+	"strings"
 	"testing"
 )
 
@@ -12,15 +13,24 @@ func TestPreviousLevelReplicaRejectsNewerRecords(t *testing.T) {
 	if Level != levelTop-1 {
 		t.Fatalf("Level = %d, want one below %d", Level, levelTop)
 	}
+	var newest [][]byte
 	for k := kindBoot; k <= lastKind; k++ {
-		if k.needs() < levelTop {
-			continue
+		if k.needs() == levelTop {
+			newest = append(newest, []byte{byte(k)})
 		}
+		for g, spec := range tags {
+			if spec.level == levelTop && spec.record == kindNames[k] {
+				newest = append(newest, appendTail([]byte{byte(k)}, 0, tail{{tag: g}}))
+			}
+		}
+	}
+	for _, command := range newest {
 		s := New(0, 1)
 		s.level = levelTop // even if the log claims this level
 		var effects []Effect
-		if err := s.Apply(1, 1, entryOf([]byte{byte(k)}), &effects); !errors.Is(err, ErrFormat) || len(effects) > 0 {
-			t.Errorf("%s: %v, %d effects", kindNames[k], err, len(effects))
+		err := s.Apply(1, 1, entryOf(command), &effects)
+		if !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), "newer version") || len(effects) > 0 {
+			t.Errorf("%x: %v, %d effects", command, err, len(effects))
 		}
 	}
 	s := New(0, 1)

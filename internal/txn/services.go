@@ -10,8 +10,8 @@ func CommandServices(command []byte) []string {
 	}
 	var names []string
 	same := func(name string) string { return name }
-	r := &reader{b: command[1:]}
-	switch k := kind(command[0]); k { //nolint:exhaustive // the other kinds have no operations
+	r := &reader{b: command}
+	switch k := r.kind(); k { //nolint:exhaustive // the other kinds have no operations
 	case kindBegin, kindBeginSpread:
 		c := r.begin(k == kindBeginSpread, same)
 		for i := range c.Branches {
@@ -69,8 +69,8 @@ func eachAction(command []byte, f func(service string, a *Action, payload []byte
 		return
 	}
 	same := func(name string) string { return name }
-	r := &reader{b: command[1:]}
-	switch k := kind(command[0]); k { //nolint:exhaustive // the others have no actions
+	r := &reader{b: command}
+	switch k := r.kind(); k { //nolint:exhaustive // the others have no actions
 	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		c := r.beginActions(k, same)
 		for i := range c.Branches {
@@ -91,8 +91,9 @@ func eachAction(command []byte, f func(service string, a *Action, payload []byte
 // CommandUndoServices lists the services at which an encoded BEGIN, OPEN or ENLIST has undoable actions
 // or a check.
 func CommandUndoServices(command []byte) (names []string) {
-	if len(command) > 0 && kind(command[0]) == kindOpenChecked {
-		return []string{(&reader{b: command[1:]}).openChecked().Check.Service}
+	r := &reader{b: command}
+	if r.kind() == kindOpenChecked {
+		return []string{r.openChecked().Check.Service}
 	}
 	eachAction(command, func(service string, a *Action, _ []byte) {
 		if a.Kind == Undoable {

@@ -547,14 +547,14 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 		v := read()
 		s.services[v.Name] = v
 	}
-	for n := r.count(len(r.b), "served services"); n > 0 && r.err == nil; n-- {
+	for n := r.length("served services"); n > 0 && r.err == nil; n-- {
 		v := &served{name: r.string(), generation: r.uint(), drained: r.bool()}
 		if version >= snapshotVersion11 {
 			v.version = r.uint()
 		}
 		s.served[v.name] = v
 	}
-	for n := r.count(len(r.b), "open transactions"); n > 0 && r.err == nil; n-- {
+	for n := r.length("open transactions"); n > 0 && r.err == nil; n-- {
 		s.restoreLive(version, r)
 	}
 	if version > snapshotVersion3 {
@@ -595,21 +595,21 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 	for n := r.count(MaxHazards, "hazards"); n > 0 && r.err == nil; n-- {
 		s.hazards = append(s.hazards, s.restoreEnded(version, r).ID)
 	}
-	for n := r.count(len(r.b), "ended transactions"); n > 0 && r.err == nil; n-- {
+	for n := r.length("ended transactions"); n > 0 && r.err == nil; n-- {
 		s.done.push(s.restoreEnded(version, r))
 	}
 	if version > snapshotVersion5 {
 		for i := range s.deferred {
-			for n := r.count(len(r.b), "ended transactions"); n > 0 && r.err == nil; n-- {
+			for n := r.length("ended transactions"); n > 0 && r.err == nil; n-- {
 				s.deferred[i].push(s.restoreEnded(version, r))
 			}
 		}
 	}
 	if version >= snapshotVersion8 {
-		for n := r.count(len(r.b), "transactions of actions"); n > 0 && r.err == nil; n-- {
+		for n := r.length("transactions of actions"); n > 0 && r.err == nil; n-- {
 			s.sagas.push(s.restoreEnded(version, r))
 		}
-		for n := r.count(len(r.b), "transactions with posted actions"); n > 0 && r.err == nil; n-- {
+		for n := r.length("transactions with posted actions"); n > 0 && r.err == nil; n-- {
 			s.restoreEnded(version, r)
 		}
 	}

@@ -45,7 +45,7 @@ func appendSpans(dst []byte, list []span) []byte {
 }
 
 func (r *reader) spans(what string) (list []span) {
-	for n := r.count(len(r.b), what); n > 0 && r.err == nil; n-- {
+	for n := r.length(what); n > 0 && r.err == nil; n-- {
 		p := span{r.uint(), r.uint()}
 		if p.to < p.from || len(list) > 0 && p.from <= list[len(list)-1].to {
 			r.fail(what + " out of order")
