@@ -25,6 +25,9 @@ order='internal/test/sim/order|^TestSeeds$|-seeds=299'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 table="
 abort-told-before-applied    |$sim
+aborted-do-is-sent           |internal/test/overload|^TestQueuedActionOfAnAbortedSagaIsNeverSent$|
+admission-ignores-waiting    |internal/test/overload|^TestNormalLoadCommitsSoonAfterABurst$/^sagas,|
+key-goes-to-expiring-waiter  |internal/test/overload|^TestHotKeySkipsWaitersWithoutTimeToUseIt$|
 apply-reads-unreplicated     |$sim
 apply-reads-unreplicated     |internal/shard|^TestReplicasAgreeOnTheStateHash$|
 begin-beats-abort-record     |$sim

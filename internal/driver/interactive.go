@@ -63,6 +63,7 @@ func (d *Driver) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction,
 func (d *Driver) open(ctx context.Context, c *txn.Open, claim shard.KeyClaim) (wire.Transaction, *reason.Error) {
 	token := shard.Token(d.tokens.Add(1))
 	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf, Labels: c.Labels, Claim: claim}
+	ev.Demand.TimeoutMs = min(c.TimeoutMs, c.IdleMs)
 	rep := d.home(c.ID).do(ctx, token, ev, &shard.Cancel{ID: c.ID})
 	if rep.Err == nil && rep.View != nil && !sameCheck(&rep.View.Txn, c.Check) {
 		rep.Err = reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id", "transaction %s was begun with a different \"check\"", c.ID)
@@ -184,6 +185,7 @@ func (d *Driver) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 	c.Digest = digests[0]
 	token := shard.Token(d.tokens.Add(1))
 	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
+	ev.Demand = stepDemand(c)
 	ev.Joins = ev.Keyed && s.HasOwn()
 	rep := d.home(id).do(ctx, token, ev, &shard.Cancel{ID: id})
 	t, err := d.computed(&rep)

@@ -226,7 +226,11 @@ func (r *runner) act() {
 			r.call(&rd.Calls[i])
 		}
 		for _, w := range rd.Withdrawn {
-			r.d.caller.Withdraw(func(c *rm.Call) bool { return c.Txn == w.ID && c.Branch == w.Branch+1 })
+			if w.OnlyDo {
+				r.d.caller.WithdrawDo(w.ID, w.Branch+1)
+			} else {
+				r.d.caller.Withdraw(func(c *rm.Call) bool { return c.Txn == w.ID && c.Branch == w.Branch+1 })
+			}
 		}
 		for _, c := range rd.Captures {
 			r.hash(c)
@@ -317,6 +321,7 @@ func (r *runner) call(c *shard.Call) {
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
+		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Continues: c.Continues, Tombstone: c.Tombstone,
 	}
 	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Others only compare them.
 	if c.OriginalToken != "" && e.service.Identity == "" {
@@ -331,7 +336,7 @@ func (r *runner) call(c *shard.Call) {
 		done.Answer, done.Reason, done.Results, done.Execution = translate(out.Phase, &res), res.Reason, res.Results, res.Execution
 		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut, res.RetryAfter.Microseconds(), res.Retryable
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
-		done.Instance = res.Instance
+		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
 		if res.Kind == rm.Refused && res.Message != "" {
 			done.Reason += ": " + res.Message
 		}

@@ -99,6 +99,14 @@ type Call struct {
 
 	// Inherited means that an earlier leader may have made this call. It is scheduled like a retry.
 	Inherited bool
+	// TimeLeft is what remained of the transaction's timeout when the call was made, or 0 if the response is needed
+	// regardless. A call whose response would come too late leaves its slot to others.
+	TimeLeft time.Duration
+	// Continues means that the transaction already has work at the service. The call goes ahead of new work.
+	Continues bool
+	// Tombstone, in a rollback or an undo, means that no call of the branch is known to have been sent, and that
+	// nothing is known to wait for its keys. Unless one is in flight, this call goes behind useful work.
+	Tombstone bool
 
 	// The fields below choose among the service's instances.
 
@@ -188,6 +196,8 @@ type Result struct {
 	// Undelivered, with Indefinite, means that the call certainly has not reached a participant and
 	// never will. It was not sent, or its receiver rejected it as misdirected.
 	Undelivered bool
+	// Unsent, with Undelivered, means that the call never got a slot.
+	Unsent bool
 	// Unclear, with Indefinite, means that the response had a successful status but did not follow the
 	// participant contract. A status request may resolve it.
 	Unclear bool
@@ -333,5 +343,7 @@ type Caller interface {
 	// Withdraw reports as Undelivered the calls of actions that match and have not been sent yet.
 	// match must not block or use the Caller.
 	Withdraw(match func(*Call) bool)
+	// WithdrawDo does the same for the do of one undoable action, in constant time.
+	WithdrawDo(txn txnid.ID, branch uint32)
 	Close() // ends in-flight calls, waits until every done has run
 }

@@ -84,6 +84,20 @@ func (s *Shard) endedUnsent(r *run, i int) bool {
 	return true
 }
 
+// withdrawUnsent withdraws each do of an aborting transaction that may still wait for a slot, unless an earlier
+// attempt may have arrived: only the response to a retry can tell what that did.
+func (s *Shard) withdrawUnsent(r *run) {
+	if !r.acts || mutant.On("aborted-do-is-sent") {
+		return
+	}
+	for i := range r.branches {
+		b := &r.branches[i]
+		if b.calling && b.phase == PhaseDo && !b.maybeReached && r.t.Branches[i].Act.Kind == txn.Undoable {
+			s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{ID: r.t.ID, Branch: uint32(i), OnlyDo: true})
+		}
+	}
+}
+
 // endAction proposes an ACK that ends an action without an undo. The action is not called again.
 func (s *Shard) endAction(r *run, i int, fate txn.Fate) {
 	r.branches[i].ackedFate = fate

@@ -33,10 +33,13 @@ func (s *Shard) effect(e *txn.Effect) {
 	}
 	switch e.Kind {
 	case txn.EffectBegan:
+		s.recorded(e)
 		s.began(e.Txn)
 	case txn.EffectBeginRepeated:
+		s.recorded(e)
 		s.attachAll(e.Txn)
 	case txn.EffectBeginRefused:
+		s.recorded(e)
 		s.rejectAll(e)
 	case txn.EffectBlocked:
 		s.blocked(e.ID)
@@ -163,6 +166,7 @@ func (s *Shard) began(t *txn.Txn) {
 
 func (s *Shard) granted(t *txn.Txn) {
 	r := s.runs[t.ID]
+	s.localKeysGranted(r)
 	s.notice(Notice{Kind: NoticeGranted, ID: t.ID, DurUs: s.now.MonoUs - r.beganUs})
 	if t.Status == txn.Preparing && t.Revoked == nil { // a later record of the same entry may have ended it
 		s.prepareAll(r)
@@ -231,6 +235,10 @@ func (s *Shard) decided(t *txn.Txn) {
 		r = s.newRun(t)
 	}
 	r.decidedUs = s.now.MonoUs
+	s.endKeyWaits(r)
+	if t.Abort != nil { // the log itself aborts the victims of wounds
+		s.withdrawUnsent(r)
+	}
 	n := Notice{Kind: NoticeDecided, ID: t.ID, Committed: t.Abort == nil, OnePhase: t.OnePhase, DurUs: s.now.MonoUs - r.beganUs}
 	if t.Abort != nil {
 		n.Reason, n.Service = t.Abort.Reason, t.Abort.Service
@@ -311,6 +319,7 @@ func (s *Shard) ended(t *txn.Txn) {
 // blocked handles a transaction that starts waiting for a lock on this shard.
 func (s *Shard) blocked(id txnid.ID) {
 	s.scheduleInquiry(id)
+	s.noteLocalWait(s.runs[id])
 	// The key may be held by a branch whose ACK is still among the lazy commands.
 	s.proposals.flushLazy()
 	s.notice(Notice{Kind: NoticeBlocked, ID: id})
@@ -367,6 +376,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	if phase == PhasePrepare {
 		b.awaitedPrepare, c.MayWait = b.attempt, !r.holdsPrepared() && !r.hasOwnBranch()
 	}
+	s.scheduleCall(r, i, &c)
 	s.out.Calls = append(s.out.Calls, c)
 }
 
@@ -405,6 +415,7 @@ func (s *Shard) callDone(ev *CallDone) {
 	}
 	b.calling = false
 	b.returned()
+	s.callEnded(r, ev)
 	if b.notBeforeUs = s.notBeforeUs(ev); ev.TimedOut {
 		b.timeouts++
 	}
@@ -516,6 +527,7 @@ func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
 	for i := range r.branches { // directly after the ABORT, so that the client sees them as not contacted
 		s.endedUnsent(r, i)
 	}
+	s.withdrawUnsent(r)
 	if mutant.On("abort-told-before-applied") {
 		t := *r.t
 		t.Status, t.Abort = txn.Aborting, &txn.Abort{Reason: c.Reason}

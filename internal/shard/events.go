@@ -39,6 +39,7 @@ type Submit struct {
 	Begin  []byte
 	Work   Work
 	Locks  []lock.Need // the locks in Begin
+	Demand Demand
 	Wait   WaitMode
 
 	RetryOf txnid.ID   // the interactive transaction that this one retries, or zero
@@ -57,8 +58,9 @@ type Enlist struct {
 	Also   [32]byte // the digest that another version may have recorded for the same step
 	Enlist []byte
 	Locks  []lock.Need // the locks in Enlist
-	Keyed  bool        // the step has a step_key, so callers other than the owner may send it
-	Joins  bool        // the step is keyed and has an own branch: a called service joins with it
+	Demand Demand
+	Keyed  bool // the step has a step_key, so callers other than the owner may send it
+	Joins  bool // the step is keyed and has an own branch: a called service joins with it
 
 	// LocksOf lists the services at which the step has locks but no operation. The record does not name their
 	// registrations, so the leader checks them before proposing it.
@@ -221,6 +223,10 @@ type CallDone struct {
 
 	// Undelivered, with Indefinite, means that the call has certainly reached no participant and never will.
 	Undelivered bool
+	// Unsent, with Undelivered, means that the call never got a slot, so it says nothing about the service's health.
+	Unsent bool
+	// TookUs is the time from sending the call to its response, without the wait for a slot.
+	TookUs int64
 	// TimedOut, with Indefinite, means that no response arrived within the attempt's timeout.
 	TimedOut bool
 	// RetryAfterUs, with Indefinite or Refused, is how long the service wants the caller to wait.
@@ -310,8 +316,8 @@ type Ready struct {
 	// with its leader, the next leader makes it again.
 	Calls []Call
 
-	// Withdrawn are actions that an operator has ended. A call of theirs that still waits for a slot,
-	// even one in Calls, must not be sent; its CallDone is Undelivered.
+	// Withdrawn are actions that an operator or an abort has ended. A call of theirs that still waits for a
+	// slot, even one in Calls, must not be sent; its CallDone is Undelivered.
 	Withdrawn []Withdrawal
 
 	// Messages go to the leaders of other shards. Losing one is harmless, because it is resent for as long
@@ -351,6 +357,7 @@ type Forgotten struct {
 type Withdrawal struct {
 	ID     txnid.ID
 	Branch uint32 // 0-based
+	OnlyDo bool   // its undo is still wanted
 }
 
 // Call is one request to a participant.
@@ -393,6 +400,10 @@ type Call struct {
 	// MayWait is set on a prepare if no branch of the transaction is known to be prepared. The participant may
 	// then wait for a conflicting transaction without closing a cycle between databases.
 	MayWait bool
+
+	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
+	TimeLeftUs           int64
+	Continues, Tombstone bool
 
 	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
 	OriginalToken string

@@ -89,6 +89,7 @@ type part struct {
 	// the mode that it wants, and waitsBehind lists some of the transactions that block it.
 	waitKey, waitMode string
 	waitsBehind       []txnid.ID
+	wait              keyWait
 }
 
 func newForeign(shards uint32) foreign {
@@ -227,6 +228,7 @@ func (s *Shard) message(m *Message) {
 	case MessageBlocked:
 		if p := s.partOf(m); p != nil {
 			p.waitKey, p.waitMode, p.waitsBehind = m.Key, m.Mode, m.Behind
+			s.awaitKey(s.runs[m.ID], &p.wait, m.Key)
 		}
 	case MessageRefused:
 		if r := s.runs[m.ID]; s.partOf(m) != nil && !r.deciding {
@@ -346,6 +348,7 @@ func (s *Shard) partGranted(m *Message) {
 		return
 	}
 	p.waitKey = ""
+	s.keyGranted(s.runs[m.ID], &p.wait)
 	if p.lockedProposed == m.Request {
 		return
 	}

@@ -20,6 +20,8 @@ type leadership struct {
 
 	// unrecorded has the ids whose first record, BEGIN or ABORT, is proposed but not yet applied.
 	unrecorded map[txnid.ID]origin
+	// beginning has the places in the node's backlog of the BEGIN and OPEN records that are not yet applied.
+	beginning map[txnid.ID]place
 
 	// caller is the caller of the request that is being processed, and zero between requests. unchecked has
 	// the callers of pending requests whose id had no record when they arrived; see caller.go.
@@ -29,6 +31,8 @@ type leadership struct {
 	requests     requests
 	proposals    proposals
 	participants participants
+	backlogs     backlogs
+	shares       shares
 	reminders    map[string]*reminders // by service
 	drains       drains
 	foreign      foreign
@@ -54,12 +58,14 @@ func newLeadership(shards uint32) leadership {
 	return leadership{
 		runs:       map[txnid.ID]*run{},
 		unrecorded: map[txnid.ID]origin{},
+		beginning:  map[txnid.ID]place{},
 		unchecked:  map[Token]string{},
 		requests: requests{
 			records: map[txnid.ID][]waiter{}, steps: map[txnid.ID][]waiter{},
 			services: map[string][]serviceWaiter{}, removals: map[string][]Token{},
 		},
 		participants: participants{byService: map[string]*participant{}},
+		backlogs:     backlogs{byQueue: map[queueID]*backlog{}},
 		reminders:    map[string]*reminders{},
 		drains: drains{
 			services: map[string]struct{}{}, removing: map[string]struct{}{}, proposed: map[string]struct{}{},
@@ -205,6 +211,7 @@ func (s *Shard) resume() {
 		case txn.Active:
 			s.startDeadline(r)
 			s.startLockWait(r)
+			s.noteLocalWait(r)
 			if r.t.Interactive {
 				s.startIdle(r)
 				s.executeAll(r)

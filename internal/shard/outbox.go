@@ -166,7 +166,7 @@ func (s *Shard) delivered(e *txn.Effect) {
 // withdraw ensures that a message is not sent again. The response to a call in flight is ignored.
 func (s *Shard) withdraw(m *pending) {
 	if m.calling {
-		s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{m.id, uint32(m.branch)})
+		s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{ID: m.id, Branch: uint32(m.branch)})
 	}
 	if m.queue != nil {
 		s.deliver(m.leave())

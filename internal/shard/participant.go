@@ -135,6 +135,7 @@ func (s *Shard) stopAwaiting(r *run, i int) {
 	}
 	b.unpause()
 	b.returned()
+	b.place.leave()
 	if b.inDoubtMs != 0 {
 		b.awaiting.inDoubt.add(b.inDoubtMs, -1)
 		b.inDoubtMs = 0

@@ -118,6 +118,7 @@ func (s *Shard) submit(ev *Submit) {
 	if !s.admitKey(ev) {
 		return
 	}
+	work := newWork{Demand: &ev.Demand, locks: ev.Locks, owner: s.caller.Name}
 	err := s.checkIDTime(ev.ID)
 	switch {
 	case err != nil:
@@ -141,6 +142,12 @@ func (s *Shard) submit(ev *Submit) {
 		if err == nil {
 			err = s.checkRetryOf(ev.RetryOf)
 		}
+		if err == nil {
+			err = s.admitWork(&work)
+		}
+	}
+	if err != nil && s.st.Expired(ev.ID) { // it is not new work, and its outcome may be in the archive
+		err = rejection(reason.IDExpired, "")
 	}
 	if err != nil {
 		s.reject(ev.Token, err)
@@ -148,6 +155,7 @@ func (s *Shard) submit(ev *Submit) {
 	}
 	s.unrecorded[ev.ID] = origin{begun: true, owner: s.caller.Name}
 	s.wait(ev.ID, w)
+	s.awaitRecord(ev, &work)
 	entry := s.openEntry()
 	if ev.Claim.Key != "" {
 		entry = txn.AppendKeyed(entry, ev.ID, s.caller.Name, ev.Claim.Key)

@@ -46,6 +46,8 @@ type run struct {
 	// parts holds the state of the transaction's lock requests at other shards, by shard. A shard that is
 	// missing has not responded yet.
 	parts map[uint32]*part
+	// keys is nil until the transaction waits for a key.
+	keys *keyWaits
 
 	// acts is true if some branch is an action or waits for one; it is never cleared. preparedDeadlineUs is
 	// when databases will have been prepared for too long while actions run. It is 0 if no branch has voted
@@ -99,6 +101,10 @@ type branchRun struct {
 	awaiting *participant
 	// inDoubtMs is the time of the decision while the branch is counted in awaiting.inDoubt, and otherwise 0.
 	inDoubtMs uint64
+	// place is the current call's entry in its service's backlog, if it has one. sent is true once a call has ended
+	// after it got a slot. Both serve only admission and scheduling.
+	place place
+	sent  bool
 
 	// results came with the response to prepare, which is vote. For an action, they hold the result of do.
 	results [][]byte

@@ -112,7 +112,7 @@ func (s *Shard) settled(e *txn.Effect) {
 	if e.Reason == "" {
 		b := &e.Txn.Branches[e.Branch]
 		if b.Act != nil {
-			s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{e.ID, e.Branch})
+			s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{ID: e.ID, Branch: e.Branch})
 		}
 		s.remindLater(e.Txn, e.Branch)
 		s.notice(Notice{Kind: NoticeSettled, ID: e.ID, Service: b.Service, Text: outcomeName(b.Settled.Committed) + ": " + b.Settled.Reason})

@@ -27,6 +27,7 @@
 //	inputs and outputs    shard, events, entry (group commit), effect (applied records), timer, clock
 //	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
 //	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
+//	overload              admission, backlog (predicted waits), hot_key, shares (of the open transactions)
 //	open transactions     run, retry, one_phase, revoke, client_branch (own branches)
 //	ended transactions    results, retention, list
 //	actions               action, action_delivery (whether an attempt may have arrived), undo

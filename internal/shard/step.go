@@ -66,6 +66,9 @@ func (s *Shard) enlist(ev *Enlist) {
 	if err == nil {
 		err = s.checkLocksAllowed(ev.LocksOf)
 	}
+	if r := s.runs[ev.ID]; err == nil && r != nil && r.t.Interactive && r.t.Status == txn.Active {
+		err = s.admitWork(&newWork{Demand: &ev.Demand, locks: ev.Locks, owner: r.t.Owner, run: r})
+	}
 	if err != nil {
 		s.reject(ev.Token, err)
 		return
@@ -148,6 +151,7 @@ func (s *Shard) stepGranted(t *txn.Txn) {
 	if r == nil {
 		return
 	}
+	s.localKeysGranted(r)
 	s.notice(Notice{Kind: NoticeStep, ID: t.ID, N: len(t.Steps), DurUs: s.now.MonoUs - r.clientActiveUs})
 	s.executeAll(r)
 	s.respondToWaiters(r)

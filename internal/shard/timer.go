@@ -19,6 +19,7 @@ const (
 	preparedBranch = -4
 	stuckBranch    = -5 // the time after which an action is stuck
 	validateBranch = -6 // the time after which a validation passes
+	timeLeftBranch = -7 // the next check of whether a waiter still has time to use its key
 )
 
 // timer is the retry of a branch or, if branch is one of the constants above, a deadline of a transaction.
@@ -111,6 +112,8 @@ func (r *run) awaits(t timer) bool {
 		return r.deadlineUs == t.atUs && !r.t.Status.Decided()
 	case lockBranch:
 		return r.lockDeadlineUs == t.atUs && r.waitsForLocks()
+	case timeLeftBranch:
+		return r.keys != nil && r.keys.checkUs == t.atUs && !r.t.Status.Decided()
 	case idleBranch:
 		return r.idleCheckUs == t.atUs && r.t.Status == txn.Active
 	case preparedBranch:
@@ -139,6 +142,10 @@ func (s *Shard) fireTimers() {
 		case t.branch == lockBranch:
 			if r.awaits(t) && !r.deciding {
 				s.lockTimedOut(r, " for "+strconv.FormatInt(s.cfg.MaxLockWaitUs/1000, 10)+" ms (the lock wait limit)")
+			}
+		case t.branch == timeLeftBranch:
+			if r.awaits(t) {
+				s.checkTimeLeft(r)
 			}
 		case t.branch == preparedBranch:
 			if r.awaits(t) && !r.deciding {

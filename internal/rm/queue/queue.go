@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // Config holds the limits of a Queue. Zero values take the defaults.
@@ -30,7 +31,7 @@ type Queue struct {
 	mu        sync.Mutex // guards the fields below; never held while calling a transport or done
 	closed    bool
 	services  map[lane]*service // only lanes with a call in flight or queued
-	prepares  map[branch]*job   // prepares and executes in flight or queued
+	undecided map[branch]*job   // the calls in flight or queued for which precedesDecision holds
 	rejected  []*job            // rejected, unsent calls whose done has yet to run
 	rejecting bool              // reportRejected is running
 	idle      []chan *job       // idle workers, most recent last; at most maxIdleWorkers
@@ -55,7 +56,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 	if cfg.MaxWaitingFinishes <= 0 {
 		cfg.MaxWaitingFinishes = 100_000
 	}
-	q := &Queue{cfg: cfg, transports: transports, services: make(map[lane]*service), prepares: make(map[branch]*job), failures: make(map[string]map[string]*Failure)}
+	q := &Queue{cfg: cfg, transports: transports, services: make(map[lane]*service), undecided: make(map[branch]*job), failures: make(map[string]map[string]*Failure)}
 	q.ended.L = &q.mu
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
 	return q
@@ -63,7 +64,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 
 // Call queues c and returns immediately. done runs exactly once, on another goroutine.
 func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
-	j := &job{call: c, done: done}
+	j := &job{call: c, done: done, class: classOf(c)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
@@ -77,27 +78,41 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	}
 	j.service = s
 	s.register(e)
-	switch c.Phase {
-	case rm.Prepare, rm.Execute:
-		q.prepares[j.branch()] = j
-	case rm.Commit, rm.Rollback:
-		if p := q.prepares[j.branch()]; p != nil {
-			p.void = true
-			p.attempt.abandon("the transaction was decided")
-		}
-	case rm.Status, rm.Do, rm.Undo, rm.List, rm.Validate:
+	switch {
+	case precedesDecision(c):
+		q.undecided[j.branch()] = j
+	case c.Phase == rm.Commit, c.Phase == rm.Rollback, c.Phase == rm.Undo:
+		q.supersede(j)
 	}
 	switch {
-	case s.waiting() == 0 && s.mayStart(classOf(c)):
+	case s.waiting() == 0 && s.mayStart(j.class):
 		q.start(j)
-	case c.Phase.Works() && s.queue(c).len() >= q.cfg.MaxWaitingPrepares:
+	case c.Phase.Works() && s.queues[j.class].len() >= q.cfg.MaxWaitingPrepares:
 		q.reject(j, "too many prepare calls of this service are waiting")
-	case !c.Phase.Works() && s.queue(c).len() >= q.cfg.MaxWaitingFinishes:
+	case !c.Phase.Works() && s.queues[j.class].len() >= q.cfg.MaxWaitingFinishes:
 		q.reject(j, "too many calls of this service are waiting")
 	default:
 		j.queued = time.Now()
-		s.queue(c).push(j)
+		s.queues[j.class].push(j)
 		q.startWaiting(s) // the limit may have been raised, or a reserved slot may be free
+	}
+}
+
+// precedesDecision reports whether a call does work that an abort makes unnecessary.
+func precedesDecision(c *rm.Call) bool { return c.Phase.Works() || c.Phase == rm.Do && !c.AfterCommit }
+
+// supersede handles the earlier call of a branch that j finishes. q.mu must be held.
+func (q *Queue) supersede(j *job) {
+	earlier := q.undecided[j.branch()]
+	if earlier == nil {
+		return
+	}
+	if earlier.started && j.class == tombstone {
+		j.class = finishing
+	}
+	if earlier.call.Phase.Works() {
+		earlier.void = true
+		earlier.attempt.abandon("the transaction was decided")
 	}
 }
 
@@ -133,12 +148,23 @@ func (q *Queue) Withdraw(match func(*rm.Call) bool) {
 		for k := range classes {
 			for range s.queues[k].len() { // a full rotation keeps the order
 				if j := s.queues[k].pop(); match(j.call) {
-					q.reject(j, "the call was withdrawn before it was sent")
+					q.reject(j, withdrawn)
 				} else {
 					s.queues[k].push(j)
 				}
 			}
 		}
+	}
+}
+
+const withdrawn = "the call was withdrawn before it was sent"
+
+// WithdrawDo implements rm.Caller. The call keeps its place in the queue until pop skips it.
+func (q *Queue) WithdrawDo(txn txnid.ID, number uint32) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if j := q.undecided[branch{txn, number}]; j != nil && !j.started {
+		q.reject(j, withdrawn)
 	}
 }
 
@@ -172,11 +198,14 @@ func (q *Queue) pop(s *service) (*job, bool) {
 	for {
 		j, ok := s.pop()
 		switch {
-		case !ok || !j.call.Phase.Works():
-			return j, ok
+		case !ok:
+			return nil, false
+		case j.why != "": // already withdrawn
 		case j.void:
 			q.reject(j, "the transaction was decided before the call was sent")
-		case time.Since(j.queued) > s.end.PrepareTimeout:
+		case s.tooLate(j):
+			q.reject(j, "waited for a free call slot of this service until too little of the timeout was left")
+		case j.call.Phase.Works() && time.Since(j.queued) > s.end.PrepareTimeout:
 			q.reject(j, "waited longer than the prepare timeout for a free call slot of this service")
 		default:
 			return j, true
@@ -193,7 +222,7 @@ func (q *Queue) work(j *job) {
 		r := q.route(j)
 		j.done(r)
 		var ok bool
-		if j, ok = q.next(j, r.Kind != rm.Indefinite, next); ok {
+		if j, ok = q.next(j, &r, next); ok {
 			continue
 		}
 		if j, ok = <-next; !ok {
@@ -213,11 +242,11 @@ func (q *Queue) end() {
 
 // next passes finished's slot to a queued call of the same service. If there is none, the worker becomes
 // idle, or its channel is closed to make it exit.
-func (q *Queue) next(finished *job, definite bool, worker chan *job) (*job, bool) {
+func (q *Queue) next(finished *job, r *rm.Result, worker chan *job) (*job, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := finished.service
-	s.finish(finished, definite)
+	s.finish(finished, r)
 	q.forget(finished)
 	if j, ok := q.pop(s); ok { // nothing is queued after Close
 		s.start(j)
@@ -235,16 +264,19 @@ func (q *Queue) next(finished *job, definite bool, worker chan *job) (*job, bool
 	return nil, false
 }
 
-// forget removes an ended prepare from q.prepares, unless a later one for the same branch has replaced
+// forget removes an ended call from q.undecided, unless a later one for the same branch has replaced
 // it. q.mu must be held.
 func (q *Queue) forget(j *job) {
-	if j.call.Phase.Works() && q.prepares[j.branch()] == j {
-		delete(q.prepares, j.branch())
+	if precedesDecision(j.call) && q.undecided[j.branch()] == j {
+		delete(q.undecided, j.branch())
 	}
 }
 
 // reject reports to j's caller, asynchronously, that the call was never sent. q.mu must be held.
 func (q *Queue) reject(j *job, why string) {
+	if j.why != "" { // it was withdrawn, but has stayed in its queue
+		return
+	}
 	q.forget(j)
 	j.why = why
 	q.rejected = append(q.rejected, j)
@@ -268,7 +300,7 @@ func (q *Queue) reportRejected() {
 		}
 		q.mu.Unlock()
 		for _, j := range batch {
-			j.done(rm.Result{Kind: rm.Indefinite, Reason: j.why, Undelivered: true})
+			j.done(rm.Result{Kind: rm.Indefinite, Reason: j.why, Undelivered: true, Unsent: true})
 		}
 	}
 }

@@ -10,18 +10,22 @@ import (
 
 // job is one queued or in-flight call.
 type job struct {
-	call    *rm.Call
-	done    func(rm.Result)
-	service *service
-	end     rm.Endpoint // the service's endpoint when the call started
-	url     string      // where the call is being sent; guarded by Queue.mu
-	queued  time.Time   // set if the call had to wait
-	why     string      // set if the call was rejected
-	void    bool        // its branch was decided while it was queued
-	attempt Attempt     // used while the call is in flight
+	call         *rm.Call
+	done         func(rm.Result)
+	class        class
+	service      *service
+	end          rm.Endpoint // the service's endpoint when the call started
+	url          string      // where the call is being sent; guarded by Queue.mu
+	queued       time.Time   // set if the call had to wait
+	why          string      // set if the call was rejected
+	void         bool        // its branch was decided while it was queued
+	started      bool        // it has had a slot
+	servedBefore int         // latency.served when it started
+	amongFew     bool        // it started with at most minWindow first attempts in flight
+	attempt      Attempt     // used while the call is in flight
 }
 
-// branch identifies a branch, which has at most one current prepare or execute queued or in flight.
+// branch identifies a branch, which has at most one current prepare, execute or do queued or in flight.
 type branch struct {
 	txn    txnid.ID
 	number uint32
@@ -58,8 +62,10 @@ type class uint8
 const (
 	// finishing calls end transactions. They get a free slot first.
 	finishing class = iota
-	// beginning calls do new work. Unlike a prepare or execute, a do is never dropped for waiting too
-	// long: its response is needed even if its transaction has aborted in the meantime.
+	// continuing calls belong to transactions that already have work at the service. They come next, because new work
+	// may be waiting for the connections and locks that those transactions hold.
+	continuing
+	// beginning calls do new work.
 	beginning
 	// finishingAgain and beginningAgain are the retries of those. They take turns with beginning calls.
 	finishingAgain
@@ -68,6 +74,8 @@ const (
 	// multiple of the timeout, so they are kept apart from the other retries.
 	finishingHung
 	beginningHung
+	// tombstone calls roll back branches that were never sent. They get few slots while other calls wait.
+	tombstone
 	// hanging calls are outbox messages that have timed out before. They get a free slot last.
 	hanging
 	classes
@@ -85,10 +93,14 @@ func classOf(c *rm.Call) class {
 		return finishingHung
 	case begins && retry:
 		return beginningAgain
+	case begins && c.Continues:
+		return continuing
 	case begins:
 		return beginning
 	case retry:
 		return finishingAgain
+	case c.Tombstone:
+		return tombstone
 	}
 	return finishing
 }
@@ -105,25 +117,26 @@ type service struct {
 	earned   [classes]int
 	overtook [classes]bool // the latest call of the class did not come from the front of its queue
 	turn     int           // index in takingTurns of the class that is next
+	latency  latency
 
 	end    rm.Endpoint       // the latest known endpoint
 	active map[*job]struct{} // calls in flight
 }
 
-var takingTurns = [...]class{beginning, finishingAgain, beginningAgain, finishingHung, beginningHung}
+var takingTurns = [...]class{beginning, finishingAgain, beginningAgain, finishingHung, beginningHung, tombstone}
 
 // share returns a fraction of the slots, and at least one.
 func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) }
 
 // mayStart reports whether a call of the class may take a slot now.
 //
-// New work leaves a quarter of the slots free, and retries of finishing calls leave an eighth, so neither can block
-// the first attempt of a commit. In the outbox, that quarter keeps hanging messages from starving.
+// New work leaves a quarter of the slots free, and continuing calls and retries of finishing calls leave an eighth,
+// so none can block the first attempt of a commit. In the outbox, that quarter keeps hanging messages from starving.
 //
 // Each class of retries has between an eighth and half of the slots. The minimum is small because a service has fewer
 // database connections than slots, and a retry that waits for a lock holds one.
 func (s *service) mayStart(k class) bool {
-	work := s.inFlight[beginning] + s.inFlight[beginningAgain] + s.inFlight[beginningHung]
+	work := s.inFlight[continuing] + s.inFlight[beginning] + s.inFlight[beginningAgain] + s.inFlight[beginningHung]
 	others := work + s.inFlight[finishingAgain] + s.inFlight[finishingHung]
 	roomForWork := work == 0 || others < s.maxInFlight-s.share(4)
 	roomForRetry := s.inFlight[k] < s.share(8)+s.earned[k]
@@ -131,7 +144,12 @@ func (s *service) mayStart(k class) bool {
 	case len(s.active) >= s.maxInFlight:
 		return false
 	case k == beginning:
-		return roomForWork
+		return roomForWork && s.latency.allows(s.inFlight[beginning]+s.inFlight[continuing])
+	case k == continuing:
+		return roomForWork || others < s.maxInFlight-s.share(8)
+	case k == tombstone:
+		alone := s.waiting() == s.queues[k].len()
+		return s.inFlight[k] < s.share(32) || alone && len(s.active) < s.share(4)
 	case k == beginningAgain, k == beginningHung:
 		return roomForWork && roomForRetry
 	case k == finishingAgain, k == finishingHung:
@@ -145,15 +163,18 @@ func (s *service) mayStart(k class) bool {
 func (s *service) start(j *job) {
 	j.end, j.url = s.end, s.end.URL(j.call)
 	s.active[j] = struct{}{}
-	s.inFlight[classOf(j.call)]++
+	s.inFlight[j.class]++
+	j.started, j.servedBefore = true, s.latency.served
+	j.amongFew = j.class == beginning && s.inFlight[beginning] <= minWindow && len(s.active) <= 2*minWindow
 }
 
-// finish frees the slot of a call. definite tells whether it got a definite response.
-func (s *service) finish(j *job, definite bool) {
-	k := classOf(j.call)
+// finish frees the slot of a call.
+func (s *service) finish(j *job, r *rm.Result) {
+	k := j.class
+	s.latency.observe(j, r)
 	delete(s.active, j)
 	s.inFlight[k]--
-	if definite {
+	if r.Kind != rm.Indefinite {
 		s.earned[k] = min(s.earned[k]+1, s.share(2)-s.share(8))
 	} else {
 		s.earned[k] = max(s.earned[k]-1, 0)
@@ -168,13 +189,23 @@ func (s *service) register(e rm.Endpoint) {
 	}
 }
 
-// queue returns the queue for a call's class.
-func (s *service) queue(c *rm.Call) *fifo { return &s.queues[classOf(c)] }
+// tooLate reports whether a queued call's response would come after its transaction's timeout, while other calls
+// could use the slot.
+func (s *service) tooLate(j *job) bool {
+	if j.call.TimeLeft == 0 || s.waiting() == 0 {
+		return false
+	}
+	left := j.call.TimeLeft - time.Since(j.queued)
+	return left < s.latency.average*3/2
+}
 
 // pop returns the waiting call to start next.
 func (s *service) pop() (*job, bool) {
 	if s.ready(finishing) {
 		return s.queues[finishing].pop(), true
+	}
+	if s.ready(continuing) {
+		return s.queues[continuing].pop(), true
 	}
 	for i := range takingTurns {
 		if at := (s.turn + i) % len(takingTurns); s.ready(takingTurns[at]) {
@@ -191,7 +222,7 @@ func (s *service) pop() (*job, bool) {
 // popFrom returns the next call of a class. Every other retry is the one most likely to succeed, so that a commit that
 // has failed once does not keep its keys locked until all blocked calls have had their turn.
 func (s *service) popFrom(k class) *job {
-	if s.overtook[k] = k != beginning && !s.overtook[k]; s.overtook[k] {
+	if s.overtook[k] = k != beginning && k != tombstone && !s.overtook[k]; s.overtook[k] {
 		return s.queues[k].popLikeliest()
 	}
 	return s.queues[k].pop()

@@ -80,6 +80,7 @@ var Table = map[string]Package{
 	"internal/test/sim/keys":     {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
 	"internal/test/sim/order":    {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
 	"internal/test/sdks":         {Ring: Quiet},
+	"internal/test/overload":     {Ring: Quiet},
 	"internal/test/reservations": {Ring: Quiet},
 	"internal/test/own":          {Ring: Quiet},
 	"internal/test/client":       {Ring: Quiet},

@@ -1,0 +1,256 @@
+package shard
+
+// A backlog predicts how long new work would wait in one queue: the calls to a service, the waiters for a key, or
+// the records for the log. It sees only when this shard's work enters and leaves, so it does not matter whether
+// the queue forms in this node or inside the service, or how many other shards share it.
+//
+// The prediction is the queue's length divided by the rate at which it moves. The age of its oldest entry would
+// come too late: at ten times the capacity, ten seconds of work have arrived by the time the oldest has waited one.
+
+const (
+	// shortBacklog is the length below which a backlog accepts any work. That work measures the latency of an idle
+	// queue, and finds out when a queue has recovered.
+	shortBacklog = 3
+
+	// A period of measurement lasts at least periodUs, and until periodSamples entries have left.
+	periodUs      = 150_000
+	periodSamples = 3
+	// keptPeriods is the number of periods from which the rate is computed.
+	keptPeriods = 8
+	// minQueueingUs is the shortest wait that is taken for queueing rather than jitter.
+	minQueueingUs = 20_000
+
+	// paceDoublesUs is how long a backlog counts as overloaded after a rejection.
+	overloadLastsUs = 2_000_000
+	// paceDoublesUs is the time in which the pace doubles while the queue stays short.
+	paceDoublesUs = 3_000_000
+)
+
+// These are the percentages of its time that a transaction may be predicted to wait. The first is generous, so that
+// a queue absorbs a spike or a restart. Once a queue has overflowed, the second keeps it short: a longer one would
+// commit no more, and would take longer to drain.
+const (
+	usualWaitPercent      = 50
+	overloadedWaitPercent = 10
+	// longestWaitPercent applies to the small users of a queue, and is the most for a service that is always slow.
+	longestWaitPercent = 80
+	// Unless it is overloaded, a queue rejects nothing until work has actually waited for observedWaitPercent.
+	observedWaitPercent = 2
+)
+
+type backlog struct {
+	// length is the number of places that point here. byUser has those that have a user, and no zeros.
+	length int
+	byUser map[user]int
+
+	// baseUs is the average latency of the work that found the backlog short.
+	baseUs int64
+	// waitUs is the average wait in the latest period.
+	waitUs int64
+	// periods are the latest ones since work began to queue, oldest first. current is measured up to sinceUs.
+	periods []period
+	current period
+	sinceUs int64
+
+	// Until overloadedUntilUs, the backlog is overloaded for transactions that have about overloadedBudgetUs or less.
+	overloadedUntilUs, overloadedBudgetUs int64
+	// Accepted work may take a while to arrive here, as the later steps of a saga do. During an overload it is
+	// therefore also paced, at twice the rate that was measured when the queue was last too long, at overflowedUs.
+	// pacedUntilUs is when the work accepted so far is due at that pace.
+	paceUs, overflowedUs, pacedUntilUs int64
+
+	// useUs is the average time from the grant of a key to its holder's decision. It is 0 in other backlogs.
+	useUs int64
+}
+
+// period summarizes the entries that left a backlog within some time.
+type period struct {
+	served, expired int64
+	waitedUs        int64 // the sum over all of them
+	tookUs          int64
+}
+
+// place is an entry of a backlog. The zero value is in none.
+type place struct {
+	in        *backlog
+	user      user
+	enteredUs int64
+	short     bool // it found the backlog short
+}
+
+func (b *backlog) enter(nowUs int64, u user) place {
+	if b.length == 0 { // time without work says nothing about the rate
+		b.sinceUs = nowUs
+		if !b.overloaded(nowUs) {
+			b.current, b.periods = period{}, b.periods[:0]
+		}
+	}
+	b.length++
+	if b.length <= shortBacklog { // the queue is running dry, so another entry may follow at once
+		b.pacedUntilUs -= b.paceUs
+	}
+	if u != (user{}) {
+		if b.byUser == nil {
+			b.byUser = map[user]int{}
+		}
+		b.byUser[u]++
+	}
+	return place{in: b, user: u, enteredUs: nowUs, short: b.length <= shortBacklog}
+}
+
+// leave removes an entry without measuring it. It is idempotent, and so are served and expired.
+func (p *place) leave() {
+	b := p.in
+	if b == nil {
+		return
+	}
+	b.length--
+	if b.byUser[p.user] > 1 {
+		b.byUser[p.user]--
+	} else {
+		delete(b.byUser, p.user)
+	}
+	*p = place{}
+}
+
+// served removes an entry whose work is done. latencyUs is its time here, less any that was certainly queueing.
+func (p *place) served(nowUs, latencyUs int64) {
+	b := p.in
+	if b == nil {
+		return
+	}
+	if p.short {
+		b.baseUs = movingAverage(b.baseUs, latencyUs)
+	}
+	b.current.served++
+	b.measure(nowUs, nowUs-p.enteredUs)
+	p.leave()
+}
+
+// expired removes an entry that has waited in vain. That lowers the rate of a queue that was seen to move. One that
+// never moved is down rather than overloaded, and has the limits of participant.go.
+func (p *place) expired(nowUs int64) {
+	if b := p.in; b != nil && len(b.periods) > 0 {
+		b.current.expired++
+		b.measure(nowUs, nowUs-p.enteredUs)
+	}
+	p.leave()
+}
+
+// servedRetry counts work that had no entry towards the rate. After a restart, retries briefly take much of the capacity.
+func (b *backlog) servedRetry() {
+	if b.length > 0 {
+		b.current.served++
+		b.current.waitedUs += b.waitUs
+	}
+}
+
+func movingAverage(average, sample int64) int64 {
+	if average == 0 {
+		return sample
+	}
+	return average + (sample-average)/4
+}
+
+// measure adds a wait to the current period, and closes the period if it is complete.
+func (b *backlog) measure(nowUs, waitedUs int64) {
+	b.current.waitedUs += waitedUs
+	b.current.tookUs += nowUs - b.sinceUs
+	b.sinceUs = nowUs
+	samples := b.current.served + b.current.expired
+	if samples < periodSamples || b.current.tookUs < periodUs {
+		return
+	}
+	b.waitUs = b.current.waitedUs / samples
+	// Without queueing, the rate is that of the arrivals. It shows only that the capacity is no lower.
+	faster := b.current.tookUs < b.current.served*b.costUs()
+	if b.queueing() || faster && b.overloaded(nowUs) {
+		b.periods = append(b.periods[max(len(b.periods)+1-keptPeriods, 0):], b.current)
+	} else if !b.overloaded(nowUs) {
+		b.periods = b.periods[:0]
+	}
+	b.current = period{}
+}
+
+func (b *backlog) queueing() bool { return b.waitUs > b.baseUs*3/2+minQueueingUs }
+
+func (b *backlog) overloaded(nowUs int64) bool { return nowUs < b.overloadedUntilUs }
+
+// overloadedFor reports whether the overload concerns transactions with that much time. One impatient client must not
+// shorten the queue for all others.
+func (b *backlog) overloadedFor(nowUs, budgetUs int64) bool {
+	return b.overloaded(nowUs) && budgetUs <= 3*b.overloadedBudgetUs
+}
+
+// costUs returns the time in which the queue moves by one entry, or 0 if that is not known. It leaves out the
+// longest period, so that a single pause is not mistaken for a low capacity.
+func (b *backlog) costUs() int64 {
+	var sum, longest period
+	for _, p := range b.periods {
+		sum.served += p.served
+		sum.tookUs += p.tookUs
+		if p.tookUs > longest.tookUs {
+			longest = p
+		}
+	}
+	return (sum.tookUs - longest.tookUs) / max(sum.served-longest.served, 1)
+}
+
+// predictUs returns how long new work would wait, or 0 if there is no evidence of a wait that matters to a
+// transaction with that much time.
+func (b *backlog) predictUs(nowUs, budgetUs int64) int64 {
+	observed := b.queueing() && b.waitUs > budgetUs*observedWaitPercent/100
+	if b.length < shortBacklog || !observed && !b.overloadedFor(nowUs, budgetUs) {
+		return 0
+	}
+	return int64(b.length) * b.costUs()
+}
+
+// limitUs returns the longest predicted wait with which a transaction is accepted.
+func (b *backlog) limitUs(nowUs, budgetUs int64, u user) int64 {
+	longestUs := budgetUs * longestWaitPercent / 100
+	if b.isSmallUser(u) {
+		return longestUs
+	}
+	percent := int64(usualWaitPercent)
+	if b.overloadedFor(nowUs, budgetUs) {
+		percent = overloadedWaitPercent
+	}
+	return min(max(budgetUs*percent/100, 2*b.baseUs), longestUs)
+}
+
+// isSmallUser reports whether a user would have at most two thirds of an equal share with one more entry.
+func (b *backlog) isSmallUser(u user) bool {
+	entries, users := b.byUser[u]+1, len(b.byUser)
+	if entries == 1 {
+		users++
+	}
+	return u != user{} && 3*entries*users <= 2*b.length
+}
+
+// judge returns the wait of a transaction with that much time, and the limit on it. If the wait is longer, the caller
+// must reject the transaction, and the backlog becomes overloaded.
+func (b *backlog) judge(nowUs, budgetUs int64, u user) (waitUs, limitUs int64) {
+	waitUs, limitUs = b.predictUs(nowUs, budgetUs), b.limitUs(nowUs, budgetUs, u)
+	if waitUs > limitUs {
+		b.paceUs, b.overflowedUs = min(b.costUs(), limitUs)/2, nowUs
+	}
+	waitUs = max(waitUs, 2*(b.pacedUntilUs-nowUs))
+	if waitUs > limitUs {
+		if !b.overloaded(nowUs) {
+			b.overloadedBudgetUs = 0
+		}
+		b.overloadedBudgetUs = max(b.overloadedBudgetUs, budgetUs)
+		b.overloadedUntilUs = nowUs + overloadLastsUs
+	}
+	return waitUs, limitUs
+}
+
+// accepted records that work for this queue is on its way. The pace keeps doubling while the queue stays short, so a
+// rate that was measured too low corrects itself.
+func (b *backlog) accepted(nowUs, budgetUs int64) {
+	if b.overloadedFor(nowUs, budgetUs) {
+		doublings := (nowUs - b.overflowedUs) / overloadLastsUs
+		b.pacedUntilUs = max(b.pacedUntilUs, nowUs) + b.paceUs>>doublings
+	}
+}

@@ -1,0 +1,125 @@
+package overload
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+// begin submits a transaction without waiting for it, and returns its id.
+func (w *world) begin(timeout time.Duration, ops ...wire.Operation) string {
+	w.t.Helper()
+	t, err := w.driver.Submit(w.t.Context(), wire.Submission{ID: w.newID(), Wait: wire.WaitNone, Timeout: timeout, Operations: ops})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return t.ID
+}
+
+func (w *world) get(id string) wire.Transaction {
+	w.t.Helper()
+	t, err := w.driver.Transaction(w.t.Context(), id)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return t
+}
+
+func TestQueuedActionOfAnAbortedSagaIsNeverSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cards := w.register("cards", &service{maxInFlight: 1, work: 2 * time.Second})
+		inFlight := w.begin(time.Second, action("cards", "charge"))
+		queued := w.begin(time.Minute, action("cards", "charge"))
+		if _, err := w.driver.Rollback(t.Context(), queued); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if got := cards.received(inFlight); !slices.Equal(got, []rm.Phase{rm.Do, rm.Undo}) {
+			t.Errorf("the action in flight got %v", got)
+		}
+		if got, state := cards.received(queued), w.get(queued).Branches[0].State; len(got) > 0 || state != "not_contacted" {
+			t.Errorf("the queued action got %v, and is %s", got, state)
+		}
+	})
+}
+
+func TestInheritedActionIsSentAndUndoneAfterAnAbort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cards := w.register("cards", &service{maxInFlight: 1, work: 2 * time.Second})
+		id := w.begin(time.Second, action("cards", "charge"))
+		w.failOver(100 * ms) // the new leader's call queues behind that of the old one
+		time.Sleep(time.Minute)
+		if got := cards.received(id); !slices.Equal(got, []rm.Phase{rm.Do, rm.Do, rm.Undo}) {
+			t.Errorf("the action got %v", got)
+		}
+	})
+}
+
+func TestRollbacksOfUnsentBranchesDoNotDisplaceUsefulCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		stock := w.register("stock", &service{workers: 8, maxInFlight: 16, work: time.Second, finish: time.Second})
+		var last string
+		for n := range 300 {
+			last = w.begin(500*ms, op("stock", n))
+		}
+		time.Sleep(time.Second)
+		if l := w.offer(submits(at("stock", "later")), phase{20, 2}); len(l.failures(0)) > 0 {
+			t.Error(l)
+		}
+		time.Sleep(2 * time.Minute)
+		if got := stock.received(last); !slices.Equal(got, []rm.Phase{rm.Rollback}) {
+			t.Errorf("an unsent branch got %v, and needs only its tombstone", got)
+		}
+	})
+}
+
+func TestHotKeySkipsWaitersWithoutTimeToUseIt(t *testing.T) {
+	for _, shards := range []uint32{1, 4} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, shards)
+				stock := w.register("stock", &service{work: 400 * ms, finish: 100 * ms})
+				// They all arrive before the queue's rate is known, and then expire five times as fast as it moves.
+				var ids []string
+				for n := range 200 {
+					ids = append(ids, w.begin(10*time.Second+time.Duration(n)*100*ms, op("stock", "hot")))
+				}
+				time.Sleep(time.Minute)
+				commits, wasted := 0, 0
+				for _, id := range ids {
+					if w.get(id).Abort == nil {
+						commits++
+					} else if len(stock.received(id)) > 0 {
+						wasted++
+					}
+				}
+				if commits < 55 || wasted > 5 {
+					t.Errorf("%d of 60 possible commits; %d transactions got the key in vain", commits, wasted)
+				}
+			})
+		})
+	}
+}
+
+func TestLoneWaiterWaitsForItsWholeTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("stock", &service{work: 2 * time.Second})
+		for range 3 {
+			w.begin(time.Minute, op("stock", "hot"))
+		}
+		id := w.begin(8200*ms, op("stock", "hot"))
+		time.Sleep(time.Minute)
+		if got := w.get(id); got.State != committed {
+			t.Errorf("%s: %+v", got.State, got.Abort)
+		}
+	})
+}

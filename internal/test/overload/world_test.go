@@ -1,0 +1,199 @@
+package overload
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/rm/queue"
+	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// world is a node with its log and services. It must be created in a synctest bubble.
+type world struct {
+	t        *testing.T
+	driver   *driver.Driver
+	groups   []*group
+	services sync.Map // of *service, by name
+	ids      atomic.Uint64
+	stop     chan struct{}
+	running  sync.WaitGroup
+
+	// The shards share a disk, on which each byte of an entry takes byteCost.
+	disk     chan struct{}
+	byteCost atomic.Int64
+}
+
+func newWorld(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world {
+	w := &world{t: t, stop: make(chan struct{}), disk: make(chan struct{}, 1)}
+	cfg := shard.DefaultConfig()
+	for _, f := range tune {
+		f(&cfg)
+	}
+	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, queue.New(queue.Config{}, w), nil)
+	for i := range shards {
+		w.groups = append(w.groups, &group{w: w, machine: w.driver.Machine(i), leadership: make(chan replog.Leadership)})
+	}
+	if err := w.driver.Start(w); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		w.driver.Close()
+		w.running.Wait()
+	})
+	w.failOver(0)
+	for !w.driver.Health().Ready {
+		time.Sleep(time.Millisecond)
+	}
+	return w
+}
+
+// newID returns ids of each shard in turn. Those that the driver generates would all have the same home.
+func (w *world) newID() string {
+	n, now := w.ids.Add(1), time.Now().UnixMilli()
+	return fmt.Sprintf("%08x-%04x-7%03x-8000-%012x", now>>16, now&0xffff, n%txnid.Homes, n)
+}
+
+// failOver leaves the shards without a leader for a while. The next leader knows only the replicated state.
+func (w *world) failOver(gap time.Duration) {
+	for _, g := range w.groups {
+		g.leadership <- replog.Leadership{}
+	}
+	time.Sleep(gap)
+	for _, g := range w.groups {
+		g.leadership <- replog.Leadership{Leading: true, Term: g.term.Add(1)}
+	}
+}
+
+func (w *world) Group(shard uint32) replog.Group { return w.groups[shard] }
+func (w *world) ClusterID() string               { return strings.Repeat("a", 32) }
+func (w *world) Incarnation() uint64             { return 1 }
+
+// group is the log of a shard.
+type group struct {
+	replog.Group
+	w          *world
+	machine    replog.Machine
+	leadership chan replog.Leadership
+	term       atomic.Uint64
+	index      uint64
+}
+
+func (g *group) Leadership() <-chan replog.Leadership { return g.leadership }
+
+func (g *group) Propose(data []byte, done func(error)) {
+	time.Sleep(time.Millisecond)
+	if cost := g.w.byteCost.Load(); cost > 0 {
+		g.w.disk <- struct{}{}
+		time.Sleep(time.Duration(cost * int64(len(data))))
+		<-g.w.disk
+	}
+	g.index++
+	done(g.machine.Apply([]replog.Entry{{Index: g.index, Term: g.term.Load(), Data: data}}))
+}
+
+// service has a pool of workers, and serves calls in their order of arrival, even if the caller has left.
+type service struct {
+	workers, maxInFlight int
+	work, finish         time.Duration // the cost of an execute, prepare or do, and of any other call
+
+	mu     sync.Mutex
+	down   bool
+	freeAt []time.Time // for each worker
+	calls  map[txnid.ID][]rm.Phase
+}
+
+func (w *world) register(name string, s *service) *service {
+	s.freeAt, s.calls = make([]time.Time, s.workers), map[txnid.ID][]rm.Phase{}
+	w.services.Store(name, s)
+	url := "http://" + name + ".invalid/"
+	_, err := w.driver.PutService(w.t.Context(), wire.ServiceSpec{
+		Name: name, PrepareURL: url, CommitURL: url, RollbackURL: url, ExecuteURL: url, MaxInFlight: s.maxInFlight,
+		Actions: []wire.Action{{Name: "charge", DoURL: url, UndoURL: url}, {Name: "send", DoURL: url}},
+	})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return s
+}
+
+func (s *service) change(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+}
+
+// accept returns how long a call takes, or false if the service is down.
+func (s *service) accept(c *rm.Call) (time.Duration, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.down {
+		return 0, false
+	}
+	s.calls[c.Txn] = append(s.calls[c.Txn], c.Phase)
+	cost := s.finish
+	if c.Phase == rm.Do || c.Phase.Works() && len(c.Operations) > 0 {
+		cost = s.work
+	}
+	if s.workers == 0 || cost == 0 {
+		return cost, true
+	}
+	next := 0
+	for i, at := range s.freeAt {
+		if at.Before(s.freeAt[next]) {
+			next = i
+		}
+	}
+	took := max(time.Until(s.freeAt[next]), 0) + cost
+	s.freeAt[next] = time.Now().Add(took)
+	return took, true
+}
+
+// received returns the phases of the calls that have arrived for a transaction.
+func (s *service) received(id string) []rm.Phase {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	parsed, _ := txnid.Parse(id)
+	return s.calls[parsed]
+}
+
+// Ask implements queue.Transport.
+func (w *world) Ask(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bool) {
+	s, _ := w.services.Load(c.Service)
+	took, up := s.(*service).accept(c)
+	if !up {
+		return rm.Result{Reason: "connection refused", Undelivered: true}, true
+	}
+	ctx, cancel := a.Context(context.Background())
+	defer cancel()
+	select {
+	case <-time.After(took):
+	case <-ctx.Done():
+		return rm.Result{Reason: "timeout", TimedOut: true}, true
+	case <-w.stop:
+		return rm.Result{Reason: "closed"}, true
+	}
+	switch c.Phase {
+	case rm.Prepare:
+		return rm.Result{Kind: rm.Yes}, true
+	case rm.Execute, rm.Do:
+		return rm.Result{Kind: rm.Executed, Results: make([][]byte, len(c.Operations))}, true
+	}
+	return rm.Result{Kind: rm.Done}, true
+}
+
+// Close implements queue.Transport.
+func (w *world) Close() { close(w.stop) }
