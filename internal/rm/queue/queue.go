@@ -191,9 +191,8 @@ func (q *Queue) start(j *job) {
 	go q.work(j)
 }
 
-// pop returns the next call of s that may start and is still needed. A prepare or execute that was
-// queued for longer than an attempt's timeout probably is not, so it is reported as unsent and its
-// caller decides whether to retry. q.mu must be held.
+// pop returns the next call of s that may start and is still needed. The calls before it are reported as
+// unsent, and their callers decide whether to retry. q.mu must be held.
 func (q *Queue) pop(s *service) (*job, bool) {
 	for {
 		j, ok := s.pop()
@@ -205,7 +204,7 @@ func (q *Queue) pop(s *service) (*job, bool) {
 			q.reject(j, "the transaction was decided before the call was sent")
 		case s.tooLate(j):
 			q.reject(j, "waited for a free call slot of this service until too little of the timeout was left")
-		case j.call.Phase.Works() && time.Since(j.queued) > s.end.PrepareTimeout:
+		case s.stepsAside(j):
 			q.reject(j, "waited longer than the prepare timeout for a free call slot of this service")
 		default:
 			return j, true

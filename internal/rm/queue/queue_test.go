@@ -302,8 +302,8 @@ func checkForgotten(t *testing.T, q *Queue) {
 	synctest.Wait()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.services) != 0 || len(q.prepares) != 0 {
-		t.Errorf("%d services and %d prepares still have state", len(q.services), len(q.prepares))
+	if len(q.services) != 0 || len(q.undecided) != 0 {
+		t.Errorf("%d services and %d prepares still have state", len(q.services), len(q.undecided))
 	}
 }
 

@@ -199,6 +199,16 @@ func (s *service) tooLate(j *job) bool {
 	return left < s.latency.average*3/2
 }
 
+// patientAttempts is the number of attempts for which a call must have time in order to step aside.
+const patientAttempts = 4
+
+// stepsAside reports whether a prepare or execute with time to spare has been queued for longer than an attempt's
+// timeout. It then returns as a retry, so that a batch does not hold back every later first attempt.
+func (s *service) stepsAside(j *job) bool {
+	patient := j.call.TimeLeft == 0 || j.call.TimeLeft > patientAttempts*s.end.PrepareTimeout
+	return j.call.Phase.Works() && patient && time.Since(j.queued) > s.end.PrepareTimeout
+}
+
 // pop returns the waiting call to start next.
 func (s *service) pop() (*job, bool) {
 	if s.ready(finishing) {
