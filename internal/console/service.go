@@ -55,8 +55,7 @@ func (s serviceRow) Details() string {
 	if n := len(s.Instances); n > 0 {
 		parts = append(parts, count(n, "instance", "instances"))
 	}
-	declared := s.Declarations()
-	if n := len(declared.Operations) + len(declared.Actions); n > 0 {
+	if n := s.CountDeclarations(); n > 0 {
 		parts = append(parts, count(n, "operation", "operations"))
 	}
 	return strings.Join(parts, ", ")

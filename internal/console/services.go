@@ -20,7 +20,7 @@ type serviceList struct {
 
 type serviceRow struct {
 	*wire.Service
-	finding *findings.Finding // the service's most severe finding, or nil
+	finding *findings.Brief // the service's most severe finding, or nil
 }
 
 // serviceKinds maps the kinds of findings whose subject is a service to their badge labels.
@@ -90,9 +90,9 @@ func readServices(_ context.Context, v *pageRequest) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	worst := map[string]*findings.Finding{}
-	for i := range s.Findings {
-		if f := &s.Findings[i]; serviceKinds[f.Kind] != "" {
+	worst := map[string]*findings.Brief{}
+	for i := range s.All {
+		if f := &s.All[i]; serviceKinds[f.Kind] != "" {
 			worst[f.Subject] = cmp.Or(worst[f.Subject], f)
 		}
 	}

@@ -249,17 +249,27 @@ func (d *Driver) serviceResult(rep *shard.Reply) (wire.Service, error) {
 }
 
 func describeService(v *shard.ServiceView) wire.Service {
-	s := &v.Service
+	out := describeSettings(&v.Service)
+	describeInstances(&out, &v.Service)
+	out.OpenTransactions = v.Open
+	if v.Removed {
+		out.State = "removed"
+	}
+	return out
+}
+
+// describeSettings describes a service without its declarations and instances.
+func describeSettings(s *txn.Service) wire.Service {
 	out := wire.Service{
 		ServiceSpec: wire.ServiceSpec{
 			Name: s.Name, PrepareURL: s.PrepareURL, CommitURL: s.CommitURL, RollbackURL: s.RollbackURL, StatusURL: s.StatusURL, ExecuteURL: s.ExecuteURL,
 			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1), MaxInFlight: int(s.MaxInFlight), Identity: s.Identity, Broker: s.Broker,
 			PrepareTimeout: time.Duration(s.PrepareTimeoutMs) * time.Millisecond, FinishTimeout: time.Duration(s.FinishTimeoutMs) * time.Millisecond,
-			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL, VoteURL: s.VoteURL, BatchURL: s.BatchURL,
+			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL, VoteURL: s.VoteURL, BatchURL: s.BatchURL, Exclusive: s.Exclusive,
 		},
-		Generation: s.Generation, State: "active", OpenTransactions: v.Open, Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
+		Generation: s.Generation, State: "active", Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
+		OperationsVersion: s.Version, OperationsPending: !s.Settled(), BrokerUnconfirmed: s.BrokerUnconfirmed(),
 	}
-	describeInstances(&out, s)
 	if s.Isolated {
 		out.Isolation = "participant"
 	}
@@ -268,10 +278,7 @@ func describeService(v *shard.ServiceView) wire.Service {
 			out.Capabilities = append(out.Capabilities, c.name)
 		}
 	}
-	switch {
-	case v.Removed:
-		out.State = "removed"
-	case s.Draining:
+	if s.Draining {
 		out.State = "draining"
 	}
 	return out

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/rm/queue"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -34,8 +33,7 @@ func (d *Driver) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.
 // describeInstances adds a service's declarations and instances to out, without their renewals and health.
 func describeInstances(out *wire.Service, v *txn.Service) {
 	declared := decodeDeclarations(v.Operations)
-	out.Exclusive, out.Operations, out.OperationsVersion, out.OperationsPending = v.Exclusive, declared.Operations, v.Version, !v.Settled()
-	out.BrokerUnconfirmed = v.BrokerUnconfirmed()
+	out.Operations = declared.Operations
 	for i := range out.Actions {
 		out.Actions[i].Declaration = declared.Actions[out.Actions[i].Name]
 	}
@@ -64,9 +62,6 @@ func (d *Driver) instanceEndpoints(v *txn.Service) (list []rm.Instance) {
 
 // addInstanceHealth adds the renewals that this leader of shard 0 has seen, and the failures of this node's calls.
 func (d *Driver) addInstanceHealth(ctx context.Context, services []wire.Service) error {
-	calls, _ := d.caller.(interface {
-		Failures(service string) map[string]queue.Failure
-	})
 	for batch := range slices.Chunk(services, perTurn) {
 		if !slices.ContainsFunc(batch, func(s wire.Service) bool { return len(s.Instances) > 0 }) {
 			continue
@@ -86,10 +81,7 @@ func (d *Driver) addInstanceHealth(ctx context.Context, services []wire.Service)
 			return err
 		}
 		for i := range batch {
-			var failures map[string]queue.Failure
-			if calls != nil {
-				failures = calls.Failures(batch[i].Name)
-			}
+			failures := d.instanceFailures(batch[i].Name)
 			for j := range batch[i].Instances {
 				instance := &batch[i].Instances[j]
 				instance.Renewed = unixMs(renewed[wire.InstanceRef{Service: batch[i].Name, Instance: instance.Name}])

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/internal/history"
@@ -184,25 +185,37 @@ func (l Lists) Service(ctx context.Context, name string) (wire.Service, error) {
 
 func (l Lists) services(ctx context.Context, name string) ([]wire.Service, error) {
 	list, err := l.Parts.ServicesAt(ctx, name)
-	if err != nil || len(list) == 0 {
-		return list, err
+	if err != nil {
+		return nil, err
+	}
+	return l.withHealth(ctx, list)
+}
+
+// withHealth adds the open transactions and health from all shards to the services.
+func (l Lists) withHealth(ctx context.Context, list []wire.Service) ([]wire.Service, error) {
+	if len(list) == 0 {
+		return list, nil
 	}
 	names := make([]string, len(list))
 	for i := range list {
 		names[i] = list[i].Name
 	}
-	parts := make([][]wire.Use, len(list))
-	for at := range l.Parts.Shards() {
-		uses, err := l.Parts.OpenAt(ctx, at, names)
-		if err != nil {
-			return nil, err
-		}
-		for i := range list {
-			parts[i] = append(parts[i], uses[i])
-		}
+	shards := l.Parts.Shards()
+	uses, errs := make([][]wire.Use, shards), make([]error, shards)
+	var wg sync.WaitGroup
+	for at := range shards {
+		wg.Go(func() { uses[at], errs[at] = l.Parts.OpenAt(ctx, at, names) })
 	}
+	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
+	}
+	parts := make([]wire.Use, shards)
 	for i := range list {
-		list[i].Add(parts[i])
+		for at := range parts {
+			parts[at] = uses[at][i]
+		}
+		list[i].Add(parts)
 	}
 	return list, nil
 }
@@ -277,8 +290,9 @@ func pageSize(size int) int {
 
 // Limits on the work done in one turn of a shard's loop, which has other requests to serve.
 const (
-	perTurn     = 64 // transactions or lock holders
-	keysPerTurn = 1 << 10
+	perTurn         = 64 // transactions or lock holders
+	servicesPerTurn = 512
+	keysPerTurn     = 1 << 10
 )
 
 // TransactionsAt returns one shard's part of a list, plus one extra transaction if there are more. The
@@ -569,9 +583,9 @@ func (d *Driver) OpenAt(ctx context.Context, at uint32, services []string) ([]wi
 	for i, open := range d.runners[at].index.open(services) {
 		uses[i].Open = open
 	}
-	for from := 0; from < len(services); from += perTurn {
+	for from := 0; from < len(services); from += servicesPerTurn {
 		err := d.lead(ctx, at, func(sh *shard.Shard) {
-			for i := from; i < min(from+perTurn, len(services)); i++ {
+			for i := from; i < min(from+servicesPerTurn, len(services)); i++ {
 				d.addHealth(&uses[i], sh, at, services[i])
 			}
 		})

@@ -25,6 +25,7 @@ import (
 // from it includes each service's generation, and the shard rejects outdated generations.
 type registry struct {
 	byName btree.Map[string, *registered] // successive copies share the nodes that have not changed
+	index  uint64                         // of the last entry that was applied when it was copied
 }
 
 // find returns a service's entry, or nil.
@@ -49,7 +50,7 @@ func (r *runner) publish() {
 	if r.idx != 0 || st.RegistryVersion() == r.published {
 		return
 	}
-	next := &registry{byName: *r.d.registry.Load().byName.Copy()}
+	next := &registry{byName: *r.d.registry.Load().byName.Copy(), index: st.Applied()}
 	names, known := st.ServicesChangedSince(r.published)
 	if !known {
 		names = next.byName.Keys()

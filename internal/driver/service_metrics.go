@@ -10,7 +10,6 @@ import (
 
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/rm/queue"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -155,13 +154,7 @@ func (d *Driver) servicesHere(ctx context.Context) ([]wire.Service, error) {
 // instanceFailingSince returns since when this node's calls to some instance of a service have been failing,
 // or the zero time if none is failing.
 func (d *Driver) instanceFailingSince(service string) (since time.Time) {
-	calls, ok := d.caller.(interface {
-		Failures(service string) map[string]queue.Failure
-	})
-	if !ok {
-		return since
-	}
-	for _, f := range calls.Failures(service) { // order does not matter: the earliest wins
+	for _, f := range d.instanceFailures(service) { // order does not matter: the earliest wins
 		if !f.Since.IsZero() && (since.IsZero() || f.Since.Before(since)) {
 			since = f.Since
 		}

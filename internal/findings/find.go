@@ -20,7 +20,37 @@ func (s *Snapshot) find() []Finding {
 	})
 	all = append(s.heldActions(), all...) // listed first, because nothing progresses until the hold is released
 	s.deferUntilLed(all)
-	return all[:min(len(all), maxFindings)]
+	return all
+}
+
+// Brief identifies a finding, without its text.
+type Brief struct {
+	Kind     Kind
+	Severity Severity
+	Subject  string
+}
+
+// shorten returns at most maxFindings, the last of which counts the omitted ones. It keeps the first finding of each
+// kind, so that an outage of many services does not hide its cause.
+func shorten(all []Finding) (listed []Finding) {
+	if len(all) <= maxFindings {
+		return all
+	}
+	unlisted := map[Kind]bool{}
+	for i := range all {
+		unlisted[all[i].Kind] = true
+	}
+	for _, f := range all {
+		if unlisted[f.Kind] || len(listed)+len(unlisted) < maxFindings-1 {
+			listed = append(listed, f)
+			delete(unlisted, f.Kind)
+		}
+	}
+	return append(listed, Finding{
+		Kind: Incomplete, Severity: Notice, Subject: "findings", Cause: count(len(all)-len(listed), "more finding") + " are not listed",
+		Outlook: "They are of the same kinds as those above, and appear as those clear.",
+		Ways:    []Way{{Case: "Many services are affected", Advice: "Look for a common cause, such as the network.", Command: "assent service list"}},
+	})
 }
 
 // Status returns the highest severity among the findings, or "ok" if there are none or only notices.

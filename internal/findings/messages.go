@@ -101,6 +101,9 @@ func freesQueue(v *wire.Service) string {
 // queuedBehindOnePhase returns the queued messages of the other services at which a failing service's undecided
 // one-phase transactions hold a place in an order queue.
 func (s *Snapshot) queuedBehindOnePhase(failing string, undecided []wire.Transaction) (all []Affected) {
+	if len(undecided) == 0 { // true for all but the sampled services, so a wide outage does not take quadratic time
+		return nil
+	}
 	for i := range s.Services {
 		v := &s.Services[i]
 		ordered := func(b wire.Branch) bool { return b.Service == v.Name && b.Order != "" }

@@ -18,6 +18,12 @@ type Source interface {
 	Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
 }
 
+// Summarizer is a Source that can list its services at less cost, by leaving their declarations encoded and omitting
+// the addresses, renewals and operations of instances. Readers of a snapshot must not rely on those.
+type Summarizer interface {
+	ServiceSummaries(ctx context.Context) ([]wire.Service, error)
+}
+
 // Snapshot is the state of a cluster as one node sees it. It is shared and must not be modified.
 type Snapshot struct {
 	At       time.Time
@@ -26,7 +32,8 @@ type Snapshot struct {
 	Services []wire.Service
 	Waits    wire.LockPage // locks that have waiters; truncated if NextPageToken is set
 	Missing  []string      // the parts that could not be read
-	Findings []Finding     // most severe first
+	Findings []Finding     // most severe first; at most maxFindings
+	All      []Brief       // every finding, in the same order
 
 	// These fields contain payloads, and are cleared once the findings have been derived.
 	hazards wire.TransactionPage
@@ -67,7 +74,11 @@ func takeSnapshot(ctx context.Context, from Source) *Snapshot {
 		}
 	}
 	s.At = time.Now()
-	s.Findings = s.find()
+	all := s.find()
+	for i := range all {
+		s.All = append(s.All, Brief{all[i].Kind, all[i].Severity, all[i].Subject})
+	}
+	s.Findings = shorten(all)
 	s.hazards, s.samples, s.checks = wire.TransactionPage{}, nil, nil
 	return s
 }
@@ -102,8 +113,12 @@ func (s *Snapshot) readHazards(ctx context.Context, from Source) bool {
 }
 
 func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
+	list := from.Services
+	if summarizer, ok := from.(Summarizer); ok {
+		list = summarizer.ServiceSummaries
+	}
 	var err error
-	if s.Services, err = from.Services(ctx); err != nil {
+	if s.Services, err = list(ctx); err != nil {
 		return false
 	}
 	s.samples, s.checks = map[string]wire.TransactionPage{}, map[string]wire.TransactionPage{}

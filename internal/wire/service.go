@@ -59,17 +59,19 @@ type Service struct {
 	// UnchangedOperations are the sorted names of the operations that a pending change does not affect. Only a
 	// lookup of this one service sets it.
 	UnchangedOperations []string `json:"UnchangedOperations,omitempty"`
+	// EncodedDeclarations is set in a summary, instead of Operations and the declarations of Actions.
+	EncodedDeclarations []byte `json:"-"`
 }
 
 // ServiceHealth describes how a service has been responding to calls from the shard leaders.
 type ServiceHealth struct {
-	Answered     time.Time `json:"Answered"` // time of its last definite response; zero if none yet
-	Failures     int       `json:"Failures"` // calls without a definite response since then
-	FailingSince time.Time `json:"FailingSince"`
-	LastError    string    `json:"LastError"`
-	InFlight     int       `json:"InFlight"`
-	Waiting      int       `json:"Waiting"` // branches that are in backoff or waiting for a free call slot
-	RetryAt      time.Time `json:"RetryAt"` // when the next of them is retried
+	Answered     time.Time `json:"Answered,omitzero"` // time of its last definite response; zero if none yet
+	Failures     int       `json:"Failures,omitzero"` // calls without a definite response since then
+	FailingSince time.Time `json:"FailingSince,omitzero"`
+	LastError    string    `json:"LastError,omitzero"`
+	InFlight     int       `json:"InFlight,omitzero"`
+	Waiting      int       `json:"Waiting,omitzero"` // branches that are in backoff or waiting for a free call slot
+	RetryAt      time.Time `json:"RetryAt,omitzero"` // when the next of them is retried
 
 	Outbox int `json:"Outbox,omitzero"` // pending after-commit actions
 	Stuck  int `json:"Stuck,omitzero"`  // compensations that have been failing for a long time
@@ -115,7 +117,7 @@ type Use struct {
 type useJSON struct {
 	Open   int           `json:"open"`
 	Health ServiceHealth `json:"health"`
-	Failed time.Time     `json:"failed"`
+	Failed time.Time     `json:"failed,omitzero"`
 }
 
 // MarshalJSON implements json.Marshaler.
