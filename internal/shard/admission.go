@@ -231,7 +231,7 @@ func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 		c.TimeLeftUs = max(r.deadlineUs-s.now.MonoUs, 0)
 		c.Continues = c.Own || r.sentTo(c.Service)
 		if c.Failures == 0 && !c.Inherited && !c.Continues {
-			b.place = s.backlog(queueID{CauseService, c.Service, c.Phase == PhaseDo}).enter(s.now.MonoUs, user{owner: r.t.Owner})
+			b.place = s.backlog(queueID{CauseService, c.Service, c.Phase == PhaseDo}).enter(s.now.MonoUs)
 		}
 	case PhaseCommit, PhaseValidate:
 	}
@@ -264,10 +264,16 @@ func (s *Shard) callEnded(r *run, ev *CallDone) {
 	}
 }
 
+// beginning is a new transaction's place in the node's backlog.
+type beginning struct {
+	place
+	user user
+}
+
 // awaitRecord tracks the wait of a new transaction for its first record, which has just been queued.
 func (s *Shard) awaitRecord(ev *Submit, w *newWork) {
 	q := queueID{cause: CauseNode}
-	s.beginning[ev.ID] = s.backlog(q).enter(s.now.MonoUs, w.userOf(q))
+	s.beginning[ev.ID] = beginning{s.backlog(q).enter(s.now.MonoUs), w.userOf(q)}
 }
 
 // recorded ends that wait, whatever the record's effect.

@@ -39,9 +39,9 @@ const (
 )
 
 type backlog struct {
-	// length is the number of places that point here. byUser has those that have a user, and no zeros.
-	length int
-	byUser map[user]int
+	// length is the number of places that point here.
+	length   int
+	requests recentRequests
 
 	// baseUs is the average latency of the work that found the backlog short.
 	baseUs int64
@@ -73,12 +73,11 @@ type period struct {
 // place is an entry of a backlog. The zero value is in none.
 type place struct {
 	in        *backlog
-	user      user
 	enteredUs int64
 	short     bool // it found the backlog short
 }
 
-func (b *backlog) enter(nowUs int64, u user) place {
+func (b *backlog) enter(nowUs int64) place {
 	if b.length == 0 { // time without work says nothing about the rate
 		b.sinceUs = nowUs
 		if !b.overloaded(nowUs) {
@@ -89,26 +88,13 @@ func (b *backlog) enter(nowUs int64, u user) place {
 	if b.length <= shortBacklog { // the queue is running dry, so another entry may follow at once
 		b.pacedUntilUs -= b.paceUs
 	}
-	if u != (user{}) {
-		if b.byUser == nil {
-			b.byUser = map[user]int{}
-		}
-		b.byUser[u]++
-	}
-	return place{in: b, user: u, enteredUs: nowUs, short: b.length <= shortBacklog}
+	return place{in: b, enteredUs: nowUs, short: b.length <= shortBacklog}
 }
 
 // leave removes an entry without measuring it. It is idempotent, and so are served and expired.
 func (p *place) leave() {
-	b := p.in
-	if b == nil {
-		return
-	}
-	b.length--
-	if b.byUser[p.user] > 1 {
-		b.byUser[p.user]--
-	} else {
-		delete(b.byUser, p.user)
+	if p.in != nil {
+		p.in.length--
 	}
 	*p = place{}
 }
@@ -209,7 +195,7 @@ func (b *backlog) predictUs(nowUs, budgetUs int64) int64 {
 // limitUs returns the longest predicted wait with which a transaction is accepted.
 func (b *backlog) limitUs(nowUs, budgetUs int64, u user) int64 {
 	longestUs := budgetUs * longestWaitPercent / 100
-	if b.isSmallUser(u) {
+	if b.requests.isSmallUser(u) {
 		return longestUs
 	}
 	percent := int64(usualWaitPercent)
@@ -217,15 +203,6 @@ func (b *backlog) limitUs(nowUs, budgetUs int64, u user) int64 {
 		percent = overloadedWaitPercent
 	}
 	return min(max(budgetUs*percent/100, 2*b.baseUs), longestUs)
-}
-
-// isSmallUser reports whether a user would have at most two thirds of an equal share with one more entry.
-func (b *backlog) isSmallUser(u user) bool {
-	entries, users := b.byUser[u]+1, len(b.byUser)
-	if entries == 1 {
-		users++
-	}
-	return u != user{} && 3*entries*users <= 2*b.length
 }
 
 // judge returns the wait of a transaction with that much time, and the limit on it. If the wait is longer, the caller
@@ -236,6 +213,7 @@ func (b *backlog) judge(nowUs, budgetUs int64, u user) (waitUs, limitUs int64) {
 		b.paceUs, b.overflowedUs = min(b.costUs(), limitUs)/2, nowUs
 	}
 	waitUs = max(waitUs, 2*(b.pacedUntilUs-nowUs))
+	b.requests.add(u, waitUs <= limitUs)
 	if waitUs > limitUs {
 		if !b.overloaded(nowUs) {
 			b.overloadedBudgetUs = 0
@@ -253,4 +231,39 @@ func (b *backlog) accepted(nowUs, budgetUs int64) {
 		doublings := (nowUs - b.overflowedUs) / overloadLastsUs
 		b.pacedUntilUs = max(b.pacedUntilUs, nowUs) + b.paceUs>>doublings
 	}
+}
+
+// recentRequests counts the requests that a backlog has judged. All counts are halved whenever recentAccepted have been
+// accepted, or there are that many users.
+type recentRequests struct {
+	byUser   map[user]int
+	accepted int
+}
+
+const recentAccepted = 512
+
+func (r *recentRequests) add(u user, accepted bool) {
+	if r.byUser == nil {
+		r.byUser = map[user]int{}
+	}
+	r.byUser[u]++
+	if accepted {
+		r.accepted++
+	}
+	if max(r.accepted, len(r.byUser)) < recentAccepted {
+		return
+	}
+	r.accepted /= 2
+	for other, n := range r.byUser { // order does not matter: the entries are independent
+		if n < 2 {
+			delete(r.byUser, other)
+		} else {
+			r.byUser[other] = n / 2
+		}
+	}
+}
+
+// isSmallUser reports whether a user has requested at most two thirds of an equal share of what was accepted.
+func (r *recentRequests) isSmallUser(u user) bool {
+	return 3*(r.byUser[u]+1)*len(r.byUser) < 2*r.accepted
 }

@@ -52,7 +52,7 @@ func (s *Shard) awaitKey(r *run, w *keyWait, key string) {
 		return
 	}
 	w.served(s.now.MonoUs, 0) // it has moved on from an earlier key
-	w.place = s.backlog(queueID{cause: CauseKey, name: key}).enter(s.now.MonoUs, user{owner: r.t.Owner})
+	w.place = s.backlog(queueID{cause: CauseKey, name: key}).enter(s.now.MonoUs)
 	w.key = key
 	if r.keyWaits().checkUs == 0 {
 		s.scheduleTimeCheck(r, (r.deadlineUs-s.now.MonoUs)/2)
@@ -119,8 +119,8 @@ func (s *Shard) checkTimeLeft(r *run) {
 		}
 	}
 	leftUs := r.deadlineUs - s.now.MonoUs
-	if leftUs <= neededUs {
-		s.lockTimedOut(r, " too long to finish within its timeout")
+	if neededUs > 0 && leftUs <= neededUs {
+		s.lockTimedOut(r, " for most of its timeout")
 		return
 	}
 	s.scheduleTimeCheck(r, max(neededUs, leftUs/2))

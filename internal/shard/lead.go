@@ -20,8 +20,8 @@ type leadership struct {
 
 	// unrecorded has the ids whose first record, BEGIN or ABORT, is proposed but not yet applied.
 	unrecorded map[txnid.ID]origin
-	// beginning has the places in the node's backlog of the BEGIN and OPEN records that are not yet applied.
-	beginning map[txnid.ID]place
+	// beginning has the transactions whose BEGIN or OPEN is proposed but not yet applied.
+	beginning map[txnid.ID]beginning
 
 	// caller is the caller of the request that is being processed, and zero between requests. unchecked has
 	// the callers of pending requests whose id had no record when they arrived; see caller.go.
@@ -58,7 +58,7 @@ func newLeadership(shards uint32) leadership {
 	return leadership{
 		runs:       map[txnid.ID]*run{},
 		unrecorded: map[txnid.ID]origin{},
-		beginning:  map[txnid.ID]place{},
+		beginning:  map[txnid.ID]beginning{},
 		unchecked:  map[Token]string{},
 		requests: requests{
 			records: map[txnid.ID][]waiter{}, steps: map[txnid.ID][]waiter{},
