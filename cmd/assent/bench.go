@@ -45,11 +45,14 @@ type benchCmd struct {
 	Idempotency  bool          `help:"Measure the cost of idempotency keys: throughput with a new key for each transaction and without keys, in alternating rounds, at one node that archives as fast as it commits. Takes about three minutes."`
 	Records      int           `default:"5000000" help:"With --history or --idempotency: number of records in the large archive, at about 250 bytes each; the small one has a hundredth."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (scale-out, shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
-	NodeCPU      float64       `placeholder:"CORES" help:"With --scaling: limit each node to this many cores, such as 0.2, and double the length of the rounds. Needs permission to create Linux cgroups below this process's own (v1) or beside it (v2)."`
+	NodeCPU      float64       `placeholder:"CORES" help:"With --scaling or --rate: limit each node to this many cores, such as 0.2; --scaling then doubles the length of its rounds. Needs permission to create Linux cgroups below this process's own (v1) or beside it (v2)."`
 	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
 	DSN          []string      `name:"dsn" placeholder:"DSN" help:"Database to transfer money between, once for each participant; or the broker. Replaces the schema assent_bench in PostgreSQL, the databases assent_bench_1, assent_bench_2, ... in MySQL, and the keys with those prefixes in Redis. In a broker it creates and deletes a topic, stream or queue."`
+	Rate         []string      `sep:"none" placeholder:"RATE" help:"Submit at this rate without waiting for responses: 200/s, or a multiple of the capacity, such as 3x. Separate several with commas. Each runs one round of --warmup plus --duration."`
+	ServiceTime  time.Duration `help:"With --rate: time that the first HTTP participant takes for each call."`
+	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
 	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop. Each takes --duration."`
-	Hot          bool          `help:"With --payments: credit one account instead of random ones."`
+	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --rate: lock the same key at the first participant."`
 	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to an agent."`
 	Refuse       float64       `placeholder:"FRACTION" help:"With --payments: fraction of the debits that are refused for lack of funds, such as 0.5."`
 	ReadEvery    time.Duration `help:"With --hot: read the account under a shared lock at this interval."`
@@ -96,7 +99,16 @@ With --payments, Go clients call declared operations that debit one database and
 the other, and wait for both commits. The first form is compared with the others; loop
 is the hand-written loop. The audit also checks that nothing stays reserved.
 
-  assent bench --participants mysql --dsn mysql://root@db1 --dsn mysql://root@db2 --payments reservations,statements --hot --delay 10ms`
+  assent bench --participants mysql --dsn mysql://root@db1 --dsn mysql://root@db2 --payments reservations,statements --hot --delay 10ms
+
+With --rate, transactions arrive at random times, like independent users, and nothing
+is retried. The report has the offered, committed, rejected and aborted transactions
+per second, and the latency of commits. For a rate such as 3x, --concurrency clients
+that wait for their responses first measure the capacity. To see sustained overload,
+make --warmup longer than the transactions' timeout (10s by default). The audit
+compares the branches that are in effect with the number of commits.
+
+  assent bench --rate 0.5x,1x,3x --service-time 100ms --workers 8 --warmup 20s`
 }
 
 // Run runs the benchmark.
@@ -110,14 +122,17 @@ func (c *benchCmd) Run() error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkArrivals(); err != nil {
+		return &exitError{exitUsage, err}
+	}
 	if c.Actions && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || len(c.DSN) > 0 || c.Participants != "http") {
 		return &exitError{exitUsage, errors.New("--actions is a separate measurement: omit --suite, --scaling, --contention, --by-hand, --dsn and --participants")}
 	}
 	if c.Viewers < 0 || c.Viewers > 0 && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.TLS || c.Token) {
 		return &exitError{exitUsage, errors.New("--viewers must be greater than 0 and is a separate measurement: omit --suite, --scaling, --contention, --by-hand, --tls and --token")}
 	}
-	if c.NodeCPU != 0 && (!c.Scaling || c.Suite) {
-		return &exitError{exitUsage, errors.New("--node-cpu applies only to --scaling: add --scaling --tables scale-out, and omit other measurements")}
+	if c.NodeCPU != 0 && (!c.Scaling && len(c.Rate) == 0 || c.Suite || c.URL != "") {
+		return &exitError{exitUsage, errors.New("--node-cpu applies only to --scaling and --rate: add --scaling --tables scale-out, and omit --url and other measurements")}
 	}
 	if c.NodeCPU != 0 && !(c.NodeCPU >= serveproc.MinCores && c.NodeCPU <= float64(runtime.NumCPU())) {
 		return &exitError{exitUsage, fmt.Errorf("--node-cpu must be a number of cores from %v to %d, such as 0.2", serveproc.MinCores, runtime.NumCPU())}
@@ -179,7 +194,7 @@ func (c *benchCmd) Run() error {
 	cfg := bench.Config{
 		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
 		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
-		Agent: kind, Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials,
+		Agent: kind, Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials, NodeCPU: c.NodeCPU,
 	}
 	if len(c.Payments) > 0 {
 		payments := bench.PaymentsConfig{Config: cfg, Forms: c.Payments, Hot: c.Hot, Delay: c.Delay, Refuse: c.Refuse, ReadEvery: c.ReadEvery}
@@ -231,6 +246,8 @@ func (c *benchCmd) Run() error {
 		return c.print(bench.RunQueue(ctx, bench.QueueConfig{Config: cfg, Outbox: c.Outbox, Update: c.Update, PollInterval: c.PollInterval}, os.Stderr))
 	case c.Participants != "http" && len(c.DSN) == 0:
 		return &exitError{exitUsage, errors.New("--participants " + c.Participants + " needs databases: specify --dsn once for each participant")}
+	case len(c.Rate) > 0:
+		return c.runArrivals(ctx, cfg)
 	}
 	return c.print(bench.Run(ctx, cfg, os.Stderr))
 }
@@ -279,8 +296,10 @@ func (c *benchCmd) checkBatching() error {
 // checkPayments rejects the flags that need, or do not apply to, a comparison of payments.
 func (c *benchCmd) checkPayments() error {
 	switch payments := len(c.Payments) > 0; {
-	case !payments && (c.Hot || c.Delay != 0 || c.Refuse != 0 || c.ReadEvery != 0):
-		return errors.New("--hot, --delay, --refuse and --read-every are for payments: add --payments reservations,statements")
+	case !payments && c.Hot && len(c.Rate) == 0:
+		return errors.New("--hot needs a workload: add --payments reservations,statements or --rate 3x")
+	case !payments && (c.Delay != 0 || c.Refuse != 0 || c.ReadEvery != 0):
+		return errors.New("--delay, --refuse and --read-every are for payments: add --payments reservations,statements")
 	case payments && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.Batching || c.History || c.Idempotency || c.Viewers > 0 || c.URL != "" || c.Keys != 1):
 		return errors.New("--payments is a separate measurement with its own coordinator: omit --suite, --scaling, --contention, --by-hand, --batching, --history, --idempotency, --viewers, --url and --keys")
 	}

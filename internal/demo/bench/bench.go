@@ -8,6 +8,8 @@
 //
 // Absolute rates are noisy, so the headline result is a ratio: it is computed within each round, and the
 // median over the rounds is reported.
+//
+// Clients wait for each response, except in arrivals.go, which offers a fixed rate to show the effects of overload.
 package bench
 
 import (
@@ -57,6 +59,7 @@ type Config struct {
 
 	Credentials discovery.Credentials // for the coordinator at URL
 	secrets     secrets               // for the started coordinator
+	connections int                   // to keep for reuse, if more than Concurrency
 }
 
 func (c *Config) checkDSNs() error {
@@ -146,7 +149,7 @@ func withWorkload(ctx context.Context, cfg Config, work workload, measure func(*
 		}
 		defer os.RemoveAll(dir)
 	}
-	b := &run{cfg: cfg, coord: &coordinator{}, dir: dir, http: newClient(cfg.Concurrency), work: work}
+	b := &run{cfg: cfg, coord: &coordinator{}, dir: dir, http: newClient(max(cfg.Concurrency, cfg.connections)), work: work}
 	b.http.Transport.(*http.Transport).TLSClientConfig = cfg.secrets.tls
 	defer b.http.CloseIdleConnections()
 	defer b.work.stop()

@@ -37,7 +37,7 @@ func TestAuditDetectsLostAndRepeatedCalls(t *testing.T) {
 		}
 	}
 	a := p.audit()
-	if a.Branches != 6 || a.Once != 2 || a.Wrong != 4 || a.Example == "" {
+	if a.Branches != 6 || a.Once != 2 || a.Wrong != 4 || a.InEffect != 4 || a.Example == "" {
 		t.Fatalf("%+v", a)
 	}
 	p.reset()

@@ -144,16 +144,20 @@ func newClient(concurrency int) *http.Client {
 
 func service(i int) string { return "bench-" + strconv.Itoa(i) }
 
+// defaultLimits, as the number of calls in flight, registers a service without any limits of its own.
+const defaultLimits = 0
+
 // register registers a service that receives all of its calls at url.
 func (b *run) register(ctx context.Context, name, url string, inFlight int) error {
 	return b.putService(ctx, name, inFlight, "http", map[string]string{"prepare": url, "commit": url, "rollback": url})
 }
 
 func (b *run) putService(ctx context.Context, name string, inFlight int, kind string, endpoints any) error {
-	body, err := json.Marshal(map[string]any{
-		kind:     endpoints,
-		"limits": map[string]any{"max_in_flight": inFlight, "prepare_timeout": "5m"},
-	})
+	spec := map[string]any{kind: endpoints}
+	if inFlight != defaultLimits {
+		spec["limits"] = map[string]any{"max_in_flight": inFlight, "prepare_timeout": "5m"}
+	}
+	body, err := json.Marshal(spec)
 	if err != nil {
 		return err
 	}

@@ -27,12 +27,14 @@ import (
 //	POST /assent     a participant call
 //	POST /batch      several calls to /assent
 //	POST /contended  like /assent, but a prepare of holdPayload takes holdTime
+//	POST /busy       like /assent, but each call occupies a worker; see workerPool
 //	POST /bare       takes the same body, and responds without counting
 //	POST /hold       never responds
 //	POST /reset      clears all counts
 //	GET  /audit      returns an Audit as JSON
 type Participants struct {
 	stripes [64]stripe
+	workers workerPool
 
 	clusterKeys []signature.ClusterKey // nil if signatures are not verified
 	serviceKeys signature.Derived
@@ -58,6 +60,7 @@ type Audit struct {
 	Wrong     int    `json:"wrong"` // anything else
 	Example   string `json:"example"`
 	Malformed int    `json:"malformed"`
+	InEffect  int    `json:"in_effect"` // committed or done at least once, and neither rolled back nor undone
 }
 
 // NewParticipants returns participants with empty counts.
@@ -83,7 +86,7 @@ var yes, done = []byte(`{"vote":"yes"}`), []byte(`{}`)
 // ServeHTTP implements http.Handler.
 func (p *Participants) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
-	case "/assent", contendedPath, "/bare":
+	case "/assent", contendedPath, busyPath, "/bare":
 		buf := bodies.Get().(*bytes.Buffer)
 		defer bodies.Put(buf)
 		buf.Reset()
@@ -99,6 +102,9 @@ func (p *Participants) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/bare" {
 			if r.URL.Path == contendedPath && bytes.Contains(buf.Bytes(), []byte(`"`+holdPayload+`"`)) {
 				time.Sleep(holdTime) // only prepares sleep: a commit has no payload
+			}
+			if r.URL.Path == busyPath {
+				p.workers.work(r.URL.Query())
 			}
 			var ok bool
 			if answer, ok = p.count(r.Header.Get("Idempotency-Key")); !ok {
@@ -167,6 +173,9 @@ func (p *Participants) audit() Audit {
 		s.mu.Lock()
 		for id, c := range s.seen {
 			a.Branches++
+			if c.committed+c.done > 0 && c.other == 0 {
+				a.InEffect++
+			}
 			if c == (counts{prepared: 1, committed: 1}) || c == (counts{done: 1}) {
 				a.Once++
 			} else {
