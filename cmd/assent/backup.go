@@ -133,7 +133,7 @@ func syncDirectory(dir string) error {
 // shardBackup summarizes one shard of a backup.
 type shardBackup struct {
 	Shard    uint32 `json:"shard"`
-	Bytes    int    `json:"bytes"`
+	Bytes    int64  `json:"bytes"`
 	Services int    `json:"services"`
 	Open     int    `json:"open"`     // transactions that had not ended
 	InDoubt  int    `json:"in_doubt"` // open transactions that were preparing or decided
@@ -162,15 +162,19 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 		case err != nil:
 			return r.Header(), nil, err
 		}
-		st, err := txn.Restore(i, r.Header().Shards, part)
+		st, err := txn.RestoreFrom(i, r.Header().Shards, part.Chunk)
 		if errors.Is(err, txn.ErrNewer) {
 			newer = err
 			continue
 		}
 		if err != nil {
+			// The decoder may notice damage first, but a wrong checksum explains it better.
+			if _, damage := r.Next(); errors.Is(damage, backup.ErrDamaged) {
+				return r.Header(), nil, damage
+			}
 			return r.Header(), nil, fmt.Errorf("shard %d: %w", i, err)
 		}
-		s := shardBackup{Shard: i, Bytes: len(part), Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations()}
+		s := shardBackup{Shard: i, Bytes: part.Size, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations()}
 		for _, id := range st.LiveIDs() {
 			t := st.Get(id)
 			if t.Status != txn.Active {
@@ -275,7 +279,7 @@ func (c *restoreCmd) Run(std *streams) error {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
 	count := cmp.Or(c.Shards, head.Shards)
-	next, err := snapshotsOf(f, count)
+	next, err := statesOf(f, count)
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
@@ -301,16 +305,15 @@ func (c *restoreCmd) Run(std *streams) error {
 	}
 	id, err := replog.Restore(c.Data, c.Node, replog.Restoration{
 		Cluster: head.Cluster, Incarnation: incarnation, Shards: count, Term: (incarnation - 1) * termsPerIncarnation,
-		Snapshot: func(shard uint32) (uint64, []byte, error) {
-			part, err := next()
-			if err != nil {
-				return 0, nil, fmt.Errorf("%s: %w", c.From, err)
+		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
+			st, err := next(shard)
+			if err == nil {
+				err = st.Reincarnate(change)
 			}
-			data, applied, err := txn.Reincarnate(shard, count, part, change)
 			if err != nil {
 				return 0, nil, fmt.Errorf("%s: shard %d: %w", c.From, shard, err)
 			}
-			return applied, data, nil
+			return st.Applied(), st.Capture().Write, nil
 		},
 		Logger: slog.New(slog.DiscardHandler),
 	})
@@ -320,9 +323,9 @@ func (c *restoreCmd) Run(std *streams) error {
 	return c.show(std.out, head, id, shards)
 }
 
-// snapshotsOf reads a verified backup from its start. The function that it returns yields the snapshots of a
+// statesOf reads a verified backup from its start. The function that it returns yields the states of a
 // cluster with the given number of shards, in order.
-func snapshotsOf(f io.ReadSeeker, shards uint32) (next func() ([]byte, error), err error) {
+func statesOf(f io.ReadSeeker, shards uint32) (next func(shard uint32) (*txn.State, error), err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
@@ -330,16 +333,20 @@ func snapshotsOf(f io.ReadSeeker, shards uint32) (next func() ([]byte, error), e
 	if err != nil {
 		return nil, err
 	}
-	old := make([]*txn.State, r.Header().Shards)
-	if len(old) == int(shards) {
-		return r.Next, nil
-	}
-	for i := range r.Header().Shards {
+	stored := func(shard uint32) (*txn.State, error) {
 		part, err := r.Next()
 		if err != nil {
 			return nil, err
 		}
-		if old[i], err = txn.Restore(i, r.Header().Shards, part); err != nil {
+		return txn.RestoreFrom(shard, r.Header().Shards, part.Chunk)
+	}
+	if r.Header().Shards == shards {
+		return stored, nil
+	}
+	old := make([]*txn.State, r.Header().Shards)
+	for i := range r.Header().Shards {
+		old[i], err = stored(i)
+		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", i, err)
 		}
 	}
@@ -354,9 +361,8 @@ func snapshotsOf(f io.ReadSeeker, shards uint32) (next func() ([]byte, error), e
 			return nil, fmt.Errorf("the state of new shard %d would be larger than %d bytes: use more shards", i, int64(backup.MaxPartBytes))
 		}
 	}
-	return func() (snapshot []byte, _ error) {
-		snapshot, snapshots = snapshots[0], snapshots[1:]
-		return snapshot, nil
+	return func(shard uint32) (*txn.State, error) {
+		return txn.Restore(shard, shards, snapshots[shard])
 	}, nil
 }
 

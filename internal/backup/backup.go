@@ -5,8 +5,8 @@
 //	part: uint32 shard | uint64 length | data | SHA-256 of these three fields
 //	end:  uint32 0xffffffff | SHA-256 of the whole file so far
 //
-// Integers are big-endian. The reader never returns a truncated or corrupt part. A file is complete only
-// if it includes the end marker and its checksum.
+// Integers are big-endian. The reader reports the end of a part only if that part is intact. A file is complete
+// only if it includes the end marker and its checksum.
 package backup
 
 import (
@@ -26,14 +26,14 @@ const (
 	format     = 1
 	endMark    = 1<<32 - 1
 	sumBytes   = sha256.Size
-	chunkBytes = 1 << 20
+	chunkBytes = 64 << 10
 )
 
 // Limits of a backup file. A file that exceeds them is rejected.
 const (
 	MaxHeaderBytes = 64 << 10
 	MaxShards      = 1024
-	MaxPartBytes   = 4 << 30 // per shard; the most that a node can restore
+	MaxPartBytes   = 4 << 30 // per shard
 )
 
 // ErrDamaged is wrapped by the errors returned for an incomplete or corrupt backup.
@@ -184,6 +184,7 @@ type Reader struct {
 	raw      io.Reader
 	checksum hash.Hash
 	header   Header
+	current  *Part // the part that has not been read to its end, if any
 	next     uint32
 	err      error
 }
@@ -231,16 +232,20 @@ func (r *Reader) read(b []byte) error {
 	return err
 }
 
-// Next returns the next shard's snapshot, or io.EOF after the last one. Only io.EOF proves that the whole
-// file is intact.
-func (r *Reader) Next() (data []byte, err error) {
-	if r.err == nil {
-		data, r.err = r.part()
+// Next returns the next shard's snapshot, or io.EOF after the last one. It first verifies what is left of the
+// previous one. Only io.EOF proves that the whole file is intact.
+func (r *Reader) Next() (*Part, error) {
+	for r.current != nil && r.err == nil {
+		_, r.err = r.current.read()
 	}
-	return data, r.err
+	if r.err != nil {
+		return nil, r.err
+	}
+	r.current, r.err = r.part()
+	return r.current, r.err
 }
 
-func (r *Reader) part() ([]byte, error) {
+func (r *Reader) part() (*Part, error) {
 	if r.next == r.header.Shards {
 		return nil, r.end()
 	}
@@ -255,27 +260,57 @@ func (r *Reader) part() ([]byte, error) {
 	if size > MaxPartBytes {
 		return nil, damaged("%d bytes of shard %d", size, shard)
 	}
-	// Grow the buffer while reading, so that a corrupt length cannot allocate much more than the file holds.
-	var data bytes.Buffer
-	data.Grow(int(min(size, chunkBytes)))
-	if n, err := io.CopyN(&data, r.from, int64(size)); err != nil {
-		if errors.Is(err, io.EOF) {
-			return nil, damaged("the file is truncated at %d of %d bytes of shard %d", n, size, shard)
-		}
-		return nil, err
+	p := &Part{Size: int64(size), reader: r, sum: sha256.New(), buf: make([]byte, min(size, chunkBytes))}
+	p.sum.Write(head)
+	return p, nil
+}
+
+// Part is one shard's snapshot in a backup.
+type Part struct {
+	Size int64 // in bytes
+
+	reader *Reader
+	sum    hash.Hash
+	buf    []byte
+	offset int64
+}
+
+// Chunk returns the next bytes, which are valid until the next call. It returns none at the end. Only then has the
+// checksum been verified, so the caller must not act on the part earlier.
+func (p *Part) Chunk() (chunk []byte, err error) {
+	r := p.reader
+	if r.err == nil && r.current == p {
+		chunk, r.err = p.read()
 	}
-	sum := sha256.New()
-	sum.Write(head)
-	sum.Write(data.Bytes())
+	return chunk, r.err
+}
+
+func (p *Part) read() ([]byte, error) {
+	r := p.reader
+	if p.offset == p.Size {
+		return nil, p.verify()
+	}
+	chunk := p.buf[:min(p.Size-p.offset, chunkBytes)]
+	if err := r.read(chunk); err != nil {
+		return nil, fmt.Errorf("%w in shard %d", err, r.next)
+	}
+	p.sum.Write(chunk)
+	p.offset += int64(len(chunk))
+	return chunk, nil
+}
+
+func (p *Part) verify() error {
+	r := p.reader
 	stored := make([]byte, sumBytes)
 	if err := r.read(stored); err != nil {
-		return nil, err
+		return err
 	}
-	if !bytes.Equal(stored, sum.Sum(nil)) {
-		return nil, damaged("checksum mismatch in shard %d", shard)
+	if !bytes.Equal(stored, p.sum.Sum(nil)) {
+		return damaged("checksum mismatch in shard %d", r.next)
 	}
+	r.current = nil
 	r.next++
-	return data.Bytes(), nil
+	return nil
 }
 
 func (r *Reader) end() error {

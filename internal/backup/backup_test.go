@@ -54,7 +54,16 @@ func readAll(b []byte) (h Header, parts []string, err error) {
 		if err != nil {
 			return r.Header(), parts, err
 		}
-		parts = append(parts, string(p))
+		var data []byte
+		for more := true; more; {
+			chunk, err := p.Chunk()
+			if err != nil {
+				return r.Header(), parts, err
+			}
+			data = append(data, chunk...)
+			more = len(chunk) > 0
+		}
+		parts = append(parts, string(data))
 	}
 }
 
@@ -76,7 +85,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// Every truncation and bit flip is detected, and no data from the damaged part is returned.
+// Every truncation and bit flip is detected, and a damaged part never reports its end.
 func TestCorruptionIsDetected(t *testing.T) {
 	want := []string{"first", "second"}
 	b := file(t, want...)
@@ -102,6 +111,19 @@ func TestCorruptionIsDetected(t *testing.T) {
 	}
 	check("more", len(b), append(slices.Clone(b), 0))
 	check("twice", len(b), append(slices.Clone(b), b...))
+}
+
+func TestSkippedPartsAreVerified(t *testing.T) {
+	intact := file(t, "first", "second")
+	for want, b := range map[error][]byte{io.EOF: intact, ErrDamaged: bytes.Replace(intact, []byte("first"), []byte("frost"), 1)} {
+		r, err := NewReader(bytes.NewReader(b))
+		for err == nil {
+			_, err = r.Next()
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
 }
 
 func TestReaderPropagatesIOErrors(t *testing.T) {

@@ -13,12 +13,13 @@ import (
 
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
 // A backup has two phases, so that all shards are captured at nearly the same moment and no node has to
-// hold all of them. First, each leader captures its shard and keeps the snapshot for a while. Then the node
-// that received the request fetches the snapshots in chunks.
+// hold all of them. First, each leader captures its shard and keeps the capture for a while. Then the node
+// that received the request fetches the snapshots in chunks, which the leaders encode on demand.
 
 const (
 	// backupChunkBytes is the chunk size of one call. JSON encoding adds a third.
@@ -34,7 +35,7 @@ type snapshotStore struct {
 	mu    sync.Mutex
 	id    string
 	used  time.Time
-	parts map[uint32][]byte
+	parts map[uint32]*txn.IndexedCapture
 	timer *time.Timer
 }
 
@@ -53,7 +54,7 @@ func (k *snapshotStore) claim(id string) error {
 		return backupInProgress()
 	}
 	if k.id != id {
-		k.id, k.parts = id, map[uint32][]byte{}
+		k.id, k.parts = id, map[uint32]*txn.IndexedCapture{}
 	}
 	k.touch()
 	return nil
@@ -82,7 +83,7 @@ func (k *snapshotStore) expire() {
 	}
 }
 
-func (k *snapshotStore) put(id string, shard uint32, data []byte) {
+func (k *snapshotStore) put(id string, shard uint32, data *txn.IndexedCapture) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id == id {
@@ -92,7 +93,7 @@ func (k *snapshotStore) put(id string, shard uint32, data []byte) {
 }
 
 // part returns the captured snapshot of a shard.
-func (k *snapshotStore) part(id string, shard uint32) (data []byte, ok bool) {
+func (k *snapshotStore) part(id string, shard uint32) (data *txn.IndexedCapture, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id == id {
@@ -151,19 +152,19 @@ func (c *Cluster) doBackup(ctx context.Context, d *driver.Driver, q backupReques
 			return backupResponse{}, err
 		}
 		c.snapshots.put(q.ID, q.Shard, data)
-		return backupResponse{Size: int64(len(data))}, nil
+		return backupResponse{Size: data.Size()}, nil
 	case !ok:
 		return backupResponse{}, reason.New(reason.NotFound, "restart the backup", "the captured state of shard %d is gone: its leader changed, or the backup took too long", q.Shard)
 	case !q.Read:
-		return backupResponse{Size: int64(len(data))}, nil
-	case q.Offset < 0 || q.Offset > int64(len(data)):
-		return backupResponse{}, reason.New(reason.InvalidField, "", "offset %d of %d bytes", q.Offset, len(data))
+		return backupResponse{Size: data.Size()}, nil
+	case q.Offset < 0 || q.Offset > data.Size():
+		return backupResponse{}, reason.New(reason.InvalidField, "", "offset %d of %d bytes", q.Offset, data.Size())
 	}
-	chunk := data[q.Offset:min(q.Offset+backupChunkBytes, int64(len(data)))]
+	chunk := data.Range(q.Offset, backupChunkBytes)
 	// Discard the snapshot only when the empty chunk after its end is requested, because a chunk whose
 	// response was lost is requested again.
 	c.snapshots.markRead(q.ID, q.Shard, len(chunk) == 0)
-	return backupResponse{Size: int64(len(data)), Piece: chunk}, nil
+	return backupResponse{Size: data.Size(), Piece: chunk}, nil
 }
 
 // Backup captures the state of every shard.

@@ -28,9 +28,9 @@ func restoreHeld(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 	}
 	if _, err := replog.Restore(m.dir, m.name, replog.Restoration{
 		Cluster: b.Cluster, Incarnation: 2, Shards: w.shards, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
-		Snapshot: func(shard uint32) (uint64, []byte, error) {
+		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
 			data, applied, err := txn.Reincarnate(shard, w.shards, parts[shard], change)
-			return applied, data, err
+			return applied, func(put func([]byte) error) error { return put(data) }, err
 		},
 	}); err != nil {
 		t.Fatal(err)

@@ -32,9 +32,9 @@ func (w *world) restoreHeld() {
 	cfg.Data = w.t.TempDir()
 	_, err = replog.Restore(cfg.Data, cfg.Name, replog.Restoration{
 		Cluster: backup.Cluster, Incarnation: 2, Shards: 1, Term: 1 << 20, Logger: slog.New(slog.DiscardHandler),
-		Snapshot: func(uint32) (uint64, []byte, error) {
+		Snapshot: func(uint32) (uint64, replog.Contents, error) {
 			data, applied, err := txn.Reincarnate(0, 1, part, change)
-			return applied, data, err
+			return applied, func(put func([]byte) error) error { return put(data) }, err
 		},
 	})
 	must(w.t, err)

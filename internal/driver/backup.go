@@ -8,9 +8,12 @@ import (
 	"github.com/assent-tx/assent/internal/txn"
 )
 
+// maxBackupBytes is the most that a backup file can hold of one shard.
+const maxBackupBytes int64 = 4 << 30
+
 // BackupAt returns a snapshot of a shard that this node leads. As with log snapshots, the state is
 // captured on the shard's loop and serialized outside it.
-func (d *Driver) BackupAt(ctx context.Context, at uint32) ([]byte, error) {
+func (d *Driver) BackupAt(ctx context.Context, at uint32) (*txn.IndexedCapture, error) {
 	leave, err := d.oneScan(ctx)
 	if err != nil {
 		return nil, err
@@ -20,18 +23,12 @@ func (d *Driver) BackupAt(ctx context.Context, at uint32) ([]byte, error) {
 	if leave(); err != nil {
 		return nil, err
 	}
-	var out []byte
-	err = c.Write(func(b []byte) error {
-		if len(out)+len(b) > maxSnapshotBytes {
-			return reason.New(reason.RequestTooLarge, "retain fewer transactions: lower --retention or --transactions-retained", "the state of shard %d is larger than %d bytes", at, maxSnapshotBytes)
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		out = append(out, b...)
-		return nil
-	})
-	return out, err
+	indexed := c.Index()
+	if indexed.Size() > maxBackupBytes {
+		return nil, reason.New(reason.RequestTooLarge, "retain fewer transactions: lower --retention or --transactions-retained",
+			"the state of shard %d is larger than %d bytes", at, maxBackupBytes)
+	}
+	return indexed, ctx.Err()
 }
 
 // ReleaseAt ends the hold of a restored shard that this node leads. It is idempotent.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/assent-tx/assent/internal/mutant"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -85,7 +86,13 @@ func appendString(dst []byte, s string) []byte {
 // Restore replaces the table with the snapshot at the start of src, and returns the remaining bytes. On error
 // the table is unchanged. No input makes it panic or allocate more than a constant multiple of len(src).
 func (t *Table) Restore(version byte, src []byte) (rest []byte, err error) {
-	r := reader{b: src, version: version}
+	return t.RestoreFrom(version, src, func(unread []byte, _ int) []byte { return unread })
+}
+
+// RestoreFrom is Restore for a stream that starts with src. refill must return the unread bytes, extended to at
+// least n unless the stream ends first. It may overwrite what it has returned before.
+func (t *Table) RestoreFrom(version byte, src []byte, refill func(unread []byte, n int) []byte) (rest []byte, err error) {
+	r := reader{b: src, refill: refill, version: version}
 	if version != SnapshotVersion1 && version != SnapshotVersion {
 		return nil, fmt.Errorf("%w: version %d, this binary knows %d", ErrSnapshot, version, SnapshotVersion)
 	}
@@ -94,7 +101,7 @@ func (t *Table) Restore(version byte, src []byte) (rest []byte, err error) {
 		r.err = made.Check()
 	}
 	if r.err != nil {
-		return nil, fmt.Errorf("%w, %d bytes before its end: %w", ErrSnapshot, len(r.b), r.err)
+		return nil, fmt.Errorf("%w: %w", ErrSnapshot, r.err)
 	}
 	*t = *made
 	return r.b, nil
@@ -118,6 +125,7 @@ type place struct {
 
 type reader struct {
 	b       []byte
+	refill  func(unread []byte, n int) []byte
 	version byte
 	err     error
 }
@@ -233,7 +241,7 @@ func (r *reader) table() *Table {
 
 func (r *reader) draft() draft {
 	var owner txnid.ID
-	if len(r.b) < len(owner) {
+	if !r.has(len(owner)) {
 		r.fail("too short")
 		return draft{claim: &claim{}}
 	}
@@ -273,10 +281,19 @@ func (r *reader) fail(why string) {
 	}
 }
 
+// has reports whether at least n bytes remain, and makes them available in r.b.
+func (r *reader) has(n int) bool {
+	if len(r.b) < n {
+		r.b = r.refill(r.b, n)
+	}
+	return n <= len(r.b)
+}
+
 func (r *reader) uint() uint64 {
 	if r.err != nil {
 		return 0
 	}
+	r.has(binary.MaxVarintLen64)
 	v, n := binary.Uvarint(r.b)
 	// Reject non-minimal encodings, which would give one state two different snapshots.
 	if n <= 0 || n > 1 && r.b[n-1] == 0 {
@@ -290,7 +307,7 @@ func (r *reader) uint() uint64 {
 // count reads the number of items that follow, and checks that the input has at least size bytes for each.
 func (r *reader) count(size int) int {
 	n := r.uint()
-	if n > uint64(len(r.b)/size) {
+	if n > uint64(math.MaxInt32/size) || !r.has(int(n)*size) {
 		r.fail("too short")
 	}
 	if r.err != nil {
@@ -300,7 +317,7 @@ func (r *reader) count(size int) int {
 }
 
 func (r *reader) byte() byte {
-	if r.err == nil && len(r.b) == 0 {
+	if r.err == nil && !r.has(1) {
 		r.fail("too short")
 	}
 	if r.err != nil {

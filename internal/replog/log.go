@@ -384,6 +384,7 @@ func (l *Log) startRaft(g *group) (err error) {
 	rc.NoLegacyTelemetry = true
 	rc.ShutdownOnRemove = false // a removed member idles, and may be added again
 	g.transport = l.newTransport(g.shard)
+	g.fsm.awaitsStored = g.snaps.index.Load() > 0
 	g.raft, err = raft.NewRaft(rc, g.fsm, g.store, g.store, g.snaps, g.newHeartbeatTransport())
 	if err != nil {
 		_ = g.transport.Close() // it has not been used

@@ -26,7 +26,10 @@ type fsmAdapter struct {
 	snaps   *snapStore
 	entries []Entry // reused
 
-	restoreErr error // the error from the restore at startup, if any
+	// awaitsStored is true until the snapshot that was on disk at startup is restored. restoreErr is the error from
+	// that restore, which Open returns.
+	awaitsStored bool
+	restoreErr   error
 
 	applied atomic.Uint64 // index of the last entry given to the machine, or of the restored snapshot
 }
@@ -90,21 +93,22 @@ func (f *fsmAdapter) Snapshot() (raft.FSMSnapshot, error) {
 	return &fsmSnapshot{fsm: f, snap: snap}, nil
 }
 
-// Restore replaces the machine's state.
+// Restore replaces the machine's state. After an error the machine has no usable state, so the log must stop.
 func (f *fsmAdapter) Restore(r io.ReadCloser) error {
 	defer func() { _ = r.Close() }()
-	if err := f.machine.Restore(r); err != nil {
-		if !f.log.started.Load() {
+	err := f.machine.Restore(r)
+	if err == nil { // The machine may stop reading early. Read the rest to verify its checksums.
+		_, err = io.Copy(io.Discard, r)
+	}
+	if err != nil {
+		if f.awaitsStored {
 			f.restoreErr = err
 		} else {
 			f.log.fail(fmt.Errorf("shard %d: restore a snapshot that the leader sent: %w", f.shard, err))
 		}
 		return err
 	}
-	// The machine may stop reading early. Read the rest to verify its checksums.
-	if _, err := io.Copy(io.Discard, r); err != nil {
-		return err
-	}
+	f.awaitsStored = false
 	f.applied.Store(f.snaps.index.Load())
 	return nil
 }

@@ -43,7 +43,8 @@ type Machine interface {
 	// Snapshot captures the state at this point in the stream and must return quickly. Persist writes the
 	// state later, concurrently with further Apply calls.
 	Snapshot() (Snapshot, error)
-	// Restore replaces the state with that of a snapshot.
+	// Restore replaces the state with that of a snapshot. It may discard the old state first, because
+	// nothing is applied or captured after an error.
 	Restore(r io.Reader) error
 }
 

@@ -18,12 +18,15 @@ type Restoration struct {
 	// Term must exceed the term of every earlier leader, including those elected after the backup was taken,
 	// because participants reject calls from an older term.
 	Term uint64
-	// Snapshot returns a shard's snapshot and the index of the last entry in it. It is
+	// Snapshot returns the index of the last entry in a shard's snapshot, and its contents. It is
 	// called once for each shard, in order.
-	Snapshot func(shard uint32) (index uint64, data []byte, err error)
+	Snapshot func(shard uint32) (index uint64, contents Contents, err error)
 	Logger   *slog.Logger // nil means slog.Default()
 	FS       vfs.FS       // nil means the operating system's file system
 }
+
+// Contents passes the bytes of a snapshot to put, in chunks.
+type Contents func(put func([]byte) error) error
 
 func (r *Restoration) check(node string) error {
 	switch {
@@ -127,7 +130,7 @@ func (l *Log) restoreGroups(r *Restoration) ([]floorMark, error) {
 	}}
 	floor := make([]floorMark, r.Shards)
 	for shard := range r.Shards {
-		index, data, err := r.Snapshot(shard)
+		index, contents, err := r.Snapshot(shard)
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +144,11 @@ func (l *Log) restoreGroups(r *Restoration) ([]floorMark, error) {
 		if err != nil {
 			return nil, err
 		}
-		if _, err := sink.Write(data); err != nil {
+		err = contents(func(chunk []byte) error {
+			_, err := sink.Write(chunk)
+			return err
+		})
+		if err != nil {
 			return nil, errors.Join(err, sink.Cancel())
 		}
 		if err := sink.Close(); err != nil {

@@ -21,7 +21,11 @@ func lengths(entries ...string) []byte {
 const someCluster = "00112233445566778899aabbccddeeff"
 
 func restoration(snapshot func(uint32) (uint64, []byte, error)) Restoration {
-	return Restoration{Cluster: someCluster, Incarnation: 2, Shards: 2, Term: 1 << 32, Snapshot: snapshot, Logger: quiet()}
+	contents := func(shard uint32) (uint64, Contents, error) {
+		index, data, err := snapshot(shard)
+		return index, func(put func([]byte) error) error { return put(data) }, err
+	}
+	return Restoration{Cluster: someCluster, Incarnation: 2, Shards: 2, Term: 1 << 32, Snapshot: contents, Logger: quiet()}
 }
 
 func TestRestoreStartsANewIncarnationFromSnapshots(t *testing.T) {

@@ -92,6 +92,15 @@ type actionCache map[string]*Action
 
 const maxCachedActions = 1024
 
+// share lets a decoded transaction use the cached actions, so that it takes no more memory than before the snapshot.
+func (m actionCache) share(t *Txn) {
+	for i := range t.Branches {
+		if b := &t.Branches[i]; b.Act != nil && b.Act.Result == nil && b.Act.Masked == nil {
+			b.Act = m.withoutResult(b.Act)
+		}
+	}
+}
+
 // withoutResult returns an action equal to a, but without its result.
 func (m actionCache) withoutResult(a *Action) *Action {
 	if b := m[a.Name]; b != nil && a.Kind == b.Kind && a.InOrder == b.InOrder && a.Now == b.Now && a.Tombstone == b.Tombstone &&

@@ -257,13 +257,14 @@ func AppendResolvePosted(dst []byte, id txnid.ID, note string, drop bool) []byte
 
 // ---- snapshots, version 8 and later
 
-func appendActed(dst []byte, b *Branch, level uint32) []byte {
+func appendActed(dst []byte, b *Branch, level uint32, shared *sharedPayloads) []byte {
 	dst = appendAction(dst, b.Act, b.After)
 	if b.Act == nil {
 		return dst
 	}
-	if dst = bin(append(dst, byte(b.Act.Progress)), b.Act.Result); level >= LevelDoubt {
-		dst = bin(dst, b.Act.Masked)
+	dst = shared.bin(append(dst, byte(b.Act.Progress)), b.Act.Result)
+	if level >= LevelDoubt {
+		dst = shared.bin(dst, b.Act.Masked)
 	}
 	return dst
 }

@@ -113,7 +113,7 @@ func (s *State) subject(a *Audit) []byte {
 	switch a.Deed {
 	case DeedSettle, DeedResolve, DeedRollback:
 		if id, err := txnid.Parse(a.Subject); err == nil && s.txns[id] != nil {
-			return appendTxn(nil, s.txns[id], s.level)
+			return appendTxn(nil, s.txns[id], s.level, nil)
 		}
 	case DeedRegister, DeedDelete:
 		if known := s.services[a.Subject]; known != nil {

@@ -547,6 +547,10 @@ type reader struct {
 	b   []byte
 	err error
 
+	// A snapshot arrives in chunks from source, and b is then the unread part of window; see source.go.
+	source Source
+	window []byte
+
 	// While a record with a tail is read, b has the rest of its body, and afterTail the following records.
 	tail      tail
 	afterTail []byte
@@ -560,6 +564,7 @@ func (r *reader) fail(what string) {
 }
 
 func (r *reader) uint() uint64 {
+	r.has(binary.MaxVarintLen64)
 	v, n := binary.Uvarint(r.b)
 	// Accept only minimal encodings, so that equal states have equal bytes.
 	if n <= 0 || n > 1 && r.b[n-1] == 0 {
@@ -582,7 +587,7 @@ func (r *reader) uint32(what string) uint32 {
 // count reads a length, and fails if it exceeds limit or the number of remaining bytes.
 func (r *reader) count(limit int, what string) int {
 	v := r.uint()
-	if v > uint64(limit) || v > uint64(len(r.b)) {
+	if v > uint64(limit) || !r.has(int(v)) {
 		r.fail(what + ": too many")
 		return 0
 	}
@@ -593,7 +598,7 @@ func (r *reader) count(limit int, what string) int {
 func (r *reader) length(what string) int { return r.count(math.MaxInt32, what) }
 
 func (r *reader) take(n int) []byte {
-	if n > len(r.b) {
+	if !r.has(n) {
 		r.fail("cut short")
 		return nil
 	}
@@ -603,7 +608,7 @@ func (r *reader) take(n int) []byte {
 }
 
 func (r *reader) byte() byte {
-	if len(r.b) == 0 {
+	if !r.has(1) {
 		r.fail("cut short")
 		return 0
 	}
@@ -620,7 +625,7 @@ func (r *reader) bool() bool {
 	return v == 1
 }
 
-// bytes reads a byte string. The result aliases the input.
+// bytes reads a byte string. The result aliases the input. With a source, it is valid only until the next read.
 func (r *reader) bytes() []byte { return r.take(r.length("bytes")) }
 
 func (r *reader) string() string { return string(r.bytes()) }

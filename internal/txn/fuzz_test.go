@@ -164,6 +164,9 @@ func FuzzRestore(f *testing.F) {
 	f.Add(snapshotOf(ownedState(f)))
 	f.Fuzz(func(t *testing.T, snapshot []byte) {
 		s, err := Restore(0, 1, snapshot)
+		if _, streamed := RestoreFrom(0, 1, inChunks(snapshot, 1, nil)); (streamed == nil) != (err == nil) {
+			t.Fatalf("as a whole: %v; byte by byte: %v", err, streamed)
+		}
 		if err != nil {
 			if !errors.Is(err, ErrFormat) {
 				t.Fatalf("not a format error: %v", err)

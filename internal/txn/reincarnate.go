@@ -31,40 +31,52 @@ type Reincarnation struct {
 // the restored registry has yet to assign. The registry therefore skips this many.
 const lostGenerations = 1 << 16
 
-// Reincarnate rewrites a snapshot for a cluster that is restored from it. It drops the old cluster's members
-// and placement, since the new cluster starts with a member of its own. applied is the index of the last
-// entry in the snapshot.
+// Reincarnate is State.Reincarnate for a snapshot that is in memory. applied is the index of its last entry.
 func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewritten []byte, applied uint64, err error) {
 	s, err := Restore(shard, shards, snapshot)
 	if err != nil {
 		return nil, 0, err
 	}
+	if err := s.Reincarnate(c); err != nil {
+		return nil, 0, err
+	}
+	_ = s.Capture().Write(func(b []byte) error { // Write fails only if the callback does
+		rewritten = append(rewritten, b...)
+		return nil
+	})
+	return rewritten, s.applied, nil
+}
+
+// Reincarnate rewrites the state of a backup for a cluster that is restored from it. It drops the old cluster's
+// members and placement, since the new cluster starts with a member of its own. Afterwards, the state may only be
+// captured.
+func (s *State) Reincarnate(c Reincarnation) error {
 	switch {
 	case !s.booted:
-		return nil, 0, fmt.Errorf("%w: snapshot of a shard that never had a leader", ErrFormat)
+		return fmt.Errorf("%w: snapshot of a shard that never had a leader", ErrFormat)
 	case s.cluster != c.Cluster:
-		return nil, 0, fmt.Errorf("%w: snapshot of cluster %x, not %x", ErrFormat, s.cluster, c.Cluster)
+		return fmt.Errorf("%w: snapshot of cluster %x, not %x", ErrFormat, s.cluster, c.Cluster)
 	case s.incarnation >= c.Incarnation:
-		return nil, 0, fmt.Errorf("%w: snapshot of incarnation %d, not older than %d", ErrFormat, s.incarnation, c.Incarnation)
+		return fmt.Errorf("%w: snapshot of incarnation %d, not older than %d", ErrFormat, s.incarnation, c.Incarnation)
 	case len(c.By) > MaxNameBytes:
-		return nil, 0, fmt.Errorf("%w: a name of %d bytes", ErrFormat, len(c.By))
+		return fmt.Errorf("%w: a name of %d bytes", ErrFormat, len(c.By))
 	case c.ExpireMs >= 1<<48:
-		return nil, 0, fmt.Errorf("%w: no id has the time %d", ErrFormat, c.ExpireMs)
+		return fmt.Errorf("%w: no id has the time %d", ErrFormat, c.ExpireMs)
 	}
 	s.effects = new([]Effect) // they are discarded: the first leader derives everything from the state
 	if err := s.markRestored(c.Hold); err != nil {
-		return nil, 0, err
+		return err
 	}
 	s.incarnation = c.Incarnation
 	s.rebuildQueues(c.Reservations)
 	s.restartVersions()
-	if shard == 0 {
+	if s.shard == 0 {
 		s.lastGeneration += lostGenerations
 	}
-	if shard == 0 && s.level >= LevelOwners {
+	if s.shard == 0 && s.level >= LevelOwners {
 		detail := fmt.Sprintf("incarnation %d", c.Incarnation)
 		if c.OldShards > 0 {
-			detail += fmt.Sprintf(", shards from %d to %d", c.OldShards, shards)
+			detail += fmt.Sprintf(", shards from %d to %d", c.OldShards, s.shards)
 		}
 		s.addToTrail(Audit{Deed: DeedRestore, Detail: detail, By: c.By, Reason: c.Reason}, c.ExpireMs)
 	}
@@ -82,14 +94,7 @@ func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewrit
 		s.members, s.placement = map[string]*Member{}, map[uint32][]string{}
 		s.membersChangedAt = s.applied
 	}
-	if err := s.Check(); err != nil {
-		return nil, 0, err
-	}
-	_ = s.Capture().Write(func(b []byte) error { // Write fails only if the callback does
-		rewritten = append(rewritten, b...)
-		return nil
-	})
-	return rewritten, s.applied, nil
+	return s.Check()
 }
 
 // markRestored marks the transactions that the old cluster may have advanced after the backup. It raises the

@@ -95,7 +95,7 @@ func (r *reader) undeclared() *Service {
 // declaration is stored once.
 func AppendServiceState(dst []byte, v *Service) []byte {
 	declarations := v.Declarations()
-	dst = appendList(appendList(dst, declarations), v.Retired)
+	dst = appendList(appendList(dst, declarations, nil), v.Retired, nil)
 	dst = uv(uv(uv(dst, v.Version), v.SettledVersion), uint64(len(v.Instances)))
 	for _, o := range slices.Concat([]*Service{v}, v.Instances) {
 		at := slices.IndexFunc(declarations, func(d []byte) bool { return bytes.Equal(d, o.Operations) })

@@ -1,7 +1,6 @@
 package txn
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -80,68 +79,10 @@ func lockVersion(version byte) byte {
 	return lock.SnapshotVersion
 }
 
-// Capture is the state at one log index. Taking it encodes only the open transactions. Ended ones are
-// immutable, so it just keeps pointers to them.
-type Capture struct {
-	head     []byte // everything but the ended transactions
-	hazards  []*Txn
-	done     []*Txn
-	deferred [2]byID
-	sagas    []*Txn
-	posted   []*Txn // the outbox, except those in hazards; Write sorts it, outside the shard's loop
-	level    uint32
-}
-
-// Capture captures the state. Later Apply calls do not change it.
-func (s *State) Capture() *Capture {
-	c := &Capture{
-		head: s.appendHead(make([]byte, 0, 4096+256*s.live)),
-		// Clone the queues, since they clear their slots on pop.
-		done:     slices.Clone(s.done.items[s.done.head:]),
-		deferred: [2]byID{slices.Clone(s.deferred[0]), slices.Clone(s.deferred[1])},
-		level:    s.level,
-	}
-	if s.level >= LevelActions {
-		c.sagas, c.posted = slices.Clone(s.sagas.items[s.sagas.head:]), s.outboxOnly()
-	}
-	for _, id := range s.hazards {
-		c.hazards = append(c.hazards, s.txns[id])
-	}
-	return c
-}
-
-// Write passes the snapshot's bytes to put, in chunks.
-func (c *Capture) Write(put func([]byte) error) error {
-	const pieceBytes = 256 << 10
-	buf := append(make([]byte, 0, pieceBytes+4096), c.head...)
-	lists := [][]*Txn{c.hazards, c.done}
-	if c.level >= LevelClocks {
-		lists = append(lists, c.deferred[0].sorted(), c.deferred[1].sorted())
-	}
-	if c.level >= LevelActions {
-		lists = append(lists, c.sagas, slices.SortedFunc(slices.Values(c.posted), func(a, b *Txn) int { return bytes.Compare(a.ID[:], b.ID[:]) }))
-	}
-	for _, list := range lists {
-		buf = uv(buf, uint64(len(list)))
-		for _, t := range list {
-			if buf = appendTxn(buf, t, c.level); c.level >= LevelClocks {
-				buf = uv(buf, t.endedLogMs)
-			}
-			if len(buf) >= pieceBytes {
-				if err := put(buf); err != nil {
-					return err
-				}
-				buf = buf[:0]
-			}
-		}
-	}
-	return put(buf)
-}
-
 // Hash returns the SHA-256 of the snapshot. It is equal on all replicas at the same index.
 func (s *State) Hash() [32]byte { return s.Capture().Hash() }
 
-func (s *State) appendHead(dst []byte) []byte {
+func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 	dst = append(dst, snapshotVersion(s.level))
 	dst = uv(dst, uint64(s.shard))
 	dst = uv(dst, uint64(s.shards))
@@ -192,7 +133,7 @@ func (s *State) appendHead(dst []byte) []byte {
 	live := s.LiveIDs()
 	dst = uv(dst, uint64(len(live)))
 	for _, id := range live {
-		dst = appendTxn(dst, s.txns[id], s.level)
+		dst = appendTxn(dst, s.txns[id], s.level, shared)
 	}
 	if s.level >= levelMembers {
 		dst = s.appendMembers(dst)
@@ -230,7 +171,15 @@ func (s *State) LiveIDs() []txnid.ID {
 	return live
 }
 
-func appendTxn(dst []byte, t *Txn, level uint32) []byte {
+func appendEnded(dst []byte, t *Txn, level uint32) []byte {
+	dst = appendTxn(dst, t, level, nil)
+	if level >= LevelClocks {
+		dst = uv(dst, t.endedLogMs)
+	}
+	return dst
+}
+
+func appendTxn(dst []byte, t *Txn, level uint32, shared *sharedPayloads) []byte {
 	dst = append(dst, t.ID[:]...)
 	dst = append(dst, t.Digest[:]...)
 	dst = append(dst, byte(t.Status))
@@ -264,12 +213,12 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 		dst = uv(dst, uint64(b.Count))
 		dst = append(dst, b.Digest[:]...)
 		dst = append(dst, byte(b.Fate))
-		dst = appendList(dst, b.Ops)
+		dst = appendList(dst, b.Ops, shared)
 		if level >= LevelSettle {
 			dst = appendSettled(dst, b)
 		}
 		if level >= LevelActions {
-			dst = appendActed(dst, b, level)
+			dst = appendActed(dst, b, level, shared)
 		}
 		if level >= LevelInstances {
 			dst = uv(dst, b.Version)
@@ -304,7 +253,7 @@ func appendTxn(dst []byte, t *Txn, level uint32) []byte {
 	}
 	dst = flag(dst, t.Interactive)
 	if t.Interactive {
-		dst = appendInteractive(dst, t)
+		dst = appendInteractive(dst, t, shared)
 	}
 	return appendForeign(dst, t)
 }
@@ -344,21 +293,21 @@ func (r *reader) flags(version byte, t *Txn) {
 	}
 }
 
-func appendList(dst []byte, list [][]byte) []byte {
+func appendList(dst []byte, list [][]byte, shared *sharedPayloads) []byte {
 	dst = uv(dst, uint64(len(list)))
 	for _, v := range list {
-		dst = bin(dst, v)
+		dst = shared.bin(dst, v)
 	}
 	return dst
 }
 
-func appendInteractive(dst []byte, t *Txn) []byte {
+func appendInteractive(dst []byte, t *Txn, shared *sharedPayloads) []byte {
 	dst = uv(dst, uint64(t.IdleMs))
 	dst = uv(dst, t.AgeMs)
 	dst = flag(dst, t.StepPending)
 	for i := range t.Branches {
 		dst = flag(dst, t.Branches[i].Contacted)
-		dst = appendList(dst, t.Branches[i].ExecuteOps)
+		dst = appendList(dst, t.Branches[i].ExecuteOps, shared)
 	}
 	dst = uv(dst, uint64(len(t.Steps)))
 	for i := range t.Steps {
@@ -509,11 +458,17 @@ func (r *reader) interactive(t *Txn) {
 // ErrNewer is wrapped, together with ErrFormat, by the error for a snapshot that only a newer version can read.
 var ErrNewer = errors.New("written by a newer version")
 
-// Restore decodes a snapshot, which must be of the given shard, and verifies its invariants.
+// Restore is RestoreFrom for a snapshot that is in memory.
 func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
+	return RestoreFrom(shard, shards, SourceOf(snapshot))
+}
+
+// RestoreFrom decodes a snapshot, which must be of the given shard, and verifies its invariants. It returns a state
+// only after the source has reported its end, so the source may verify a checksum as late as that.
+func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
 	s := New(shard, shards)
 	s.registryVersion = 1
-	r := &reader{b: snapshot}
+	r := &reader{source: source}
 	version := r.byte()
 	if newest := snapshotVersion(Level); version > newest {
 		return nil, fmt.Errorf("%w: %w: snapshot version %d, this binary knows %d", ErrFormat, ErrNewer, version, newest)
@@ -582,7 +537,7 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 		s.restoreClaims(r)
 	}
 	if r.err == nil {
-		rest, err := s.locks.Restore(lockVersion(version), r.b)
+		rest, err := s.locks.RestoreFrom(lockVersion(version), r.b, r.refill)
 		if err != nil {
 			r.fail(err.Error())
 		} else {
@@ -613,7 +568,7 @@ func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
 			s.restoreEnded(version, r)
 		}
 	}
-	if r.err == nil && len(r.b) > 0 {
+	if r.err == nil && r.has(1) {
 		r.fail("bytes after the end")
 	}
 	if r.err != nil {
@@ -650,7 +605,9 @@ func (r *reader) registration(version byte) func() *Service {
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {
 	t := r.txn(version, s.intern)
-	if t.endedLogMs = t.EndedMs; version > snapshotVersion5 {
+	s.actionCache.share(t)
+	t.endedLogMs = t.EndedMs
+	if version > snapshotVersion5 {
 		t.endedLogMs = r.uint()
 	}
 	s.txns[t.ID] = t

@@ -181,7 +181,7 @@ func readBackup(t *testing.T, file string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		state, err := txn.Restore(shard, r.Header().Shards, part)
+		state, err := txn.RestoreFrom(shard, r.Header().Shards, part.Chunk)
 		if err != nil {
 			t.Fatal(err)
 		}

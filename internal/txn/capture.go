@@ -1,0 +1,176 @@
+package txn
+
+import (
+	"bytes"
+	"slices"
+	"sort"
+)
+
+// A snapshot is never held in memory as a whole. A Capture shares what is immutable with the state, and is encoded
+// chunk by chunk. See snapshot.go for the format, and source.go for the other direction.
+
+const (
+	// chunkBytes is the size at which a chunk ends. It may be longer by one transaction.
+	chunkBytes = 64 << 10
+	// minSharedBytes is the size from which a reference to a payload takes less memory than a copy.
+	minSharedBytes = 192
+)
+
+// Capture is the state at one log index. Taking it encodes only the open transactions. Ended ones and payloads are
+// immutable, so it just keeps pointers to them.
+type Capture struct {
+	head     []byte // everything but the ended transactions and the shared payloads
+	shared   sharedPayloads
+	hazards  []*Txn
+	done     []*Txn
+	deferred [2]byID
+	sagas    []*Txn
+	posted   []*Txn // the outbox, except those in hazards; layout sorts it, outside the shard's loop
+	level    uint32
+}
+
+// Capture captures the state. Later Apply calls do not change it.
+func (s *State) Capture() *Capture {
+	c := &Capture{
+		// Clone the queues, since they clear their slots on pop.
+		done:     slices.Clone(s.done.items[s.done.head:]),
+		deferred: [2]byID{slices.Clone(s.deferred[0]), slices.Clone(s.deferred[1])},
+		level:    s.level,
+	}
+	c.head = s.appendHead(make([]byte, 0, 4096+256*s.live), &c.shared)
+	if s.level >= LevelActions {
+		c.sagas, c.posted = slices.Clone(s.sagas.items[s.sagas.head:]), s.outboxOnly()
+	}
+	for _, id := range s.hazards {
+		c.hazards = append(c.hazards, s.txns[id])
+	}
+	return c
+}
+
+// sharedPayloads lists the payloads that were left out of an encoding, in order.
+type sharedPayloads []sharedPayload
+
+type sharedPayload struct {
+	at   int // where it belongs in the encoding
+	data []byte
+}
+
+// bin appends a byte string, but only notes the contents of a long one. A nil list appends everything.
+func (p *sharedPayloads) bin(dst, v []byte) []byte {
+	if p == nil || len(v) < minSharedBytes {
+		return bin(dst, v)
+	}
+	dst = uv(dst, uint64(len(v)))
+	*p = append(*p, sharedPayload{len(dst), v})
+	return dst
+}
+
+// A layout has the contents of a snapshot in their final order.
+type layout struct {
+	sections []section
+	level    uint32
+}
+
+// A section consists of bytes that are already encoded, followed by ended transactions.
+type section struct {
+	encoded []byte
+	ended   []*Txn
+}
+
+// A position in a layout is a section, and how many of its bytes and transactions have been written.
+type position struct{ section, encoded, ended int }
+
+func (c *Capture) layout() layout {
+	lists := [][]*Txn{c.hazards, c.done}
+	if c.level >= LevelClocks {
+		lists = append(lists, c.deferred[0].sorted(), c.deferred[1].sorted())
+	}
+	if c.level >= LevelActions {
+		posted := slices.Clone(c.posted)
+		slices.SortFunc(posted, func(a, b *Txn) int { return bytes.Compare(a.ID[:], b.ID[:]) })
+		lists = append(lists, c.sagas, posted)
+	}
+	sections := make([]section, 0, 2*len(c.shared)+1+len(lists))
+	from := 0
+	for _, p := range c.shared {
+		sections = append(sections, section{encoded: c.head[from:p.at]}, section{encoded: p.data})
+		from = p.at
+	}
+	sections = append(sections, section{encoded: c.head[from:]})
+	for _, list := range lists {
+		sections = append(sections, section{uv(nil, uint64(len(list))), list})
+	}
+	return layout{sections, c.level}
+}
+
+// chunk encodes the chunk that starts at p into buf, and advances p. The chunk is empty at the end.
+func (l layout) chunk(buf []byte, p *position) []byte {
+	buf = buf[:0]
+	for len(buf) < chunkBytes && p.section < len(l.sections) {
+		switch s := &l.sections[p.section]; {
+		case p.encoded < len(s.encoded):
+			end := min(len(s.encoded), p.encoded+chunkBytes-len(buf))
+			buf = append(buf, s.encoded[p.encoded:end]...)
+			p.encoded = end
+		case p.ended < len(s.ended):
+			buf = appendEnded(buf, s.ended[p.ended], l.level)
+			p.ended++
+		default:
+			*p = position{section: p.section + 1}
+		}
+	}
+	return buf
+}
+
+// Write passes the snapshot's bytes to put, in chunks that are valid only during the call.
+func (c *Capture) Write(put func([]byte) error) error {
+	l := c.layout()
+	var p position
+	for chunk := l.chunk(nil, &p); len(chunk) > 0; chunk = l.chunk(chunk, &p) {
+		if err := put(chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// An IndexedCapture returns any range of a snapshot's bytes by encoding it again. It is safe for concurrent use.
+type IndexedCapture struct {
+	layout layout
+	starts []chunkStart
+	size   int64
+}
+
+type chunkStart struct {
+	offset int64
+	at     position
+}
+
+// Index encodes the snapshot once, to find its size and where its chunks start.
+func (c *Capture) Index() *IndexedCapture {
+	x := &IndexedCapture{layout: c.layout(), starts: []chunkStart{{}}}
+	var p position
+	for chunk := x.layout.chunk(nil, &p); len(chunk) > 0; chunk = x.layout.chunk(chunk, &p) {
+		x.size += int64(len(chunk))
+		x.starts = append(x.starts, chunkStart{x.size, p})
+	}
+	return x
+}
+
+// Size returns the length of the snapshot in bytes.
+func (x *IndexedCapture) Size() int64 { return x.size }
+
+// Range returns n bytes from an offset between 0 and Size, or fewer if the snapshot ends first.
+func (x *IndexedCapture) Range(offset, n int64) []byte {
+	following := sort.Search(len(x.starts), func(i int) bool { return x.starts[i].offset > offset })
+	start := x.starts[following-1]
+	skip := offset - start.offset
+	out := make([]byte, min(n, x.size-offset))
+	var chunk []byte
+	for filled := 0; filled < len(out); {
+		chunk = x.layout.chunk(chunk, &start.at)
+		filled += copy(out[filled:], chunk[skip:])
+		skip = 0
+	}
+	return out
+}

@@ -1,0 +1,46 @@
+package txn
+
+// A Source returns the next chunk of a snapshot, or an empty one at its end. The chunk is valid until the next call.
+type Source func() ([]byte, error)
+
+// SourceOf returns a Source for a snapshot that is in memory.
+func SourceOf(snapshot []byte) Source {
+	return func() ([]byte, error) {
+		chunk := snapshot[:min(len(snapshot), chunkBytes)]
+		snapshot = snapshot[len(chunk):]
+		return chunk, nil
+	}
+}
+
+// has reports whether at least n bytes remain, and makes them available in r.b.
+func (r *reader) has(n int) bool { return n <= len(r.b) || r.fill(n) }
+
+// fill reads from the source until r.b has n bytes. The window grows only with bytes that have arrived, so a damaged
+// length cannot allocate much more than the snapshot holds.
+func (r *reader) fill(n int) bool {
+	if r.source == nil || r.err != nil {
+		return false
+	}
+	r.window = append(r.window[:0], r.b...)
+	for len(r.window) < n {
+		chunk, err := r.source()
+		if err != nil {
+			r.b, r.err = nil, err
+			return false
+		}
+		if len(chunk) == 0 {
+			r.source = nil
+			break
+		}
+		r.window = append(r.window, chunk...)
+	}
+	r.b = r.window
+	return n <= len(r.b)
+}
+
+// refill lets the lock table's decoder read from the same source; see lock.Table.RestoreFrom.
+func (r *reader) refill(unread []byte, n int) []byte {
+	r.b = unread
+	r.fill(n)
+	return r.b
+}
