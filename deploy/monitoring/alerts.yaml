@@ -191,6 +191,14 @@ groups:
           summary: "No node is responding"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
 
+      - alert: AssentNodeImpaired
+        expr: assent_node_impaired > 0
+        for: 1m
+        labels: {severity: warning, finding: node_impaired}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from services or from other nodes"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
+
       - alert: AssentReplicaDiverged
         expr: max by (job, cluster, node) (assent_member_diverged) > 0
         labels: {severity: critical, finding: node_diverged}

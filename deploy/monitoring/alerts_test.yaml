@@ -228,6 +228,22 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
       - {alertname: AssentNodeDown, eval_time: 2m, exp_alerts: []}
 
+  - name: a node is impaired until it heals
+    interval: 1m
+    input_series:
+      - {series: 'assent_node_impaired{cluster="a", instance="a1"}', values: 0 1 1 1 0}
+      - {series: 'assent_node_impaired{cluster="a", instance="a2"}', values: 0x4}
+    alert_rule_test:
+      - {alertname: AssentNodeImpaired, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentNodeImpaired
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_impaired, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 is cut off from services or from other nodes"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
+      - {alertname: AssentNodeImpaired, eval_time: 4m, exp_alerts: []}
+
   - name: the others report a diverged node until it is removed
     interval: 1m
     input_series:

@@ -123,7 +123,7 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 			if o >= 0 && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
 				s.CaughtUp = append(s.CaughtUp, m.Member)
 			}
-			if o >= 0 && there.Shards[o].BlocksKeys {
+			if o >= 0 && there.Shards[o].Unfit || c.impaired(m.Member) {
 				s.Unfit = append(s.Unfit, m.Member)
 			}
 			if up && m.Voter && (o < 0 || !slices.Equal(there.Shards[o].Members, st.Shards[at].Members)) {

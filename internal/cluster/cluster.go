@@ -15,6 +15,9 @@
 //	notes.go     the time of the latest backup, and diverged members
 //	witness.go   detecting data directories that were reverted to an earlier state
 //	failover.go  replacing a dead leader without waiting for the election timeout
+//	probe.go     finding members that cannot connect to a service
+//	suspicion.go when such a fault is confirmed, and when it is forgotten
+//	handover.go  moving leadership away from an impaired node
 //	relay.go     reaching a node through a third node
 //	route.go     routing requests to leaders, with retries
 //	calls.go     how a call to a leader is defined, named and served
@@ -48,6 +51,7 @@ import (
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/rm/reach"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -60,6 +64,9 @@ type Config struct {
 	Hint     string     // possible address of some node of the cluster (--join); may be empty
 	Replicas int        // voters per shard until the cluster records a number; 0 means unset
 
+	// Services observes the calls to services and probes them. It is required with Port.
+	Services *reach.Monitor
+
 	// VerifiedPeers restricts forwarded requests, and the caller identities in them, to nodes that
 	// presented a certificate.
 	VerifiedPeers bool
@@ -68,6 +75,7 @@ type Config struct {
 	StatusEvery    time.Duration // interval between status exchanges; default 300 ms
 	DownAfter      time.Duration // silence after which a node counts as down; default 2 s
 	BalanceEvery   time.Duration // interval between balancing rounds; default 1 s
+	ProbeEvery     time.Duration // interval between checks for impaired nodes; default 1 s
 
 	// Forwarded, if not nil, is called with the result of each request forwarded to another node:
 	// "answered", "refused" or "unreachable".
@@ -131,6 +139,9 @@ type Cluster struct {
 	gone           map[string]bool // members that an operator has declared permanently lost
 	warnedReplicas int             // cluster's number of voters at the last warning about --replicas
 	hintError      error           // why no node of this cluster responds at Config.Hint; nil if one does
+	isolation      suspicion       // that the other members cannot connect to this node
+	serviceFaults  []fault         // as of the latest round of probes
+	warnedOfProbe  time.Time
 
 	ctx  context.Context //nolint:containedctx // canceled by Close to stop background work
 	stop context.CancelFunc
@@ -157,6 +168,7 @@ func New(cfg Config) *Cluster {
 		{&cfg.StatusEvery, 300 * time.Millisecond},
 		{&cfg.DownAfter, 2 * time.Second},
 		{&cfg.BalanceEvery, time.Second},
+		{&cfg.ProbeEvery, time.Second},
 	} {
 		if *d.field == 0 {
 			*d.field = d.fallback
@@ -202,6 +214,8 @@ func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
 		c.wg.Go(c.search)
 		c.wg.Go(c.syncMembership)
 		c.wg.Go(c.balance)
+		c.wg.Go(c.watchServices)
+		c.wg.Go(c.watchImpairment)
 		c.wg.Go(c.refillHistory)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/node"
 )
 
 type linkState int
@@ -98,10 +99,11 @@ func (l *link) carry(in net.Conn) {
 type links map[[2]*machine]*link
 
 // foundBehindLinks starts three nodes. Each resolves the others' names to a loopback address of its own, where
-// its links listen.
-func (w *world) foundBehindLinks() links {
+// its links listen. change may be nil.
+func (w *world) foundBehindLinks(change func(*node.Config)) links {
 	for i := range 3 {
 		m := w.add(fmt.Sprint("n", i+1))
+		m.change = change
 		address, err := freeport.Address()
 		if err != nil {
 			w.t.Fatal(err)
@@ -180,7 +182,7 @@ func TestHealthyLeaderIsNotDeposed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, 1)
-			all := w.foundBehindLinks()
+			all := w.foundBehindLinks(nil)
 			w.awaitConnected()
 			leader := w.leader(0)
 			followers := slices.DeleteFunc(slices.Clone(w.members), func(m *machine) bool { return m == leader })

@@ -254,8 +254,9 @@ func (c *Cluster) transferLeadership(of uint32, to string) (bool, error) {
 	return false, err
 }
 
-// transferTargets returns the voters that can take over a shard that this node leads, most up to date first. It
-// includes only live voters, because the Raft library rejects proposals while it waits for the target.
+// transferTargets returns the voters that can take over a shard that this node leads, most up to date first and
+// impaired ones last. It includes only live voters, because the Raft library rejects proposals while it waits for
+// the target.
 func (c *Cluster) transferTargets(r *running, of uint32) []string {
 	g := r.log.Group(of)
 	last := g.Stats().LastIndex
@@ -274,7 +275,15 @@ func (c *Cluster) transferTargets(r *running, of uint32) []string {
 		list = append(list, m.Member)
 	}
 	slices.SortStableFunc(list, func(a, b string) int { return cmp.Compare(applied[b], applied[a]) })
-	return list
+	var healthy, impaired []string
+	for _, member := range list {
+		if c.impaired(member) {
+			impaired = append(impaired, member)
+		} else {
+			healthy = append(healthy, member)
+		}
+	}
+	return append(healthy, impaired...)
 }
 
 // maxTargetLag is how many entries a voter may lag, as of its last status, and still be a transfer target.

@@ -31,6 +31,8 @@ func (c *Cluster) ownStatus(r *running) status {
 	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.driver.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
 	s.Reaches, s.Led = c.relayInfo()
 	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
+	s.Probes, s.Faults = true, c.foundFaults()
+	impaired := c.impaired(c.self.Member)
 	for i := range r.driver.Shards() {
 		g, h := r.log.Group(i), r.driver.Shard(i)
 		members := g.Members()
@@ -38,7 +40,8 @@ func (c *Cluster) ownStatus(r *running) status {
 			continue
 		}
 		stats := g.Stats()
-		own := shardStatus{Shard: i, Leading: h.Leading, Term: h.Term, Applied: stats.AppliedIndex, Last: stats.LastIndex, Members: members, Held: h.Held, BlocksKeys: r.driver.BlocksKeys(i)}
+		own := shardStatus{Shard: i, Leading: h.Leading, Term: h.Term, Applied: stats.AppliedIndex, Last: stats.LastIndex, Members: members, Held: h.Held}
+		own.Unfit = impaired || r.driver.BlocksKeys(i)
 		s.Shards = append(s.Shards, own)
 	}
 	return s

@@ -78,6 +78,17 @@ type status struct {
 
 	Protection string `json:"protection,omitempty"`
 	Notes      notes  `json:"notes,omitzero"`
+
+	Probes bool    `json:"probes,omitempty"` // its version can probe services
+	Faults []fault `json:"faults,omitempty"` // those that it has confirmed, in any member
+}
+
+// fault reports that a member cannot connect to a target, although another member can.
+type fault struct {
+	Member string      `json:"member"`
+	Target wire.Target `json:"target,omitzero"` // if zero, the others cannot connect to the member instead
+	Since  time.Time   `json:"since"`
+	Healed bool        `json:"healed,omitempty"` // it is no longer observed, but may return
 }
 
 // notes are the facts that every node gossips and persists.
@@ -96,7 +107,9 @@ type shardStatus struct {
 	Members []replog.Replica `json:"members,omitempty"` // according to the local replica
 	Held    bool             `json:"held,omitempty"`    // restored with --hold, and not released yet
 
-	BlocksKeys bool `json:"blocks_keys,omitempty"` // see driver.Driver.BlocksKeys
+	// Unfit means that the replica should lead only as a last resort: it would reject idempotency keys, or its node
+	// is impaired. Both use one field, so that the balancer of 0.5.0 avoids impaired nodes too.
+	Unfit bool `json:"blocks_keys,omitempty"`
 }
 
 // leaderReport names a shard's leader. The reporting node learned it directly from that leader.

@@ -40,7 +40,7 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 	switch {
 	case slices.ContainsFunc(s.Cluster.Shards, leaderless):
 		all = append(all, s.noLeader(missing))
-	case len(s.Missing) > 0:
+	case len(s.Missing) > 0 && !s.onlyIsolatedNodesMissing():
 		all = append(all, s.incomplete())
 	}
 	return append(all, s.unprotected()...)

@@ -228,6 +228,25 @@ var cases = []struct {
 	{"no quorum", "critical no_leader", "Shard 0 has no leader: n2 and n3 are down", func(w *world) { w.stop(1); w.stop(2); w.cluster.Shards[0].Leader = "" }},
 	{"diverged", "critical node_diverged n2", "cluster remove n2", func(w *world) { w.stop(1); w.vitals[1].Diverged = true }},
 	{"one slow write", "", "", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 5, 300*time.Millisecond }},
+	{"an impaired leader explains silence", "critical node_impaired n1", "212 transactions", func(w *world) {
+		w.silent(time.Hour)
+		w.vitals[0].Impairment = &wire.Impairment{Services: []string{"a"}}
+	}},
+	{"an impaired leader may explain silence", "critical service_silent a, critical node_impaired n1", "Repair node n1", func(w *world) {
+		w.silent(time.Hour)
+		w.vitals[0].Impairment = &wire.Impairment{Services: []string{"b"}}
+	}},
+	{"an impaired follower explains nothing", "critical service_silent a, warning node_impaired n2", "n2 cannot connect to a", func(w *world) {
+		w.silent(time.Hour)
+		w.vitals[1].Impairment = &wire.Impairment{Services: []string{"a"}}
+	}},
+	{"an isolated node", "warning node_impaired n2", "cannot connect to node n2", func(w *world) {
+		w.vitals[1].Answered, w.vitals[1].Impairment = false, &wire.Impairment{Isolated: true}
+	}},
+	{"an impaired node stops", "warning node_down n2", "", func(w *world) {
+		w.stop(1)
+		w.vitals[1].Impairment = &wire.Impairment{Services: []string{"a"}}
+	}},
 	{"slow log", "warning log_slow n1", "300 ms", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 500, 300*time.Millisecond }},
 	{"disks", "critical disk_low n2, warning disk_low n1", "600 MiB", func(w *world) { w.vitals[0].Disk.Free, w.vitals[1].DiskLow = 600<<20, true }},
 	{"valid", "", "", func(w *world) { w.expires(expiryWarning) }},

@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     disabled.go, cluster.go, nodes.go, history.go: the rules for each subject
+//     disabled.go, cluster.go, nodes.go, impaired.go, history.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
@@ -40,6 +40,7 @@ const (
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
 	NodeDown           Kind = "node_down"
+	NodeImpaired       Kind = "node_impaired"
 	NodeDiverged       Kind = "node_diverged"
 	LogSlow            Kind = "log_slow"
 	DiskLow            Kind = "disk_low"
@@ -82,6 +83,7 @@ var Alerts = map[Kind]string{
 	Restored:           "AssentRestoredUnresolved",
 	NoLeader:           "AssentShardWithoutLeader",
 	NodeDown:           "AssentNodeDown",
+	NodeImpaired:       "AssentNodeImpaired",
 	NodeDiverged:       "AssentReplicaDiverged",
 	LogSlow:            "AssentLogSlow",
 	DiskLow:            "AssentDiskLow",

@@ -16,6 +16,7 @@ var (
 	descShards      = prometheus.NewDesc("assent_shards", "Number of shards in the cluster.", nil, nil)
 	descLeaderless  = prometheus.NewDesc("assent_shards_without_leader", "Shards with no leader known to this node.", nil, nil)
 	descDiverged    = prometheus.NewDesc("assent_member_diverged", "1 for a member whose state diverged from the leader's, until it is removed. Reported by every node.", []string{"node"}, nil)
+	descImpaired    = prometheus.NewDesc("assent_node_impaired", "1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
 	descBackup      = prometheus.NewDesc("assent_backup_timestamp_seconds", "Unix time of the cluster's latest fully downloaded backup; 0 if there is none.", nil, nil)
 	descUnprotected = prometheus.NewDesc("assent_unprotected", "1 if other machines can use this node without TLS or without authentication.", nil, nil)
 	descDiskSize    = prometheus.NewDesc("assent_disk_size_bytes", "Size of the data directory's disk.", nil, nil)
@@ -40,7 +41,7 @@ func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit} {
+	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit} {
 		ch <- d
 	}
 	for _, d := range historyDescs {
@@ -53,7 +54,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	var unprotected, leaderless float64
+	var unprotected, leaderless, impaired float64
 	if p := c.m.cfg.Protection; p == wire.ProtectionNone || p == wire.ProtectionUpgrading {
 		unprotected = 1
 	}
@@ -67,6 +68,10 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			leaderless++
 		}
 	}
+	if v.Impairment != nil {
+		impaired = 1
+	}
+	gauge(descImpaired, impaired)
 	gauge(descShards, float64(c.m.Shards()))
 	gauge(descLeaderless, leaderless)
 	gauge(descBackup, float64(max(v.Backup.UnixMilli(), 0))/1000)

@@ -28,6 +28,7 @@ import (
 	rmhttp "github.com/assent-tx/assent/internal/rm/http"
 	"github.com/assent-tx/assent/internal/rm/local"
 	"github.com/assent-tx/assent/internal/rm/queue"
+	"github.com/assent-tx/assent/internal/rm/reach"
 	"github.com/assent-tx/assent/internal/server"
 )
 
@@ -132,7 +133,8 @@ func (m *Node) assemble() error {
 	calls := rmhttp.New(c.Calls)
 	countBatches(c.Registry, calls)
 	c.Queue.Renewed = m.instanceRenewed
-	m.caller = queue.New(c.Queue, m.Agents, calls) // the first transport that reaches a service is used
+	c.Cluster.Services = reach.NewMonitor(calls, m.Agents.Serves)
+	m.caller = queue.New(c.Queue, m.Agents, c.Cluster.Services) // the first transport that reaches a service is used
 	if err := m.setUpCluster(); err != nil {
 		return err
 	}

@@ -18,6 +18,8 @@ type Vitals struct {
 	Diverged bool            `json:"Diverged"` // its state differed from the leader's; stays set until removal, even after a restart
 	Backup   time.Time       `json:"Backup"`   // time of the cluster's latest completely read backup; zero if none
 
+	Impairment *Impairment `json:"Impairment,omitzero"` // nil if it has none; also set without a response
+
 	// Answered is false if the member is down, too slow, or runs an earlier version. The fields below
 	// are then zero.
 	Answered bool      `json:"Answered"`

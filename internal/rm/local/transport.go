@@ -69,6 +69,9 @@ func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	return r, true
 }
 
+// Serves reports whether a URL is that of an in-process participant.
+func (t *Transport) Serves(target string) bool { return t.at(target) != nil }
+
 // at returns the in-process participant for a URL, or nil.
 func (t *Transport) at(target string) *Participant {
 	t.mu.RLock()

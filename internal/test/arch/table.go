@@ -99,6 +99,7 @@ var Table = map[string]Package{
 	"internal/rm/queue":    {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
 	"internal/rm/http":     {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed", "internal/batch"}},
 	"rm/rmtest":            {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/auth/signature", "internal/conformance", "internal/conformance/contract"}}, // imported by participants' tests only
+	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
 	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
@@ -112,7 +113,7 @@ var Table = map[string]Package{
 	"internal/backup":            {Ring: Quiet},
 	"internal/cluster/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
 	"internal/cluster": {Ring: Edge, Imports: []string{
-		"internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire", "internal/history", "internal/lock",
+		"internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/rm/reach", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire", "internal/history", "internal/lock",
 	}},
 	"internal/history":  {Ring: Edge, Imports: []string{"internal/reason", "internal/txnid", "internal/wire"}},
 	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
@@ -133,7 +134,7 @@ var Table = map[string]Package{
 
 	"internal/node": {Ring: Edge, Imports: []string{
 		"internal/cluster", "internal/listen", "internal/driver", "internal/cluster/peer", "internal/auth/pki", "internal/replog", "internal/server",
-		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/wire", "internal/history",
+		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/rm/reach", "internal/wire", "internal/history",
 	}},
 
 	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog", "internal/history"}}, // imported by users' tests only
