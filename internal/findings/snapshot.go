@@ -24,6 +24,14 @@ type Summarizer interface {
 	ServiceSummaries(ctx context.Context) ([]wire.Service, error)
 }
 
+// ServiceSummaries lists the services in the cheapest way that the source offers.
+func ServiceSummaries(ctx context.Context, from Source) ([]wire.Service, error) {
+	if summarizer, ok := from.(Summarizer); ok {
+		return summarizer.ServiceSummaries(ctx)
+	}
+	return from.Services(ctx)
+}
+
 // Snapshot is the state of a cluster as one node sees it. It is shared and must not be modified.
 type Snapshot struct {
 	At       time.Time
@@ -113,12 +121,8 @@ func (s *Snapshot) readHazards(ctx context.Context, from Source) bool {
 }
 
 func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
-	list := from.Services
-	if summarizer, ok := from.(Summarizer); ok {
-		list = summarizer.ServiceSummaries
-	}
 	var err error
-	if s.Services, err = list(ctx); err != nil {
+	if s.Services, err = ServiceSummaries(ctx, from); err != nil {
 		return false
 	}
 	s.samples, s.checks = map[string]wire.TransactionPage{}, map[string]wire.TransactionPage{}

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 
+	"github.com/assent-tx/assent/internal/findings"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -69,4 +70,9 @@ func (p *listLimiter) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPag
 	}
 	defer leave()
 	return p.Coordinator.Locks(ctx, q)
+}
+
+// ServiceSummaries implements findings.Summarizer, which embedding the Coordinator would hide.
+func (p *listLimiter) ServiceSummaries(ctx context.Context) ([]wire.Service, error) {
+	return findings.ServiceSummaries(ctx, p.Coordinator)
 }
