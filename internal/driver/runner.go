@@ -321,7 +321,7 @@ func (r *runner) call(c *shard.Call) {
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
-		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Continues: c.Continues, Tombstone: c.Tombstone,
+		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Batch: c.Batch, Continues: c.Continues, Tombstone: c.Tombstone,
 	}
 	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Others only compare them.
 	if c.OriginalToken != "" && e.service.Identity == "" {

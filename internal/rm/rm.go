@@ -102,6 +102,8 @@ type Call struct {
 	// TimeLeft is what remained of the transaction's timeout when the call was made, or 0 if the response is needed
 	// regardless. A call whose response would come too late leaves its slot to others.
 	TimeLeft time.Duration
+	// Batch means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
+	Batch bool
 	// Continues means that the transaction already has work at the service. The call goes ahead of new work.
 	Continues bool
 	// Tombstone, in a rollback or an undo, means that no call of the branch is known to have been sent, and that
@@ -340,7 +342,7 @@ type Caller interface {
 	// to an old address are abandoned after a short grace period. Actions are exempt, because their
 	// response may be the only evidence of what they did.
 	Update(service string, e Endpoint)
-	// Withdraw reports as Undelivered the calls of actions that match and have not been sent yet.
+	// Withdraw reports as Undelivered the prepares, executes and calls of actions that match and have not been sent.
 	// match must not block or use the Caller.
 	Withdraw(match func(*Call) bool)
 	// WithdrawDo does the same for the do of one undoable action, in constant time.

@@ -12,9 +12,8 @@ import (
 // This file rejects new work that would wait too long for its timeout, before the work is logged. Otherwise every
 // transaction under overload would reach the front of a queue just as it expires, and none would commit.
 //
-// The leader has a backlog for each queue that its transactions wait in. Only the first attempt of a transaction's
-// first call to a service counts: later calls go ahead of those, and retries have their own slots. Decisions, checks
-// and messages are neither counted nor rejected.
+// The leader has a backlog for each queue that its transactions wait in. Only a transaction's first call to a
+// service counts, because later calls go ahead of those. Decisions, checks and messages are neither counted nor rejected.
 
 // Demand describes what a request will wait for, so that the shard need not decode its command. A request without
 // one is not judged by waiting time.
@@ -42,17 +41,19 @@ const (
 	// A transaction waits for its node several times: for each record and each response.
 	nodeWaits = 4
 	// The first step of an interactive transaction leaves time for others, and gets this fraction of what is left.
-	// Later steps get twice as much, because their rejection wastes the earlier ones.
-	firstStepDivisor = 6
+	// Later steps get half as much again, because their rejection wastes the earlier ones.
+	firstStepDivisor, laterStepDivisor = 6, 4
+	// A submission with a longer timeout than this is part of a batch. Its calls have their own queue.
+	batchTimeoutMs = 60_000
 
 	minRetryAfterMs, maxRetryAfterMs = 200, 5000
 )
 
 // queueID identifies a backlog.
 type queueID struct {
-	cause string
-	name  string // of the service or the key
-	acts  bool
+	cause       string
+	name        string // of the service or the key
+	acts, batch bool
 }
 
 // backlogs holds the leader's backlogs.
@@ -100,7 +101,7 @@ func (w *newWork) userOf(q queueID) user {
 func (w *newWork) queues() iter.Seq[queueID] {
 	return func(yield func(queueID) bool) {
 		for _, l := range w.Lanes {
-			if !w.run.uses(l.Service) && !yield(queueID{CauseService, l.Service, l.Acts}) {
+			if !w.run.uses(l.Service) && !yield(queueID{CauseService, l.Service, l.Acts, w.TimeoutMs > batchTimeoutMs}) {
 				return
 			}
 		}
@@ -141,7 +142,7 @@ func (s *Shard) budgetUs(w *newWork, q queueID) int64 {
 	us := int64(w.TimeoutMs) * 1000
 	switch {
 	case w.run != nil && len(w.run.t.Steps) > 0:
-		us = 2 * (w.run.deadlineUs - s.now.MonoUs) / firstStepDivisor
+		us = (w.run.deadlineUs - s.now.MonoUs) / laterStepDivisor
 	case w.run != nil:
 		us = (w.run.deadlineUs - s.now.MonoUs) / firstStepDivisor
 	case q.cause == CauseNode:
@@ -219,19 +220,21 @@ func overloaded(q queueID, waitMs, limitMs int64) *reason.Error {
 // scheduleCall sets the fields by which the driver orders a call among others, and tracks the call's wait.
 func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 	b := &r.branches[i]
-	b.place.expired(s.now.MonoUs) // of the call that this one supersedes
 	switch c.Phase {
 	case PhaseRollback, PhaseUndo:
+		b.place.leave()
 		untouched := !b.sent && i >= r.inheritedBranches && !r.t.Branches[i].Own
 		c.Tombstone = untouched && !s.st.Contended(r.t.ID, c.Service)
 	case PhaseExecute, PhasePrepare, PhaseDo:
 		if r.t.Status.Decided() || r.isCheck(i) {
+			b.place.leave()
 			return
 		}
 		c.TimeLeftUs = max(r.deadlineUs-s.now.MonoUs, 0)
+		c.Batch = r.isBatch()
 		c.Continues = c.Own || r.sentTo(c.Service)
-		if c.Failures == 0 && !c.Inherited && !c.Continues {
-			b.place = s.backlog(queueID{CauseService, c.Service, c.Phase == PhaseDo}).enter(s.now.MonoUs)
+		if b.place.in == nil && !c.Continues {
+			b.place = s.backlog(queueID{CauseService, c.Service, c.Phase == PhaseDo, c.Batch}).enter(s.now.MonoUs)
 		}
 	case PhaseCommit, PhaseValidate:
 	}
@@ -247,22 +250,22 @@ func (r *run) sentTo(service string) bool {
 	return false
 }
 
-// callEnded measures the wait of a branch's current call.
+// callEnded measures the wait of a branch's call. A call keeps its place through retries, because an overloaded service
+// may respond with errors or not in time. That of a batch does not after an error, since it may be retried for weeks.
 func (s *Shard) callEnded(r *run, ev *CallDone) {
 	b := &r.branches[ev.Branch]
-	retried := b.sent && b.failures > 0 && !r.t.Status.Decided()
-	b.sent = b.sent || !ev.Unsent
 	switch {
-	case ev.Answer != Indefinite && retried:
-		s.backlog(queueID{CauseService, r.t.Branches[ev.Branch].Service, ev.Phase == PhaseDo}).servedRetry()
+	case ev.Answer != Indefinite && b.sent:
+		b.place.served(s.now.MonoUs, s.now.MonoUs-b.place.enteredUs)
 	case ev.Answer != Indefinite:
 		b.place.served(s.now.MonoUs, ev.TookUs)
-	case ev.TimedOut || ev.Unsent:
-		b.place.expired(s.now.MonoUs)
-	default:
+	case r.isBatch() && !ev.TimedOut && !ev.Unsent:
 		b.place.leave()
 	}
+	b.sent = b.sent || !ev.Unsent
 }
+
+func (r *run) isBatch() bool { return !r.t.Interactive && r.t.TimeoutMs > batchTimeoutMs }
 
 // beginning is a new transaction's place in the node's backlog.
 type beginning struct {

@@ -6,13 +6,14 @@ package shard
 //
 // The prediction is the queue's length divided by the rate at which it moves. The age of its oldest entry would
 // come too late: at ten times the capacity, ten seconds of work have arrived by the time the oldest has waited one.
+// A queue that was never seen to move is down rather than overloaded, and has the limits of participant.go.
 
 const (
 	// shortBacklog is the length below which a backlog accepts any work. That work measures the latency of an idle
 	// queue, and finds out when a queue has recovered.
 	shortBacklog = 3
 
-	// A period of measurement lasts at least periodUs, and until periodSamples entries have left.
+	// A period of measurement lasts at least periodUs, and until periodSamples entries have been served.
 	periodUs      = 150_000
 	periodSamples = 3
 	// keptPeriods is the number of periods from which the rate is computed.
@@ -43,7 +44,7 @@ type backlog struct {
 	length   int
 	requests recentRequests
 
-	// baseUs is the average latency of the work that found the backlog short.
+	// baseUs is the average latency of the work that found the backlog short, or that of a later period if it is lower.
 	baseUs int64
 	// waitUs is the average wait in the latest period.
 	waitUs int64
@@ -63,11 +64,10 @@ type backlog struct {
 	useUs int64
 }
 
-// period summarizes the entries that left a backlog within some time.
+// period summarizes the entries that were served within tookUs.
 type period struct {
-	served, expired int64
-	waitedUs        int64 // the sum over all of them
-	tookUs          int64
+	served, tookUs      int64
+	waitedUs, latencyUs int64 // sums
 }
 
 // place is an entry of a backlog. The zero value is in none.
@@ -91,7 +91,7 @@ func (b *backlog) enter(nowUs int64) place {
 	return place{in: b, enteredUs: nowUs, short: b.length <= shortBacklog}
 }
 
-// leave removes an entry without measuring it. It is idempotent, and so are served and expired.
+// leave removes an entry without measuring it. It is idempotent, and so is served.
 func (p *place) leave() {
 	if p.in != nil {
 		p.in.length--
@@ -109,26 +109,9 @@ func (p *place) served(nowUs, latencyUs int64) {
 		b.baseUs = movingAverage(b.baseUs, latencyUs)
 	}
 	b.current.served++
+	b.current.latencyUs += latencyUs
 	b.measure(nowUs, nowUs-p.enteredUs)
 	p.leave()
-}
-
-// expired removes an entry that has waited in vain. That lowers the rate of a queue that was seen to move. One that
-// never moved is down rather than overloaded, and has the limits of participant.go.
-func (p *place) expired(nowUs int64) {
-	if b := p.in; b != nil && len(b.periods) > 0 {
-		b.current.expired++
-		b.measure(nowUs, nowUs-p.enteredUs)
-	}
-	p.leave()
-}
-
-// servedRetry counts work that had no entry towards the rate. After a restart, retries briefly take much of the capacity.
-func (b *backlog) servedRetry() {
-	if b.length > 0 {
-		b.current.served++
-		b.current.waitedUs += b.waitUs
-	}
 }
 
 func movingAverage(average, sample int64) int64 {
@@ -143,11 +126,11 @@ func (b *backlog) measure(nowUs, waitedUs int64) {
 	b.current.waitedUs += waitedUs
 	b.current.tookUs += nowUs - b.sinceUs
 	b.sinceUs = nowUs
-	samples := b.current.served + b.current.expired
-	if samples < periodSamples || b.current.tookUs < periodUs {
+	if b.current.served < periodSamples || b.current.tookUs < periodUs {
 		return
 	}
-	b.waitUs = b.current.waitedUs / samples
+	b.waitUs = b.current.waitedUs / b.current.served
+	b.baseUs = min(b.baseUs, b.current.latencyUs/b.current.served) // a cold service is slow at first
 	// Without queueing, the rate is that of the arrivals. It shows only that the capacity is no lower.
 	faster := b.current.tookUs < b.current.served*b.costUs()
 	if b.queueing() || faster && b.overloaded(nowUs) {
@@ -202,7 +185,7 @@ func (b *backlog) limitUs(nowUs, budgetUs int64, u user) int64 {
 	if b.overloadedFor(nowUs, budgetUs) {
 		percent = overloadedWaitPercent
 	}
-	return min(max(budgetUs*percent/100, 2*b.baseUs), longestUs)
+	return min(max(budgetUs*percent/100, b.baseUs*3/2), longestUs)
 }
 
 // judge returns the wait of a transaction with that much time, and the limit on it. If the wait is longer, the caller

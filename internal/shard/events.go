@@ -402,8 +402,8 @@ type Call struct {
 	MayWait bool
 
 	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
-	TimeLeftUs           int64
-	Continues, Tombstone bool
+	TimeLeftUs                  int64
+	Batch, Continues, Tombstone bool
 
 	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
 	OriginalToken string

@@ -33,6 +33,7 @@ func (l *latency) observe(j *job, r *rm.Result) {
 	if j.amongFew {
 		l.base = movingAverage(l.base, r.Took)
 	}
+	l.base = min(l.base, l.average)
 	if j.call.Timeouts > 0 {
 		return
 	}

@@ -137,17 +137,14 @@ func (q *Queue) Update(name string, e rm.Endpoint) {
 	}
 }
 
-// Withdraw implements rm.Caller. It takes time in proportion to the waiting calls of actions.
+// Withdraw implements rm.Caller. It takes time in proportion to the waiting calls.
 func (q *Queue) Withdraw(match func(*rm.Call) bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for l, s := range q.services { // order does not matter: each call is reported by itself
-		if !l.acts {
-			continue
-		}
 		for k := range classes {
 			for range s.queues[k].len() { // a full rotation keeps the order
-				if j := s.queues[k].pop(); match(j.call) {
+				if j := s.queues[k].pop(); (l.acts || j.call.Phase.Works()) && match(j.call) {
 					q.reject(j, withdrawn)
 				} else {
 					s.queues[k].push(j)
@@ -204,7 +201,7 @@ func (q *Queue) pop(s *service) (*job, bool) {
 			q.reject(j, "the transaction was decided before the call was sent")
 		case s.tooLate(j):
 			q.reject(j, "waited for a free call slot of this service until too little of the timeout was left")
-		case s.stepsAside(j):
+		case s.stale(j):
 			q.reject(j, "waited longer than the prepare timeout for a free call slot of this service")
 		default:
 			return j, true

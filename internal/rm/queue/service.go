@@ -65,8 +65,9 @@ const (
 	// continuing calls belong to transactions that already have work at the service. They come next, because new work
 	// may be waiting for the connections and locks that those transactions hold.
 	continuing
-	// beginning calls do new work.
+	// beginning calls do new work. So do batch calls, which take turns with them.
 	beginning
+	batch
 	// finishingAgain and beginningAgain are the retries of those. They take turns with beginning calls.
 	finishingAgain
 	beginningAgain
@@ -95,6 +96,8 @@ func classOf(c *rm.Call) class {
 		return beginningAgain
 	case begins && c.Continues:
 		return continuing
+	case begins && c.Batch:
+		return batch
 	case begins:
 		return beginning
 	case retry:
@@ -123,7 +126,7 @@ type service struct {
 	active map[*job]struct{} // calls in flight
 }
 
-var takingTurns = [...]class{beginning, finishingAgain, beginningAgain, finishingHung, beginningHung, tombstone}
+var takingTurns = [...]class{beginning, batch, finishingAgain, beginningAgain, finishingHung, beginningHung, tombstone}
 
 // share returns a fraction of the slots, and at least one.
 func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) }
@@ -136,15 +139,15 @@ func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) 
 // Each class of retries has between an eighth and half of the slots. The minimum is small because a service has fewer
 // database connections than slots, and a retry that waits for a lock holds one.
 func (s *service) mayStart(k class) bool {
-	work := s.inFlight[continuing] + s.inFlight[beginning] + s.inFlight[beginningAgain] + s.inFlight[beginningHung]
+	work := s.firstAttempts() + s.inFlight[beginningAgain] + s.inFlight[beginningHung]
 	others := work + s.inFlight[finishingAgain] + s.inFlight[finishingHung]
 	roomForWork := work == 0 || others < s.maxInFlight-s.share(4)
 	roomForRetry := s.inFlight[k] < s.share(8)+s.earned[k]
 	switch {
 	case len(s.active) >= s.maxInFlight:
 		return false
-	case k == beginning:
-		return roomForWork && s.latency.allows(s.inFlight[beginning]+s.inFlight[continuing])
+	case k == beginning, k == batch:
+		return roomForWork && s.latency.allows(s.firstAttempts())
 	case k == continuing:
 		return roomForWork || others < s.maxInFlight-s.share(8)
 	case k == tombstone:
@@ -160,12 +163,17 @@ func (s *service) mayStart(k class) bool {
 	return true
 }
 
+// firstAttempts returns how many calls in flight do work for the first time.
+func (s *service) firstAttempts() int {
+	return s.inFlight[continuing] + s.inFlight[beginning] + s.inFlight[batch]
+}
+
 func (s *service) start(j *job) {
 	j.end, j.url = s.end, s.end.URL(j.call)
 	s.active[j] = struct{}{}
 	s.inFlight[j.class]++
 	j.started, j.servedBefore = true, s.latency.served
-	j.amongFew = j.class == beginning && s.inFlight[beginning] <= minWindow && len(s.active) <= 2*minWindow
+	j.amongFew = j.class != continuing && s.firstAttempts() <= minWindow && len(s.active) <= 2*minWindow
 }
 
 // finish frees the slot of a call.
@@ -199,14 +207,9 @@ func (s *service) tooLate(j *job) bool {
 	return left < s.latency.average*3/2
 }
 
-// patientAttempts is the number of attempts for which a call must have time in order to step aside.
-const patientAttempts = 4
-
-// stepsAside reports whether a prepare or execute with time to spare has been queued for longer than an attempt's
-// timeout. It then returns as a retry, so that a batch does not hold back every later first attempt.
-func (s *service) stepsAside(j *job) bool {
-	patient := j.call.TimeLeft == 0 || j.call.TimeLeft > patientAttempts*s.end.PrepareTimeout
-	return j.call.Phase.Works() && patient && time.Since(j.queued) > s.end.PrepareTimeout
+// stale reports whether a prepare or execute without a deadline has been queued for longer than an attempt's timeout.
+func (s *service) stale(j *job) bool {
+	return j.call.Phase.Works() && j.call.TimeLeft == 0 && time.Since(j.queued) > s.end.PrepareTimeout
 }
 
 // pop returns the waiting call to start next.
@@ -232,7 +235,9 @@ func (s *service) pop() (*job, bool) {
 // popFrom returns the next call of a class. Every other retry is the one most likely to succeed, so that a commit that
 // has failed once does not keep its keys locked until all blocked calls have had their turn.
 func (s *service) popFrom(k class) *job {
-	if s.overtook[k] = k != beginning && k != tombstone && !s.overtook[k]; s.overtook[k] {
+	retries := k != beginning && k != batch && k != tombstone
+	s.overtook[k] = retries && !s.overtook[k]
+	if s.overtook[k] {
 		return s.queues[k].popLikeliest()
 	}
 	return s.queues[k].pop()

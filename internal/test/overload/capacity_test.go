@@ -33,10 +33,13 @@ type bottleneck struct {
 	capacity             float64
 }
 
+const shedding = "service responds with errors"
+
 var bottlenecks = []bottleneck{
 	{"queue in the node", submits(transfer), 8, 16, 200 * ms, 100 * ms, 8 / 0.3},
 	{"queue in both", submits(transfer), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"queue in the service", submits(transfer), 8, 4096, 200 * ms, 100 * ms, 8 / 0.3},
+	{shedding, submits(transfer), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"steps", takesSteps(transfer), 8, 16, 100 * ms, 100 * ms, 8 / 0.3},
 	{"steps queue in the service", takesSteps(transfer), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
 	{"sagas", submits(saga("bank", "stock", "bank")), 8, 16, 300 * ms, 300 * ms, 8 / 0.3},
@@ -51,7 +54,7 @@ func (b *bottleneck) start(t *testing.T, shards uint32) (*world, *service) {
 	w := newWorld(t, shards)
 	w.register("bank", &service{})
 	w.register("slow", &service{work: time.Second, maxInFlight: 4096})
-	return w, w.register("stock", &service{workers: b.workers, maxInFlight: b.maxInFlight, work: b.work, finish: b.finish})
+	return w, w.register("stock", &service{workers: b.workers, maxInFlight: b.maxInFlight, work: b.work, finish: b.finish, sheds: b.name == shedding})
 }
 
 func eachBottleneck(t *testing.T, test func(t *testing.T, b *bottleneck, w *world, stock *service)) {

@@ -47,6 +47,18 @@ func TestOtherWorkCommitsBesideAFlood(t *testing.T) {
 	}
 }
 
+func TestBatchDoesNotHoldBackOtherWorkAtItsService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("stock", busyService())
+		batch := w.offer(submitsWithin(time.Hour, at("stock", "")), phase{2, 500})
+		quiet := w.offer(submits(at("stock", "q")), phase{30, 5})
+		if len(batch.failures(0))+len(quiet.failures(0)) > 0 || quiet.slowest(0) > 2 {
+			t.Errorf("batch: %v\nquiet: %v", batch, quiet)
+		}
+	})
+}
+
 func TestWorkThatCanFinishIsNotRejected(t *testing.T) {
 	message := func(int) []wire.Operation { return []wire.Operation{action("stock", "send")} }
 	for _, c := range []struct {
@@ -55,7 +67,6 @@ func TestWorkThatCanFinishIsNotRejected(t *testing.T) {
 		client  client
 		phases  []phase
 	}{
-		{"a batch with an hour to spare", busyService(), submitsWithin(time.Hour, at("stock", "")), []phase{{10, 100}}},
 		{"messages that queue", busyService(), submits(message), []phase{{20, 100}}},
 		{"a short spike", busyService(), submits(at("stock", "")), []phase{{5, 5}, {1, 90}, {10, 5}}},
 		{"a slow service with many workers", &service{work: 2800 * ms, maxInFlight: 4096}, submitsWithin(4*time.Second, at("stock", "")), []phase{{10, 5}, {10, 100}}},

@@ -109,6 +109,7 @@ func (g *group) Propose(data []byte, done func(error)) {
 type service struct {
 	workers, maxInFlight int
 	work, finish         time.Duration // the cost of an execute, prepare or do, and of any other call
+	sheds                bool          // it responds with an error to work that would have to wait long
 
 	mu     sync.Mutex
 	down   bool
@@ -136,7 +137,7 @@ func (s *service) change(f func()) {
 	f()
 }
 
-// accept returns how long a call takes, or false if the service is down.
+// accept returns how long a call takes, or false if it fails.
 func (s *service) accept(c *rm.Call) (time.Duration, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,6 +159,9 @@ func (s *service) accept(c *rm.Call) (time.Duration, bool) {
 		}
 	}
 	took := max(time.Until(s.freeAt[next]), 0) + cost
+	if s.sheds && c.Phase.Works() && took > 2*cost {
+		return 0, false
+	}
 	s.freeAt[next] = time.Now().Add(took)
 	return took, true
 }
@@ -175,7 +179,7 @@ func (w *world) Ask(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bo
 	s, _ := w.services.Load(c.Service)
 	took, up := s.(*service).accept(c)
 	if !up {
-		return rm.Result{Reason: "connection refused", Undelivered: true}, true
+		return rm.Result{Reason: "status 503", Responded: true}, true
 	}
 	ctx, cancel := a.Context(context.Background())
 	defer cancel()
