@@ -107,10 +107,14 @@ func (h hosts) cut(ctx context.Context, i int, off bool) error {
 // TestHosts runs three nodes as if on three machines, each with --peer :7072, and repeatedly
 // kills or partitions leaders while clients transfer money. No term of a shard may have two
 // leaders, and the ledgers must match the reported outcomes.
-func TestHosts(t *testing.T) {
+func TestHosts(t *testing.T) { runOnHosts(t, leadersOnHosts) }
+
+// runOnHosts creates the hosts and runs the calling test again on the last one, where it calls scenario. env is
+// added to the environment there.
+func runOnHosts(t *testing.T, scenario func(t *testing.T, h hosts, binary string), env ...string) {
 	if is := os.Getenv(onHosts); is != "" {
 		name, binary, _ := strings.Cut(is, " ")
-		leadersOnHosts(t, hosts(name), binary)
+		scenario(t, hosts(name), binary)
 		return
 	}
 	const need = "this test makes network namespaces, for which it needs ip (Debian's iproute2; scripts/install-test-deps.sh installs it) " +
@@ -124,8 +128,9 @@ func TestHosts(t *testing.T) {
 	if err := h.add(ctx, numbers...); err != nil {
 		t.Fatalf("%s\n%v", need, err)
 	}
-	again := append(h.within(testHost), "env", fmt.Sprintf("%s=%s %s", onHosts, h, binary),
-		os.Args[0], "-test.run=^TestHosts$", "-test.v", "-test.timeout=0", fmt.Sprint("-hosts.rounds=", *hostsRounds))
+	again := append(h.within(testHost), "env", fmt.Sprintf("%s=%s %s", onHosts, h, binary))
+	again = append(again, env...)
+	again = append(again, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprint("-hosts.rounds=", *hostsRounds))
 	out, err := asRoot(ctx, "", again...)
 	if err != nil {
 		t.Fatal(err) // includes the output
@@ -133,10 +138,8 @@ func TestHosts(t *testing.T) {
 	t.Logf("on the hosts:\n%s", out)
 }
 
-func leadersOnHosts(t *testing.T, h hosts, binary string) {
-	const shards = 8 // each holds its own elections
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+time.Duration(*hostsRounds)*20*time.Second)
-	defer cancel()
+// startCluster starts a node on each of three hosts, and two ledgers on the test's. n1 runs firstBinary.
+func (h hosts) startCluster(ctx context.Context, t *testing.T, shards int, firstBinary, binary string, flags ...string) *cluster {
 	c := &cluster{t: t, dir: t.TempDir(), binary: binary, bank: &bank{legs: map[string][]leg{}, told: map[string]string{}}, Cluster: &serveproc.Cluster{}}
 	var founders []string
 	for i := 1; i <= 3; i++ {
@@ -144,8 +147,8 @@ func leadersOnHosts(t *testing.T, h hosts, binary string) {
 	}
 	for i := 1; i <= 3; i++ {
 		name := fmt.Sprint("n", i)
-		n := serveproc.NewOnHost(binary, filepath.Join(c.dir, name), address(i), h.within(i),
-			"--node", name, "--peer", ":7072", "--cluster", strings.Join(founders, ","), "--shards", fmt.Sprint(shards), "--log-level", "debug")
+		args := []string{"--node", name, "--peer", ":7072", "--cluster", strings.Join(founders, ","), "--shards", fmt.Sprint(shards), "--log-level", "debug"}
+		n := serveproc.NewOnHost(binary, filepath.Join(c.dir, name), address(i), h.within(i), append(args, flags...)...)
 		n.Name = name
 		c.Nodes = append(c.Nodes, n)
 	}
@@ -155,6 +158,7 @@ func leadersOnHosts(t *testing.T, h hosts, binary string) {
 		}
 		c.Close()
 	})
+	c.Nodes[0].Use(firstBinary)
 	c.start(ctx)
 	for _, name := range []string{"bank-a", "bank-b"} {
 		book, err := ledger.Open(c.dir, name, accounts, balance, nil)
@@ -170,6 +174,14 @@ func leadersOnHosts(t *testing.T, h hosts, binary string) {
 		}
 		c.bank.places = append(c.bank.places, &sqlitePlace{name, filepath.Join(c.dir, name+".db"), accounts * balance})
 	}
+	return c
+}
+
+func leadersOnHosts(t *testing.T, h hosts, binary string) {
+	const shards = 8 // each holds its own elections
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+time.Duration(*hostsRounds)*20*time.Second)
+	defer cancel()
+	c := h.startCluster(ctx, t, shards, binary, binary)
 	l, working := c.newLoad(ctx)
 	c.oneShots(working, l, 4)
 	work := func(when string) {
