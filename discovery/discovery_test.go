@@ -349,6 +349,29 @@ func TestLastErrorIsReturnedWhenAllNodesFail(t *testing.T) {
 	}
 }
 
+// No request waits long enough for its own probe, and the next refresh is further away than await's limit.
+func TestShortDeadlinesLeaveHungButNotSlowNode(t *testing.T) {
+	a, b := node(t, "a"), node(t, "b")
+	n := nodes(t, discovery.Config{Endpoints: []string{a.URL, b.URL}})
+	used, spare := a, b
+	if ask(t, n, "") == "b" {
+		used, spare = b, a
+	}
+	succeeds := func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, err := n.Do(ctx, &discovery.Request{Method: http.MethodPost, Path: "/v1/x"})
+		return err == nil
+	}
+	used.set(func() { used.slow = make(chan struct{}) })
+	await(t, "two health probes", func() bool { return succeeds() || used.asked("/readyz") >= 2 })
+	if spare.asked("/v1/x") > 0 {
+		t.Error("the slow node was abandoned")
+	}
+	used.set(func() { used.hang = make(chan struct{}) })
+	await(t, "a response from the other node", succeeds)
+}
+
 // An unresponsive node delays only one request, by two seconds. The client keeps waiting for a
 // node that is slow but passes its health probe.
 func TestFailoverFromHungButNotSlowNode(t *testing.T) {

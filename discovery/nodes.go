@@ -357,7 +357,7 @@ const (
 	viewTTL            = 30 * time.Second       // how long a view is used before a refresh
 	incompleteViewTTL  = time.Second            // likewise, if the view is incomplete
 	minRefreshInterval = 500 * time.Millisecond // minimum time between refreshes
-	minProbeInterval   = 250 * time.Millisecond // minimum time between probes of a node when all have failed
+	minProbeInterval   = 250 * time.Millisecond // minimum time between probes of a suspect node, or when all have failed
 )
 
 // pick returns the node for a request, or nil if all candidates have been tried.

@@ -241,6 +241,16 @@ func (n *Nodes) runProbe(e *endpoint, c *check) {
 	close(c.done)
 }
 
+// suspect probes a node after a caller has stopped waiting for it. The request may have been waiting for a lock,
+// so only the probe counts against the node.
+func (n *Nodes) suspect(e *endpoint) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if time.Since(e.probedAt) >= minProbeInterval {
+		n.probeLocked(e)
+	}
+}
+
 // alive reports whether a node responds at all.
 func (n *Nodes) alive(ctx context.Context, e *endpoint) bool {
 	n.mu.Lock()

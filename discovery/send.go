@@ -147,7 +147,10 @@ func (n *Nodes) Do(ctx context.Context, r *Request) (*Answer, error) {
 			leader, elsewhere = response.failover()
 		}
 		switch {
-		case err != nil && (ctx.Err() != nil || errors.Is(err, ErrTooLarge) || errors.Is(err, ErrCutOff)):
+		case err != nil && ctx.Err() != nil:
+			n.suspect(e)
+			return nil, after(err, last)
+		case errors.Is(err, ErrTooLarge), errors.Is(err, ErrCutOff):
 			return nil, after(err, last) // not the node's fault, or too late to try another
 		case err != nil:
 			n.markFailed(e, err)
