@@ -61,6 +61,8 @@ type Client struct {
 	trace *tracer
 	homes *home.Picker
 	batch bool
+
+	retries *retryBudget
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
@@ -73,6 +75,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("assent: %w", err)
 	}
 	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}, homes: new(home.Picker), batch: !cfg.DisableBatching}
+	c.retries = newRetryBudget()
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
@@ -139,11 +142,12 @@ func (e *retryRejectedError) Error() string {
 // call retries a request about a transaction until it gets a definite response or ctx ends. All
 // requests of this package are idempotent.
 func (c *Client) call(ctx context.Context, id, method, path string, body, answer any) error {
-	return c.callWithKey(ctx, id, nil, method, path, body, answer)
+	return c.callAdding(ctx, noNewWork, id, nil, method, path, body, answer)
 }
 
-// callWithKey is like call, for a request whose body has the given idempotency key, or none if that is nil.
-func (c *Client) callWithKey(ctx context.Context, id string, key *string, method, path string, body, answer any) error {
+// callAdding is like call, for a request that may add work, which is given up under overload. key is the
+// idempotency key in its body, or nil.
+func (c *Client) callAdding(ctx context.Context, work newWork, id string, key *string, method, path string, body, answer any) error {
 	var encoded []byte
 	if body != nil {
 		var err error
@@ -157,6 +161,7 @@ func (c *Client) callWithKey(ctx context.Context, id string, key *string, method
 	r.TraceParent, r.TraceState = c.trace.of(ctx)
 	r.Batchable = c.batch && path == submitPath
 	pause := initialBackoff
+	overload := overloadRetries{budget: c.retries, work: work}
 	for {
 		if key != nil {
 			r.Wait = keyWait(ctx)
@@ -167,10 +172,16 @@ func (c *Client) callWithKey(ctx context.Context, id string, key *string, method
 			if end, ok := ctx.Deadline(); ok && refused.Reason == ReasonIdempotencyKeyInUse && time.Until(end) < max(after, pause)+keyMargin {
 				after = -1
 			}
+			if after >= 0 && overload.applies(refused) {
+				after = overload.next(ctx, refused.Details["service"], after, accepted || r.MaybeTaken())
+			}
 			if after < 0 && method != http.MethodGet && (accepted || r.MaybeTaken()) {
 				return fromRetry(err)
 			}
 			accepted = accepted || !refused.answer().Untaken()
+		}
+		if err == nil && work != noNewWork {
+			c.retries.earn()
 		}
 		if err == nil || after < 0 {
 			return err
@@ -261,8 +272,8 @@ func (c *Client) try(ctx context.Context, r *discovery.Request, answer any) (aft
 		return -1, errorOf(refused)
 	}
 	after = min(refused.RetryAfter, 5*time.Second)
-	if refused.Reason == discovery.ReasonRateLimited {
-		after = refused.RetryAfter // exact, not an estimate: an earlier retry would be rejected
+	if refused.Reason == discovery.ReasonRateLimited || refused.Reason == ReasonOverloaded {
+		after = refused.RetryAfter // an earlier retry would only be rejected again
 	}
 	if got.Status == http.StatusServiceUnavailable || got.Status == http.StatusGatewayTimeout {
 		after = min(after, unreadyBackoff) // the node has already waited for a leader

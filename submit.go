@@ -100,7 +100,8 @@ type Submission struct {
 //   - the committed transaction and nil;
 //   - the aborted transaction and an *AbortedError;
 //   - the last reported state (or nil) and an *UnknownOutcomeError, if the outcome is unknown;
-//   - an *Error, if the coordinator rejects the request.
+//   - an *Error, if the coordinator rejects the request. That includes OVERLOADED, once the client's
+//     retry budget is spent or the deadline leaves no time for a retry.
 //
 // If a retry is rejected after the response to an earlier attempt was lost, Submit rolls the
 // transaction back to make the rejection final. The id cannot be reused after that. With an
@@ -147,7 +148,11 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 	accepted := false
 	var reported *Transaction
 	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
-		t, err := c.submit(ctx, body.ID, body.Key, body, keys)
+		work := newTransaction
+		if accepted {
+			work = noNewWork
+		}
+		t, err := c.submit(ctx, work, body.ID, body.Key, body, keys)
 		if s.ID == "" && !accepted && c.clock.learn(body.ID, err) {
 			body.ID = c.clock.newID(body.ID)
 			continue
@@ -208,12 +213,12 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 const submitPath = "/v1/transactions"
 
 // submit sends a submission, and learns from the response how the locks of keys are partitioned.
-func (c *Client) submit(ctx context.Context, id string, idempotencyKey *string, body any, keys []home.Key) (*Transaction, error) {
+func (c *Client) submit(ctx context.Context, work newWork, id string, idempotencyKey *string, body any, keys []home.Key) (*Transaction, error) {
 	var answer struct {
 		Transaction
 		Partitions map[string]uint32 `json:"lock_partitions"`
 	}
-	if err := c.callWithKey(ctx, id, idempotencyKey, http.MethodPost, submitPath, body, &answer); err != nil {
+	if err := c.callAdding(ctx, work, id, idempotencyKey, http.MethodPost, submitPath, body, &answer); err != nil {
 		return nil, err
 	}
 	if answer.ID != id && !answer.replays(idempotencyKey) {

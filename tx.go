@@ -139,7 +139,8 @@ func (c *Client) Run(ctx context.Context, f func(ctx context.Context, tx *Tx) er
 //
 // A step returns an *AbortedError if the transaction is aborted, an *Error if the step was rejected
 // and changed nothing, and otherwise the context's error. In the last case the step may have taken
-// effect, so the transaction will not commit and later steps fail immediately.
+// effect, so the transaction will not commit and later steps fail immediately. The same holds after an
+// *Error with the reason OVERLOADED, which a step returns if its service stays overloaded.
 type Tx struct {
 	c    *Client
 	id   string
@@ -182,7 +183,7 @@ func (c *Client) begin(ctx context.Context, retryOf string, o *options) (*Tx, er
 		body["labels"] = *o.labels
 	}
 	t := &Transaction{}
-	if err := c.callWithKey(ctx, id, o.key, http.MethodPost, "/v1/transactions:begin", body, t); err != nil {
+	if err := c.callAdding(ctx, newTransaction, id, o.key, http.MethodPost, "/v1/transactions:begin", body, t); err != nil {
 		if c.clock.learn(id, err) {
 			return c.begin(ctx, retryOf, o)
 		}
@@ -563,7 +564,10 @@ func (tx *Tx) take(ctx context.Context, path string, body, answer any, t *Transa
 	if err := tx.unanswered(); err != nil { // this step would queue behind the one whose outcome is unknown
 		return fmt.Errorf("assent: transaction %s accepts no more steps because the outcome of an earlier step is unknown: %w", tx.id, err)
 	}
-	if err := tx.c.call(ctx, tx.id, http.MethodPost, tx.path(path), body, answer); err != nil {
+	if err := tx.c.callAdding(ctx, newStep, tx.id, nil, http.MethodPost, tx.path(path), body, answer); err != nil {
+		if rejectedWith(err, ReasonOverloaded) { // load must not decide which steps commit
+			tx.end(err)
+		}
 		if tx.joinKey != "" && rejectedWith(err, reasonStepConflict) { // an earlier attempt's step would commit in its place
 			tx.end(err)
 		}

@@ -97,7 +97,10 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	db.SetMaxOpenConns(10)
 	db.SetMaxIdleConns(10)
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
-	features := []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", "idempotency_keys"}
+	features := []string{
+		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
+		"idempotency_keys", "bounded_retries",
+	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
 	}

@@ -210,7 +210,7 @@ func eachOperation(change func(*operation)) func(context.Context, *sql.DB, *requ
 var faults = []fault{
 	{
 		name:  "never retries",
-		fails: `is abandoned|are skipped|temporary errors|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|own: a lost`,
+		fails: `is abandoned|are skipped|temporary errors|brief overload|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|own: a lost`,
 		exchange: func(x *exchange) {
 			ctx, cancel := context.WithTimeout(x.req.Context(), time.Second)
 			defer cancel()
@@ -233,6 +233,10 @@ var faults = []fault{
 	{name: "ignores Retry-After", fails: `Retry-After`, hasty: true, exchange: func(x *exchange) {
 		x.send()
 		x.header.Del("Retry-After")
+	}},
+	{name: "retries an overloaded step without limit", fails: `stays overloaded`, exchange: func(x *exchange) {
+		x.send()
+		x.received = strings.ReplaceAll(x.received, "OVERLOADED", "RATE_LIMITED")
 	}},
 	{name: "rejects unknown fields", fails: `unknown fields`, exchange: func(x *exchange) {
 		if x.send(); strings.Contains(x.received, "added_later") {

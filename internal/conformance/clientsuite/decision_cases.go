@@ -63,18 +63,7 @@ func waitingCases() []clientCase {
 			s.play(y.transfer(s), committed)
 		}},
 		{name: "the outcome is unknown at the deadline", doc: outcomesDoc, run: func(s *scene, y style) {
-			// On a busy machine, a short deadline may pass before the request is sent.
-			for deadline := 1500 * time.Millisecond; ; deadline *= 2 {
-				s.inject(after(y.decides, (*exchange).loseResponse, func(*exchange) *reply { return nil }))
-				s.markers = nil
-				r := y.transfer(s)
-				r.DeadlineMs = deadline.Milliseconds()
-				got := s.play(r, unknown, rejected, thrown, aborted)
-				if len(s.requests(y.decides)) > 0 || deadline > s.world.timeout/2 {
-					equal(s, "the outcome", got.Outcome, unknown)
-					return
-				}
-			}
+			s.staysUnknown(y, func(*exchange) *reply { return nil })
 		}},
 		{name: "Retry-After is obeyed", doc: retriesDoc, run: func(s *scene, y style) {
 			var until atomic.Pointer[time.Time]
@@ -93,6 +82,22 @@ func waitingCases() []clientCase {
 			s.play(y.transfer(s), committed)
 		}},
 	})...)
+}
+
+// staysUnknown loses the response with the decision, and handles all retries with later until the deadline.
+func (s *scene) staysUnknown(y style, later fault) {
+	// On a busy machine, a short deadline may pass before the request is sent.
+	for deadline := 1500 * time.Millisecond; ; deadline *= 2 {
+		s.inject(after(y.decides, (*exchange).loseResponse, later))
+		s.markers = nil
+		r := y.transfer(s)
+		r.DeadlineMs = deadline.Milliseconds()
+		got := s.play(r, unknown, rejected, thrown, aborted)
+		if len(s.requests(y.decides)) > 0 || deadline > s.world.timeout/2 {
+			equal(s, "the outcome", got.Outcome, unknown)
+			return
+		}
+	}
 }
 
 // after handles the first request of a kind with first, and all requests about transactions from then on with later.

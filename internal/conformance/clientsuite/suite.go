@@ -19,7 +19,7 @@ import (
 )
 
 // features are those that a program can declare.
-var features = []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", keysFeature}
+var features = []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", keysFeature, overloadFeature}
 
 // The sections of the documentation that state the requirements.
 const (
@@ -43,7 +43,7 @@ type clientCase struct {
 
 // allCases begins with the cases that wait longest, so that the others run meanwhile.
 func allCases() []clientCase {
-	return slices.Concat(waitingCases(), idempotencyCases(), decisionCases(), submitCases, runCases, lossCases(), joinCases, poolCases, ownCases)
+	return slices.Concat(waitingCases(), overloadCases(), idempotencyCases(), decisionCases(), submitCases, runCases, lossCases(), joinCases, poolCases, ownCases)
 }
 
 // Cases returns all cases, for listing them. None of them can run.

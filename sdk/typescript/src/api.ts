@@ -1,10 +1,11 @@
 import { backoffMs } from "./deadline.js";
 import { OutcomeUnknown, Rejected, UsageError } from "./errors.js";
-import { isObject, parse, stringify } from "./json.js";
+import { isObject, stringify } from "./json.js";
 import { Nodes, PATIENCE_MS, type Scope } from "./nodes.js";
+import { type NewWork, OverloadRetries, RetryBudget } from "./overload.js";
 import type { ConnectionOptions } from "./settings.js";
+import { parseObject, readRejection, retryDelayMs } from "./status.js";
 import type { Transaction } from "./transaction.js";
-import type { HttpResponse } from "./transport.js";
 
 /** Rejections that follow from the transaction's id or record, and so apply to earlier attempts too. */
 const FINAL = new Set([
@@ -34,6 +35,7 @@ export interface Call<T> {
   affects?: string;
   /** The idempotency key in the body. */
   key?: string;
+  adds?: NewWork;
   /** Returns the call's value from the body of a 200, or undefined to repeat the request. */
   accept(body: Record<string, unknown>): T | undefined;
 }
@@ -41,6 +43,7 @@ export interface Call<T> {
 /** Retries the coordinator's idempotent requests, and tracks whether a failed one may have taken effect. */
 export class Api {
   readonly #nodes: Nodes;
+  readonly #budget = new RetryBudget();
   #closed = false;
 
   constructor(options: ConnectionOptions) {
@@ -50,6 +53,7 @@ export class Api {
   async call<T>(scope: Scope, call: Call<T>): Promise<T> {
     if (this.#closed) throw new UsageError("the client is closed");
     const request = { method: call.method ?? "POST", path: call.path, body: call.body && stringify(call.body) };
+    const overload = new OverloadRetries(this.#budget, call.adds);
     let maybeAccepted = false;
     let silences = 0;
     let last: Rejected | string = "the call was canceled or its deadline had passed";
@@ -66,7 +70,10 @@ export class Api {
       } else if (response.status === 200) {
         const body = parseObject(response.body);
         const value = call.accept(body);
-        if (value !== undefined) return value;
+        if (value !== undefined) {
+          if (call.adds) this.#budget.earn();
+          return value;
+        }
         maybeAccepted = true;
         last =
           typeof body.state === "string" ? `the last reported state is ${body.state}` : "the response is not the expected one";
@@ -84,6 +91,11 @@ export class Api {
         delayMs = Math.min(1000 * Number(response.headers["retry-after"]) || 0, busy ? Infinity : 250);
         // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
         if (reason === KEY_IN_USE && scope.deadline.remainingMs < delayMs + PATIENCE_MS) break;
+        if (rejected && overload.applies(rejected)) {
+          const pacedMs = overload.next(scope.deadline, rejected, retryDelayMs(response) || delayMs, maybeAccepted);
+          if (pacedMs === undefined) break;
+          delayMs = pacedMs;
+        }
       }
       await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
     }
@@ -125,21 +137,4 @@ export function asTransaction(body: unknown, id: string, ready?: (t: Transaction
   if (!isObject(body) || body.id !== id || typeof body.state !== "string") return undefined;
   const t = body as unknown as Transaction;
   return !ready || ready(t) ? t : undefined;
-}
-
-function parseObject(text: string): Record<string, unknown> {
-  try {
-    const value = parse(text);
-    return isObject(value) ? value : {};
-  } catch {
-    return {};
-  }
-}
-
-/** Reads a google.rpc.Status. It returns undefined for a proxy's response. */
-function readRejection(response: HttpResponse): Rejected | undefined {
-  const { message, details } = parseObject(response.body);
-  const info = Array.isArray(details) ? details.filter(isObject).find((detail) => detail.domain === "assent") : undefined;
-  if (typeof info?.reason !== "string") return undefined;
-  return new Rejected(info.reason, String(message), isObject(info.metadata) ? (info.metadata as Record<string, string>) : {});
 }

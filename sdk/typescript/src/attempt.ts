@@ -24,7 +24,7 @@ export class Attempt implements Steps {
   #steps = 0;
   #closed = false;
   /** Why the transaction must not commit, even if the function catches the error. */
-  #doomed: Aborted | undefined;
+  #doomed: Aborted | Rejected | undefined;
   /** The latest response that reported the abort. */
   #aborted: Transaction | undefined;
 
@@ -77,6 +77,8 @@ export class Attempt implements Steps {
     const results = this.sendStep(++this.#steps, route, body, body.operations?.length ?? 0);
     return this.#calls.track(
       results.then(pick, (error: unknown) => {
+        // Load must not decide which steps commit.
+        if (error instanceof Rejected && error.reason === "OVERLOADED") this.#doomed ??= error;
         if (!(error instanceof OutcomeUnknown)) throw error;
         // The step may still take effect, although the function sees it fail.
         throw (this.#doomed ??= new Aborted(
@@ -99,6 +101,7 @@ export class Attempt implements Steps {
     const { t, results } = await this.#api.call(this.#scope, {
       path: `${pathOf(id)}/${route}`,
       body,
+      adds: "step",
       affects: id,
       accept(response) {
         const found = asTransaction(route === "locks" ? response : response.transaction, id);

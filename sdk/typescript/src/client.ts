@@ -105,6 +105,7 @@ export class Assent<Db = never> {
     const send = (id: string): Promise<Transaction> =>
       this.#api.call(scope, {
         path: "/v1/transactions",
+        adds: "transaction",
         body: { id, ...body },
         affects: id,
         key,
@@ -246,6 +247,7 @@ export class Assent<Db = never> {
     return this.#ids.use(key, retryOf, async (id) => {
       const t = await this.#api.call(scope, {
         path: "/v1/transactions:begin",
+        adds: "transaction",
         body: { id, retry_of: retryOf, ...body },
         key,
         accept: (response) => asTransaction(response, id) ?? asHolder(response, id, key),

@@ -1,5 +1,6 @@
 import { Deadline, ignore } from "./deadline.js";
 import { type ConnectionOptions, loadSettings, type Settings } from "./settings.js";
+import { readRejection } from "./status.js";
 import { type Failure, type HttpRequest, type HttpResponse, Transport } from "./transport.js";
 
 /** How long a node may hold a request. A longer wait is a series of requests, so silence means a dead node. */
@@ -7,6 +8,8 @@ const HOLD = "2s";
 export const PATIENCE_MS = 3000;
 /** How long the first request waits for the other endpoints once one has named its cluster. */
 const STRAGGLER_MS = 250;
+/** How long a probe may take, and the least time between two rounds of probes. */
+const PROBE_MS = 1000;
 
 /** What the requests of one transaction share. */
 export interface Scope {
@@ -32,6 +35,8 @@ export class Nodes {
   readonly #transport: Transport;
   #nodes: Node[];
   #current = 0;
+  #nextProbeAt = 0;
+  #closed = false;
   #cluster: string | undefined;
   #survey: Promise<Failure | WrongCluster | undefined> | undefined;
 
@@ -58,9 +63,11 @@ export class Nodes {
     const token = this.#settings.token();
     if (token) headers.authorization = `Bearer ${token}`;
     if (request.body !== undefined) headers["content-type"] = "application/json";
+    const shortDeadline = scope.deadline.remainingMs < patienceMs;
     const response = await this.#transport.send(node.url, { ...request, headers }, patienceMs, scope.deadline);
     if ("failure" in response) {
-      if (!(response.silent && scope.deadline.passed)) this.#leave(node);
+      if (response.silent && (shortDeadline || scope.deadline.passed)) this.#suspect(node).catch(ignore);
+      else this.#leave(node);
       return response;
     }
     const responder = clusterOf(response);
@@ -69,7 +76,8 @@ export class Nodes {
       this.#leave(node);
       return { failure: `${node.url.origin} now belongs to cluster ${responder}`, sent: response.status !== 421 };
     }
-    if (response.status >= 502 && response.status <= 504) this.#leave(node);
+    if (response.status === 504 && readRejection(response)) this.#suspect(node).catch(ignore);
+    else if (response.status >= 502 && response.status <= 504) this.#leave(node);
     if (response.status < 300 && !responder) {
       this.#leave(node);
       return { failure: `${node.url.origin}: the response is not from a coordinator`, sent: true };
@@ -117,6 +125,31 @@ export class Nodes {
     return { wrongCluster: `no endpoint belongs to cluster ${cluster}: ${describe(this.#nodes)}` };
   }
 
+  /**
+   * Leaves a node at which a request ran out of time, but only for one that passes a probe. The request may have been
+   * waiting for a lock, and the next node may be the frozen one.
+   */
+  async #suspect(node: Node): Promise<void> {
+    const inUse = (): boolean => !this.#closed && this.#nodes[this.#current] === node;
+    if (!inUse() || performance.now() < this.#nextProbeAt) return;
+    this.#nextProbeAt = performance.now() + PROBE_MS;
+    this.#reload();
+    const others = [...this.#nodes.slice(this.#current + 1), ...this.#nodes.slice(0, this.#current)];
+    for (const other of others) {
+      const response = await this.#transport.send(
+        other.url,
+        { method: "GET", path: "/readyz" },
+        PROBE_MS,
+        new Deadline(PROBE_MS),
+      );
+      if (!inUse()) return;
+      if ("status" in response && response.status < 500 && this.#nodes.includes(other)) {
+        this.#current = this.#nodes.indexOf(other);
+        return;
+      }
+    }
+  }
+
   #leave(node: Node): void {
     if (this.#nodes[this.#current] !== node) return; // a concurrent request has already moved on
     this.#current++;
@@ -129,6 +162,7 @@ export class Nodes {
   }
 
   close(): void {
+    this.#closed = true;
     this.#transport.close();
   }
 }

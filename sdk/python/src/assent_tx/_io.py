@@ -12,7 +12,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, as_completed, wait
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 import httpx2
@@ -33,6 +33,20 @@ def block(coroutine: Coro[T]) -> T:
         return result
     coroutine.close()
     raise RuntimeError("a synchronous call tried to suspend")
+
+
+def in_thread(coroutine: Coro[T]) -> Future[T]:
+    """Like `block`, in a thread that does not delay the exit of the process."""
+    future: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(block(coroutine))
+        except BaseException as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="assent", daemon=True).start()
+    return future
 
 
 class ForkAware(Protocol):
@@ -73,7 +87,8 @@ class IO(Protocol):
     async def wait(self, future: Future[Any], seconds: float) -> None:
         """Wait until a future is done or the time is up, without canceling it."""
 
-    async def gather(self, coroutines: Iterable[Coro[None]]) -> None: ...
+    async def race(self, coroutines: Iterable[Coro[bool]], grace: float) -> None:
+        """Run coroutines concurrently. Once one has returned True, wait at most `grace` seconds for the others."""
 
     async def shield(self, coroutine: Coro[T]) -> T:
         """Run a coroutine to its end, even if the caller is canceled."""
@@ -110,14 +125,16 @@ class BlockingIO:
     async def wait(self, future: Future[Any], seconds: float) -> None:
         wait([future], seconds)
 
-    async def gather(self, coroutines: Iterable[Coro[None]]) -> None:
+    async def race(self, coroutines: Iterable[Coro[bool]], grace: float) -> None:
         first, *others = coroutines
-        threads = [threading.Thread(target=block, args=(other,), daemon=True) for other in others]
-        for thread in threads:
-            thread.start()
-        await first
-        for thread in threads:
-            thread.join()
+        if not others:
+            await first
+            return
+        futures = [in_thread(coroutine) for coroutine in (first, *others)]
+        for future in as_completed(futures):
+            if future.result():
+                break
+        wait(futures, grace)
 
     async def shield(self, coroutine: Coro[T]) -> T:
         return await coroutine
@@ -197,8 +214,16 @@ class AsyncIO:
     async def wait(self, future: Future[Any], seconds: float) -> None:
         await asyncio.wait([asyncio.wrap_future(future)], timeout=seconds)
 
-    async def gather(self, coroutines: Iterable[Coro[None]]) -> None:
-        await asyncio.gather(*coroutines)
+    async def race(self, coroutines: Iterable[Coro[bool]], grace: float) -> None:
+        tasks = [spawn(coroutine) for coroutine in coroutines]
+        try:
+            for finished in asyncio.as_completed(tasks):
+                if await finished:
+                    break
+            await asyncio.wait(tasks, timeout=grace)
+        finally:
+            for task in tasks:
+                task.cancel()
 
     async def shield(self, coroutine: Coro[T]) -> T:
         return await asyncio.shield(spawn(coroutine))

@@ -1,6 +1,7 @@
 """Requests to the coordinator: failover, retries, and what a failure proves."""
 
 import random
+import re
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -11,11 +12,14 @@ import httpx2
 from . import _json
 from ._errors import Rejected, UsageError
 from ._idempotency import replays
-from ._io import IO
+from ._io import IO, BlockingIO, in_thread
 from ._model import View
+from ._overload import NewWork, OverloadRetries, RetryBudget
 from ._settings import Settings, log
 
 _PATIENCE = 3.0  # how long a node may be silent at first
+_HEALTH_WAIT = 1.0  # how long a health check may take, and the least time between two
+_STRAGGLER_WAIT = 0.25  # how long the other endpoints get once one has named its cluster
 _KEY_MARGIN = 1.0  # the least time that another wait for an idempotency key needs
 
 # Rejections that follow from the transaction's id or record, and so apply to earlier attempts too.
@@ -72,6 +76,7 @@ class _Failure:
     retry: bool = True
     move: bool = True  # use the next node
     silent: bool = False
+    held: bool = False  # the node held the request for as long as it was allowed to
     wait: float = 0
     margin: float = 0  # how much time must be left for a retry
 
@@ -84,6 +89,8 @@ class Nodes:
         self._index = 0
         self._cluster: str | None = None
         self._clusters: dict[str, str] = {}  # by endpoint; absent if it must be asked
+        self._budget = RetryBudget()
+        self._next_health_check = 0.0
 
     async def request(
         self,
@@ -95,6 +102,7 @@ class Nodes:
         id: str | None = None,
         key: str | None = None,
         until: Callable[[View], bool] | None = None,
+        adds: NewWork | None = None,
     ) -> View:
         """Repeat a request until it gets a 200 that is about the transaction `id` and satisfies `until`.
 
@@ -104,26 +112,40 @@ class Nodes:
         """
         taken, backoff, patience = False, 0.01, _PATIENCE
         failure = _Failure("the deadline has passed")
+        overload = OverloadRetries(self._budget, adds)
         while (remaining := scope.remaining()) > 0:
             timeout = min(patience, remaining)
             if self._cluster is None:
                 await self._identify(timeout)
             index, cluster = self._index, scope.cluster or self._cluster
-            outcome = await self._attempt(
-                self._urls[index], cluster, scope, timeout, method, path, body, id, key, until
-            )
+            try:
+                outcome = await self._attempt(
+                    self._urls[index], cluster, scope, timeout, method, path, body, id, key, until
+                )
+            except BaseException:  # such as a cancellation, or a time limit that a signal handler raises
+                self._suspect(index)
+                raise
             if not isinstance(outcome, _Failure):
                 scope.cluster = cluster
+                if adds:
+                    self._budget.earn()
                 return outcome
             failure = outcome
             log.debug("%s %s failed: %s", method, path, failure.message)
             if failure.taken:
                 taken, scope.cluster = True, cluster
-            if failure.move and self._index == index:
+            if failure.held or (failure.silent and timeout < _PATIENCE):
+                self._suspect(index)
+            elif failure.move and self._index == index:
                 self._index = (index + 1) % len(self._urls)
             if failure.silent:
                 patience = min(patience * 1.5, 30)
             pause = max(failure.wait, random.uniform(backoff / 2, backoff))
+            if failure.rejection and overload.applies(failure.rejection):
+                paced = overload.next(scope.remaining(), failure.rejection, failure.wait, taken)
+                if paced is None:
+                    break
+                pause = paced
             if not failure.retry or pause + failure.margin >= scope.remaining():
                 break
             await self.io.sleep(pause)
@@ -132,6 +154,34 @@ class Nodes:
         if taken and not (rejection and rejection.reason in _FINAL):
             raise Unanswered(failure.message, rejection)
         raise rejection or Rejected("UNAVAILABLE", failure.message)
+
+    def _suspect(self, index: int) -> None:
+        """Leave a node at which a request ran out of time, but only for one that passes a health check.
+
+        The request may have been waiting for a lock, and the next node may be the frozen one.
+        """
+        now = time.monotonic()
+        if len(self._urls) > 1 and self._index == index and now >= self._next_health_check:
+            self._next_health_check = now + _HEALTH_WAIT
+            in_thread(self._move_to_healthy(index))  # the caller's event loop may end with its call
+
+    async def _move_to_healthy(self, index: int) -> None:
+        for offset in range(1, len(self._urls)):
+            other = (index + offset) % len(self._urls)
+            if await self._is_healthy(self._urls[other]):
+                if self._index == index:
+                    self._index = other
+                return
+
+    async def _is_healthy(self, url: str) -> bool:
+        io = BlockingIO(self._settings.tls)
+        try:
+            response = await io.send(httpx2.Request("GET", url + "/readyz", extensions=_timeouts(_HEALTH_WAIT)))
+        except (httpx2.RequestError, OSError):
+            return False
+        finally:
+            await io.close()
+        return not response.is_server_error
 
     async def _attempt(
         self,
@@ -194,8 +244,7 @@ class Nodes:
         body: bytes | None,
         timeout: float,
     ) -> httpx2.Response | _Failure:
-        timeouts = dict.fromkeys(("connect", "read", "write", "pool"), timeout)
-        request = httpx2.Request(method, url + path, headers=headers, content=body, extensions={"timeout": timeouts})
+        request = httpx2.Request(method, url + path, headers=headers, content=body, extensions=_timeouts(timeout))
         try:
             return await self.io.send(request)
         except (httpx2.RequestError, OSError) as error:
@@ -218,10 +267,15 @@ class Nodes:
         return None
 
     async def _identify(self, timeout: float) -> None:
-        async def probe(url: str) -> None:
-            await self._probe(url, timeout)
+        async def probe(url: str) -> bool:
+            return await self._probe(url, timeout) is None
 
-        await self.io.gather(map(probe, self._urls))
+        try:
+            await self.io.race(map(probe, self._urls), _STRAGGLER_WAIT)
+        finally:  # also after a cancellation, or every short call would wait for a frozen endpoint again
+            self._choose_cluster()
+
+    def _choose_cluster(self) -> None:
         found = dict(self._clusters)
         if len(set(found.values())) > 1:
             listed = ", ".join(f"{url} to {cluster}" for url, cluster in found.items())
@@ -237,6 +291,10 @@ class Nodes:
         message = f"{url} belongs to the cluster {self._clusters.get(url)}, not to {cluster}"
         hopeful = cluster in found or None in found or (scope.cluster is None and len(found) == 1)
         return _Failure(message, Rejected("WRONG_CLUSTER", message), retry=hopeful)
+
+
+def _timeouts(seconds: float) -> dict[str, Any]:
+    return {"timeout": dict.fromkeys(("connect", "read", "write", "pool"), seconds)}
 
 
 def _object(body: bytes) -> View:
@@ -258,12 +316,23 @@ def _failure_of(url: str, response: httpx2.Response, body: View) -> _Failure:
     failure = _Failure(f"{url} responded with status {status}", taken=True, move=502 <= status <= 504)
     if reason := info.get("reason"):
         failure.rejection = Rejected(reason, body.get("message", ""), info.get("metadata"))
+        failure.held = status == 504
         failure.message = str(failure.rejection)
         failure.taken = status >= 500 and reason not in _NEVER_ACCEPTED
     failure.retry = status in (408, 425, 429) or reason == "STEP_PENDING" or (status >= 500 and reason != "INTERNAL")
     if in_use := reason == "IDEMPOTENCY_KEY_IN_USE":
         # An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
         failure.retry, failure.margin = True, _KEY_MARGIN
-    if (after := response.headers.get("Retry-After", "")).isdecimal():
-        failure.wait = int(after) if status == 429 or in_use else min(int(after), 0.25)  # elections are quick
+    after = _retry_after(response, body)
+    failure.wait = after if status == 429 or in_use else min(after, 0.25)  # elections are quick
     return failure
+
+
+def _retry_after(response: httpx2.Response, body: View) -> float:
+    """Return the requested delay, or 0. The body of a 429 is more precise than the header."""
+    details = _details(body) if response.status_code == 429 else []
+    for detail in details:
+        if delay := re.fullmatch(r"(\d+(\.\d+)?)s", str(detail.get("retryDelay"))):
+            return float(delay[1])
+    header = response.headers.get("Retry-After", "")
+    return int(header) if header.isdecimal() else 0

@@ -99,7 +99,7 @@ class Protocol:
             like = fields["id"] = id or id_at(time.time() + self._clock_offset, like, key)
             try:
                 return await self._nodes.request(
-                    scope, "POST", path, _json.dumps(fields), id=like, key=key, until=until
+                    scope, "POST", path, _json.dumps(fields), id=like, key=key, until=until, adds="transaction"
                 )
             except Rejected as error:
                 now_ms = error.metadata.get("coordinator_time_ms")
@@ -155,7 +155,15 @@ class Protocol:
         replayed = bool(id and view.get("replayed"))  # only this call can have used a generated id
         if wait == "completed" and view["state"] != "committed":
             with suppress(Exception):  # it is committed either way
-                view = await self._open(scope, path, fields, view["id"], _is_complete)
+                view = await self._nodes.request(
+                    scope,
+                    "POST",
+                    path,
+                    _json.dumps(fields),
+                    id=view["id"],
+                    key=fields.get("idempotency_key"),
+                    until=_is_complete,
+                )
         return transaction_of(view, replayed)
 
     async def get(self, id: str, deadline: Duration) -> Transaction:

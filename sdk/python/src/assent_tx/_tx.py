@@ -24,6 +24,7 @@ from ._model import (
     wire_operation,
 )
 from ._nodes import Nodes, Scope, Unanswered
+from ._overload import NewWork
 from ._settings import log
 
 T = TypeVar("T")
@@ -57,9 +58,12 @@ class Attempt:
         body: bytes | None = None,
         scope: Scope | None = None,
         until: Callable[[View], bool] | None = None,
+        adds: NewWork | None = None,
     ) -> View:
         method, path = "POST" if verb else "GET", f"/v1/transactions/{self.id}/{verb}".rstrip("/")
-        response = await self._nodes.request(scope or self._scope, method, path, body, id=self.id, until=until)
+        response = await self._nodes.request(
+            scope or self._scope, method, path, body, id=self.id, until=until, adds=adds
+        )
         view = response.get("transaction", response)
         if is_decided(view):
             self.view = view
@@ -104,12 +108,14 @@ class Attempt:
             raise failure
         self.sent_step = True
         try:
-            response = await self.request(verb, body)
+            response = await self.request(verb, body, adds="step")
             results: list[Any] = response.get("results") or []
             if not self.abort() and (response.get("results_omitted") or len(results) != count):
                 raise Unanswered("the coordinator could not return the step's results")
         except Rejected as error:
             if self.joiner and error.reason == "STEP_CONFLICT":  # an earlier join added other work, which would commit
+                self._failure = error
+            if error.reason == "OVERLOADED":  # load must not decide which steps commit
                 self._failure = error
             raise
         except BaseException as error:  # the step may take effect although the function sees an error
@@ -127,7 +133,7 @@ class Attempt:
             return await self.step("operations", "operations", [operation], _first)
         step = _json.dumps({"step_key": f"own/{self.joiner}", "operations": [operation]})
         try:
-            response = await self.request("operations", step)
+            response = await self.request("operations", step, adds="step")
         except Unanswered as error:  # nothing is prepared, so the branch votes no if it exists
             raise error.rejection from None
         except Rejected as error:
@@ -293,8 +299,8 @@ class _Handle(Generic[DB]):
 class Tx(_Handle[DB]):
     """A running transaction, valid until its function returns.
 
-    A step raises `Rejected` if it changed nothing, and the function may then continue. After `Aborted`, the
-    transaction does not commit even if the function catches the error.
+    A step raises `Rejected` if it changed nothing, and the function may then continue. After `Aborted`, or the
+    reason `OVERLOADED`, the transaction does not commit even if the function catches the error.
     """
 
     def now(self, service: str, payload: Any, *, locks: Locks = ()) -> Any:

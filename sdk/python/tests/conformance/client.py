@@ -148,6 +148,7 @@ features = [
     "join_steps",
     "bounded_pool",
     "idempotency_keys",
+    "bounded_retries",
 ]
 print(json.dumps({"features": features}), flush=True)
 if effects.adapter.is_async:

@@ -75,6 +75,7 @@ console.log(
       "join_steps",
       "bounded_pool",
       "idempotency_keys",
+      "bounded_retries",
     ],
   }),
 );

@@ -82,7 +82,7 @@ public final class Assent {
       Json body = Json.object("id", id, "operations", encoded, "timeout", options.timeout, "labels", labels(options),
           "idempotency_key", options.idempotencyKey);
       try {
-        Json response = session.call("POST", "/v1/transactions", body, deadline,
+        Json response = session.call(NewWork.TRANSACTION, "POST", "/v1/transactions", body, deadline,
             view -> Session.describes(view, id) ? Transaction.isDecided(view) : IdempotencyKeys.replays(view, options.idempotencyKey));
         if (!Session.describes(response, id)) {
           throw new ReplayedException(response);
@@ -166,7 +166,7 @@ public final class Assent {
           "id", id, "timeout", options.timeout, "idle_timeout", options.idleTimeout, "retry_of", retryOf, "labels", labels(options),
           "idempotency_key", options.idempotencyKey);
       try {
-        Json response = session.call("POST", "/v1/transactions:begin", body, deadline,
+        Json response = session.call(NewWork.TRANSACTION, "POST", "/v1/transactions:begin", body, deadline,
             view -> Session.describes(view, id) || IdempotencyKeys.replays(view, options.idempotencyKey));
         if (!Session.describes(response, id)) {
           throw new ReplayedException(IdempotencyKeys.awaitHolder(session, response));

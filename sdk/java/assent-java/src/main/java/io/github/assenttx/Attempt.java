@@ -31,6 +31,8 @@ final class Attempt {
   private boolean closed;
   /** Set once a step may have taken effect without its caller knowing. The transaction must then not commit. */
   private volatile @Nullable String unanswered;
+  /** Set once a step is given up. The transaction must then not commit, because load would decide which steps it has. */
+  private volatile @Nullable RejectedException overloaded;
   private volatile @Nullable Transaction aborted;
   private boolean maybeCommitted;
   private boolean beating;
@@ -328,7 +330,8 @@ final class Attempt {
   Json step(String route, Json body, UnaryOperator<Json> view) {
     beginStep();
     try {
-      Json response = session.call("POST", "/v1/transactions/" + id + route, body, deadline, r -> Session.describes(view.apply(r), id));
+      Json response = session.call(NewWork.STEP, "POST", "/v1/transactions/" + id + route, body, deadline,
+          r -> Session.describes(view.apply(r), id));
       String state = view.apply(response).get("state").string();
       if (Transaction.isAborted(state)) {
         Transaction transaction = Transaction.of(view.apply(response));
@@ -342,6 +345,9 @@ final class Attempt {
     } catch (NoResponseException e) {
       throw poison(String.valueOf(e.getMessage()));
     } catch (RejectedException e) {
+      if (e.reason().equals("OVERLOADED")) {
+        overloaded = e;
+      }
       if (e.reason().equals("STEP_CONFLICT")) { // an earlier join took another step in its place
         poison(String.valueOf(e.getMessage()));
       }
@@ -386,6 +392,10 @@ final class Attempt {
     Transaction known = aborted;
     if (known != null) {
       throw known.toException();
+    }
+    RejectedException rejected = overloaded;
+    if (rejected != null) {
+      throw new RejectedException(rejected, "transaction " + id + " cannot commit without that step");
     }
     String message = unanswered;
     if (message != null) {

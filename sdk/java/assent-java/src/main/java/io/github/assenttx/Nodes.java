@@ -23,12 +23,16 @@ final class Nodes {
   /** How long the first request waits for the other endpoints, once one has named its cluster. */
   private static final long GRACE_MILLIS = 250;
   private static final long PROBE_MILLIS = 2000;
+  /** How long a probe for the successor of a suspect endpoint may take, and the least time between two rounds of them. */
+  private static final long SUSPECT_MILLIS = 1000;
 
   private final HttpClient http;
   private final List<URI> urls;
   private final Map<URI, String> clusters = new ConcurrentHashMap<>();
   private final AtomicInteger current = new AtomicInteger();
+  private final RetryBudget retryBudget = new RetryBudget();
   private String cluster = "";
+  private long nextProbeNanos = System.nanoTime();
 
   Nodes(HttpClient http, List<URI> urls) {
     this.http = http;
@@ -39,14 +43,49 @@ final class Nodes {
     return urls.size();
   }
 
+  RetryBudget retryBudget() {
+    return retryBudget;
+  }
+
   URI current() {
     return urls.get(current.get());
   }
 
-  /** Moves on from an endpoint. It is identified anew before its next request, because its address may have been reassigned. */
   void failed(URI url) {
-    clusters.remove(url);
+    forget(url);
     skip(url);
+  }
+
+  /** Has an endpoint identified anew before its next request, because its address may have been reassigned. */
+  void forget(URI url) {
+    clusters.remove(url);
+  }
+
+  /**
+   * Leaves an endpoint at which a request ran out of time, but only for one that passes a probe. The request may have been waiting for a
+   * lock, and the next endpoint may be the frozen one.
+   */
+  synchronized void suspect(URI url) {
+    long now = System.nanoTime();
+    int index = current.get();
+    if (urls.get(index).equals(url) && now - nextProbeNanos >= 0) {
+      nextProbeNanos = now + TimeUnit.MILLISECONDS.toNanos(SUSPECT_MILLIS);
+      Background.WORKERS.execute(() -> moveToHealthy(index));
+    }
+  }
+
+  private void moveToHealthy(int from) {
+    for (int offset = 1; offset < urls.size() && current.get() == from; offset++) {
+      int other = (from + offset) % urls.size();
+      URI url = urls.get(other);
+      try {
+        if (send(HttpRequest.newBuilder(URI.create(url + "/readyz")), SUSPECT_MILLIS).statusCode() < 500) {
+          current.compareAndSet(from, other);
+        }
+      } catch (IOException | InterruptedException e) {
+        Assent.LOG.log(Level.DEBUG, () -> url + " is not ready: " + e);
+      }
+    }
   }
 
   void skip(URI url) {
@@ -92,7 +131,11 @@ final class Nodes {
     if (!first.await(waitMillis, TimeUnit.MILLISECONDS)) {
       throw new HttpTimeoutException("no endpoint responded");
     }
-    all.await(GRACE_MILLIS, TimeUnit.MILLISECONDS);
+    try {
+      all.await(GRACE_MILLIS, TimeUnit.MILLISECONDS);
+    } catch (InterruptedException e) { // keep the result, or every short call would wait for a frozen endpoint again
+      Thread.currentThread().interrupt();
+    }
     Set<String> ids = Set.copyOf(found.values());
     if (ids.size() > 1) {
       throw new AssentException("the endpoints belong to different clusters: " + found, null);
@@ -100,6 +143,7 @@ final class Nodes {
     if (ids.isEmpty()) {
       throw new IOException("no endpoint is reachable: " + failures);
     }
+    urls.stream().filter(found::containsKey).findFirst().ifPresent(url -> current.set(urls.indexOf(url)));
     return ids.iterator().next();
   }
 

@@ -74,12 +74,21 @@ final class Session {
    * @throws AssentException if no attempt has had or will have any effect
    */
   Json call(String method, String path, @Nullable Json body, Deadline deadline, Predicate<Json> wanted) throws NoResponseException {
-    Attempts attempts = new Attempts(method, path, body, wanted);
+    return call(NewWork.NONE, method, path, body, deadline, wanted);
+  }
+
+  /** Sends a request that may add work, which is given up under overload. */
+  Json call(NewWork work, String method, String path, @Nullable Json body, Deadline deadline, Predicate<Json> wanted)
+      throws NoResponseException {
+    Attempts attempts = new Attempts(work, method, path, body, wanted);
     long backoff = FIRST_BACKOFF_MILLIS;
     for (int n = 1; !deadline.hasPassed(); n++) {
       Deadline held = Deadline.after(Duration.ofMillis(MAX_BACKOFF_MILLIS));
       Json response = attempts.next(deadline);
       if (response != null) {
+        if (work != NewWork.NONE) {
+          nodes.retryBudget().earn();
+        }
         return response;
       }
       if (held.hasPassed()) { // the attempt was a wait, for example for a lock
@@ -100,16 +109,18 @@ final class Session {
     private final String path;
     private final @Nullable Json body;
     private final Predicate<Json> wanted;
+    private final OverloadRetries overload;
     private boolean maybeAccepted;
     private long waitMillis = FIRST_WAIT_MILLIS;
     private long retryAfterMillis;
     private String last = "no attempt";
 
-    Attempts(String method, String path, @Nullable Json body, Predicate<Json> wanted) {
+    Attempts(NewWork work, String method, String path, @Nullable Json body, Predicate<Json> wanted) {
       this.method = method;
       this.path = path;
       this.body = body;
       this.wanted = wanted;
+      this.overload = new OverloadRetries(nodes.retryBudget(), work);
     }
 
     /** Makes an attempt, and returns null if another is needed. */
@@ -123,6 +134,7 @@ final class Session {
         if (expected == null) {
           expected = nodes.cluster(wait);
           cluster = expected;
+          url = nodes.current(); // discovery may have skipped a silent endpoint
         }
         if (!nodes.belongs(url, expected, wait)) {
           skipForeign(url, expected);
@@ -136,8 +148,14 @@ final class Session {
           waitMillis = Math.min(2 * waitMillis, MAX_WAIT_MILLIS);
         }
         last = url + ": " + e;
-        nodes.failed(url);
+        if (e instanceof HttpTimeoutException && wait < FIRST_WAIT_MILLIS) {
+          nodes.forget(url);
+          nodes.suspect(url);
+        } else {
+          nodes.failed(url);
+        }
       } catch (InterruptedException e) {
+        nodes.suspect(url);
         Thread.currentThread().interrupt(); // which ends the deadline
       }
       return null;
@@ -191,16 +209,24 @@ final class Session {
       maybeAccepted |= !harmless;
       if (reason.equals("WRONG_CLUSTER") || status >= 502 && status <= 504 && reason.isEmpty()) {
         nodes.failed(url);
-      } else if (status >= 502 && status <= 504) {
+      } else if (status == 504) {
+        nodes.suspect(url);
+      } else if (status == 502 || status == 503) {
         nodes.skip(url);
       }
-      long seconds = response.headers().firstValue("Retry-After").filter(v -> v.matches("[0-9]{1,6}")).map(Long::valueOf).orElse(0L);
+      long requestedMillis = requestedDelayMillis(response, json);
+      String service = info.get("metadata").get("service").string();
+      if (overload.applies(reason, service)) {
+        retryAfterMillis = overload.next(deadline, service, requestedMillis, maybeAccepted)
+            .orElseThrow(() -> new RejectedException(reason, message, info.get("metadata").strings()));
+        return null;
+      }
       // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
-      boolean awaitsKey = reason.equals("IDEMPOTENCY_KEY_IN_USE") && deadline.millisLeft() > 1000 * seconds + KEY_MARGIN_MILLIS;
+      boolean awaitsKey = reason.equals("IDEMPOTENCY_KEY_IN_USE") && deadline.millisLeft() > requestedMillis + KEY_MARGIN_MILLIS;
       if (awaitsKey || status == 408 || status == 425 || status == 429 || reason.equals("STEP_PENDING") || reason.equals("WRONG_CLUSTER")
           || status >= 500 && !reason.equals("INTERNAL")) {
         // An election takes less than the second that a node asks for.
-        retryAfterMillis = status >= 500 ? Math.min(1000 * seconds, UNREADY_BACKOFF_MILLIS) : 1000 * seconds;
+        retryAfterMillis = status >= 500 ? Math.min(requestedMillis, UNREADY_BACKOFF_MILLIS) : requestedMillis;
         return null;
       }
       if (harmless && (!maybeAccepted || method.equals("GET") || FINAL.contains(reason))) {
@@ -208,6 +234,17 @@ final class Session {
       }
       throw new NoResponseException(harmless ? last + "; an earlier attempt may have been accepted" : last);
     }
+  }
+
+  /** The body of a 429 is more precise than the header, which has whole seconds. */
+  private static long requestedDelayMillis(HttpResponse<byte[]> response, Json body) {
+    for (Json detail : body.get("details").elements()) {
+      String delay = detail.get("retryDelay").string();
+      if (response.statusCode() == 429 && delay.matches("[0-9]{1,6}(\\.[0-9]{1,9})?s")) {
+        return Duration.parse("PT" + delay).toMillis();
+      }
+    }
+    return 1000 * response.headers().firstValue("Retry-After").filter(v -> v.matches("[0-9]{1,6}")).map(Long::valueOf).orElse(0L);
   }
 
   private static Json parse(byte[] body) {

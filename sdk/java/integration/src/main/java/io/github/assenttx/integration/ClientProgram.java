@@ -33,7 +33,7 @@ record ClientProgram(Database database, Effects effects) {
 
   void serve() throws IOException {
     OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
-        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\"]}");
+        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\"]}");
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line = in.readLine(); line != null; line = in.readLine()) {
       JsonNode request = Effects.MAPPER.readTree(line);

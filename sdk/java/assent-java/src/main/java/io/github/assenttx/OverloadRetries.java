@@ -1,0 +1,49 @@
+package io.github.assenttx;
+
+import java.util.OptionalLong;
+import java.util.concurrent.ThreadLocalRandom;
+
+/** Paces and bounds the retries of one request that is rejected with OVERLOADED. The rule is in docs/reference/errors.md. */
+final class OverloadRetries {
+  private static final long MIN_BACKOFF_MILLIS = 100;
+  private static final long MAX_BACKOFF_MILLIS = 5000;
+  /** The total backoff after which a step is given up, because its transaction holds locks. */
+  private static final long MAX_STEP_BACKOFF_MILLIS = 2000;
+  /** The least time that a retry needs. One that the deadline cuts off has an unknown outcome. */
+  private static final long MARGIN_MILLIS = 100;
+
+  private final RetryBudget budget;
+  private final NewWork work;
+  private long backoffMillis;
+  private long waitedMillis;
+
+  OverloadRetries(RetryBudget budget, NewWork work) {
+    this.budget = budget;
+    this.work = work;
+  }
+
+  /** A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps. */
+  boolean applies(String reason, String service) {
+    return reason.equals("OVERLOADED") && (work == NewWork.TRANSACTION || work == NewWork.STEP && !service.isEmpty());
+  }
+
+  /**
+   * Returns the milliseconds until the next attempt, or nothing to give up. A request that may have been accepted is not given up,
+   * because only a retry can reveal its outcome.
+   */
+  OptionalLong next(Deadline deadline, String service, long retryAfterMillis, boolean maybeAccepted) {
+    long doubled = Math.min(2 * backoffMillis, MAX_BACKOFF_MILLIS);
+    backoffMillis = Math.max(Math.max(retryAfterMillis, MIN_BACKOFF_MILLIS), doubled);
+    long delay = backoffMillis + ThreadLocalRandom.current().nextLong(backoffMillis / 2);
+    if (maybeAccepted) {
+      return OptionalLong.of(delay);
+    }
+    boolean tooLate = deadline.millisLeft() < delay + MARGIN_MILLIS;
+    boolean heldTooLong = work == NewWork.STEP && waitedMillis >= MAX_STEP_BACKOFF_MILLIS;
+    if (tooLate || heldTooLong || !budget.spend(service)) {
+      return OptionalLong.empty();
+    }
+    waitedMillis += delay;
+    return OptionalLong.of(delay);
+  }
+}
