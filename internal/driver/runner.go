@@ -1,12 +1,11 @@
 package driver
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,6 +42,9 @@ type runner struct {
 	reminders checkReminders                   // see check_reminder.go
 
 	unhashed latestCapture
+	// encoding is read-locked while a capture is hashed or persisted, which keeps its transactions in memory.
+	// Restore waits for that. Readers must not wait for the loop or the log.
+	encoding sync.RWMutex
 
 	index  *index
 	status atomic.Pointer[wire.ShardHealth]
@@ -510,52 +512,3 @@ func (r *runner) Apply(entries []replog.Entry) error {
 		return errStopped
 	}
 }
-
-// Snapshot implements replog.Machine.
-func (r *runner) Snapshot() (replog.Snapshot, error) {
-	var c *txn.Capture
-	if err := r.run(context.Background(), func(sh *shard.Shard) { c = sh.State().Capture() }); err != nil {
-		return nil, err
-	}
-	return snapshot{c, r.d}, nil
-}
-
-// maxSnapshotBytes bounds what Restore reads into memory.
-const maxSnapshotBytes = 4 << 30
-
-// Restore implements replog.Machine.
-func (r *runner) Restore(from io.Reader) error {
-	var buf bytes.Buffer
-	if _, err := buf.ReadFrom(io.LimitReader(from, maxSnapshotBytes)); err != nil {
-		return fmt.Errorf("read snapshot of shard %d: %w", r.idx, err)
-	}
-	var err error
-	if runErr := r.run(context.Background(), func(sh *shard.Shard) {
-		err = sh.Restore(buf.Bytes())
-		r.archiveRestored()
-		r.index.reset(sh.Listed())
-		r.published = 0
-		r.publish()
-		r.publishMembers()
-	}); runErr != nil {
-		return runErr
-	}
-	return err
-}
-
-type snapshot struct {
-	c *txn.Capture
-	d *Driver
-}
-
-// Persist implements replog.Snapshot.
-func (s snapshot) Persist(w io.Writer) error {
-	s.d.syncHistory()
-	return s.c.Write(func(b []byte) error {
-		_, err := w.Write(b)
-		return err
-	})
-}
-
-// Release implements replog.Snapshot.
-func (s snapshot) Release() {}

@@ -12,14 +12,25 @@ func (r *runner) hash(c shard.Capture) {
 		return
 	}
 	r.d.loops.Go(func() {
-		for c, ok := r.unhashed.take(); ok; c, ok = r.unhashed.take() {
+		for hashed := r.hashNext(); hashed != nil; hashed = r.hashNext() {
 			select {
-			case r.inbox <- request{ev: &shard.Hashed{Index: c.Index, Hash: c.State.Hash()}}:
+			case r.inbox <- request{ev: hashed}:
 			case <-r.d.stop:
 				return
 			}
 		}
 	})
+}
+
+// hashNext hashes the capture that is waiting, and returns nil if there is none.
+func (r *runner) hashNext() *shard.Hashed {
+	r.encoding.RLock()
+	defer r.encoding.RUnlock()
+	c, ok := r.unhashed.take()
+	if !ok {
+		return nil
+	}
+	return &shard.Hashed{Index: c.Index, Hash: c.State.Hash()}
 }
 
 // latestCapture passes captures to a single goroutine, and drops those that a newer one overtakes. A replica that
@@ -38,6 +49,12 @@ func (l *latestCapture) put(c shard.Capture) (start bool) {
 	start = !l.taking
 	l.capture, l.taking = c, true
 	return start
+}
+
+func (l *latestCapture) drop() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.capture = shard.Capture{}
 }
 
 func (l *latestCapture) take() (c shard.Capture, ok bool) {

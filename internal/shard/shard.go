@@ -171,17 +171,23 @@ func (s *Shard) State() *txn.State { return s.st }
 // Leading reports whether this replica is the leader and has applied its LEAD record.
 func (s *Shard) Leading() bool { return s.leading }
 
-// Restore replaces the replicated state with a snapshot. A deposed leader may receive a snapshot before
-// it receives Follow, so Restore also steps down and fails all pending requests.
-func (s *Shard) Restore(snapshot []byte) error {
-	st, err := txn.Restore(s.cfg.Shard, s.cfg.Shards, snapshot)
-	if err != nil {
-		return err
-	}
+// Restore is RestoreFrom for a snapshot that is in memory.
+func (s *Shard) Restore(snapshot []byte) error { return s.RestoreFrom(txn.SourceOf(snapshot)) }
+
+// RestoreFrom replaces the replicated state with a snapshot. A deposed leader may receive a snapshot before
+// it receives Follow, so RestoreFrom also steps down and fails all pending requests.
+//
+// It discards the old state first, to make room for the new one. After an error the replica must halt.
+func (s *Shard) RestoreFrom(source txn.Source) error {
 	if mutant.On("restore-forgets-waiters") {
 		s.leadership = newLeadership(s.cfg.Shards)
 	}
 	s.follow()
+	s.st = txn.New(s.cfg.Shard, s.cfg.Shards)
+	st, err := txn.RestoreFrom(s.cfg.Shard, s.cfg.Shards, source)
+	if err != nil {
+		return err
+	}
 	s.st = st
 	return nil
 }
