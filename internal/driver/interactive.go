@@ -8,6 +8,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/lock"
@@ -187,6 +188,7 @@ func (d *Driver) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
 	ev.Demand = stepDemand(c)
 	ev.Joins = ev.Keyed && s.HasOwn()
+	ev.Aborts = ev.Joins && len(s.Operations) == 1 && len(s.Locks) == 0 && strings.HasSuffix(s.Key, "/abort")
 	rep := d.home(id).do(ctx, token, ev, &shard.Cancel{ID: id})
 	t, err := d.computed(&rep)
 	if err == nil && rep.View != nil {

@@ -207,6 +207,7 @@ func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 		m.batchBytes.Observe(float64(e.Bytes))
 	case shard.NoticeRefused:
 		m.refused.WithLabelValues(string(e.Reason)).Inc()
+		m.lately.noteOverload(e)
 	case shard.NoticeRetry:
 		m.retries.with(e.Service, e.Phase.String()).Inc()
 	case shard.NoticeHazard:

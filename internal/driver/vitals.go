@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -14,9 +15,16 @@ type lately struct {
 	begun            time.Time
 	writes           recent[time.Duration]
 	refusals, noKeys recent[string]
+	overloads        recent[wire.Overload] // without their counts
 }
 
 func (l *lately) now() time.Duration { return time.Since(l.begun) }
+
+func (l *lately) noteOverload(n *shard.Notice) {
+	if n.Reason == reason.Overloaded && n.Text+n.Service != "" {
+		l.overloads.add(l.now(), wire.Overload{Cause: n.Text, Service: n.Service, Identity: n.Owner})
+	}
+}
 
 // overloadReasons are the rejection reasons that mean the node has reached a limit.
 var overloadReasons = []reason.Code{reason.Overloaded, reason.OutboxFull, reason.TooManyWaiters}
@@ -46,5 +54,9 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	l, known := &d.metrics.lately, d.registry.Load()
 	v.LogLatency, v.LogWrites = percentile99(l.writes.counts(l.now()))
 	v.Refusals, v.NoKeys = l.refusals.counts(l.now()), l.noKeys.counts(l.now())
+	for o, n := range l.overloads.counts(l.now()) {
+		o.Rejected = n
+		v.Overloads = append(v.Overloads, o)
+	}
 	maps.DeleteFunc(v.NoKeys, func(service string, _ int) bool { return known.find(service) == nil })
 }

@@ -277,6 +277,11 @@ var cases = []struct {
 		w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: day, Gaps: []wire.Gap{{Records: 7, Refilling: true}}}
 	}},
 	{"overload", "warning overload", "7 were rejected with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},
+	{"the worst overload is named first", "warning overload", "A key of b is overloaded: 7 requests", func(w *world) {
+		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 3}, {Cause: "key", Service: "b", Rejected: 2}}
+		w.vitals[1].Overloads = []wire.Overload{{Cause: "key", Service: "b", Rejected: 2}}
+	}},
 	{"an instance restarts", "", "", func(w *world) { w.failingInstance(time.Minute, "refused") }},
 	{"an instance fails", "warning instance_failing a", "remove-instance a pod-2", func(w *world) { w.failingInstance(time.Hour, "refused") }},
 	{"silence covers instances", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.failingInstance(time.Hour, "refused") }},

@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     disabled.go, cluster.go, nodes.go, impaired.go, history.go: the rules for each subject
+//     disabled.go, cluster.go, nodes.go, overload.go, impaired.go, history.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings

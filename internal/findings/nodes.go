@@ -2,7 +2,6 @@ package findings
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -145,33 +144,6 @@ func (s *Snapshot) backupOld() []Finding {
 		f.Severity, f.Cause, f.Since = Warning, "The last backup is "+s.age(last)+" old", last
 	default:
 		return nil
-	}
-	return []Finding{f}
-}
-
-func (s *Snapshot) overload() []Finding {
-	total, byReason := 0, map[string]int{}
-	for _, v := range s.Vitals {
-		for why, n := range v.Refusals {
-			if n > 0 {
-				total, byReason[why] = total+n, byReason[why]+n
-			}
-		}
-	}
-	if total == 0 {
-		return nil
-	}
-	f := Finding{
-		Kind: Overload, Severity: Warning, Cause: count(total, "request") + " hit a limit in the last minute",
-		NotAffected: "Rejected requests can be retried.", Outlook: "This clears when the load drops.",
-		Ways: []Way{
-			{Case: "Work is piling up behind a service or key", Advice: "Address that finding first."},
-			{Case: "The load has increased", Advice: "Slow the clients down, or raise the limit named in their errors."},
-		},
-	}
-	for _, why := range slices.Sorted(maps.Keys(byReason)) {
-		n := byReason[why]
-		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("%d %s rejected with %s.", n, plural(n, "was", "were"), why)})
 	}
 	return []Finding{f}
 }

@@ -26,6 +26,7 @@ const smallBytes = 4 << 10
 // arrival is the protocol-independent description of a request that admission control needs.
 type arrival struct {
 	header      func(name string) []string // REST headers or gRPC metadata
+	identity    string                     // empty without authentication
 	bytes       int64                      // size of the body
 	connections int64                      // connections used exclusively: 1 for REST, 0 for gRPC
 }
@@ -36,18 +37,30 @@ func (s *Server) admit(m *method, a arrival) (finish func(), err error) {
 	if err := s.checkClusterID(a.header(rest.ClusterHeader)); err != nil {
 		return nil, err
 	}
-	release, err := s.admission.hold(m.work, a.connections)
+	return s.admission.reserve(m.work, a)
+}
+
+// reserve takes a request's place under each limit, until finish is called.
+func (a *admission) reserve(w workClass, r arrival) (finish func(), err error) {
+	unshare, err := a.takeShare(w, r.identity, r.connections)
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.admission.enter(m.work, a.bytes)
+	release, err := a.hold(w, r.connections)
+	if err != nil {
+		unshare()
+		return nil, err
+	}
+	done, err := a.enter(w, r.bytes)
 	if err != nil {
 		release()
+		unshare()
 		return nil, err
 	}
 	return func() {
 		done()
 		release()
+		unshare()
 	}, nil
 }
 
@@ -59,7 +72,8 @@ type admission struct {
 	// submissions counts the requests in flight that are new work.
 	submissions atomic.Int64
 	connections atomic.Int64 // held by REST requests, one each
-	draining    atomic.Bool  // the process is shutting down and rejects new work
+	shares      shares
+	draining    atomic.Bool // the process is shutting down and rejects new work
 }
 
 // enter reserves capacity for a request with a body of the given size. leave releases it.

@@ -164,7 +164,7 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 	if err := s.rates.take(c.Name, time.Now()); err != nil {
 		return s.audit.rejection(c, err)
 	}
-	leave, err := s.admission.enter(submission, int64(len(text)))
+	leave, err := s.admission.reserve(submission, arrival{identity: c.Name, bytes: int64(len(text))})
 	if err != nil {
 		return err
 	}

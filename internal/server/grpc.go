@@ -82,7 +82,7 @@ func (s *Server) call(ctx context.Context, m *method, message proto.Message) (an
 	s.setClusterHeader(ctx)
 	size := proto.Size(message)
 	header := func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) }
-	leave, err := s.admit(m, arrival{header: header, bytes: int64(size)})
+	leave, err := s.admit(m, arrival{header: header, identity: callerOf(ctx).Name, bytes: int64(size)})
 	if err != nil {
 		return nil, err
 	}

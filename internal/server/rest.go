@@ -86,7 +86,7 @@ func (s *Server) receive(m *method, r *http.Request) (req *request, leave func()
 	if size < 0 || size > int64(s.limits.MaxRequestBytes) {
 		size = int64(s.limits.MaxRequestBytes)
 	}
-	leave, err = s.admit(m, arrival{header: r.Header.Values, bytes: size, connections: 1})
+	leave, err = s.admit(m, arrival{header: r.Header.Values, identity: callerOf(r.Context()).Name, bytes: size, connections: 1})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -61,6 +61,7 @@ type Enlist struct {
 	Demand Demand
 	Keyed  bool // the step has a step_key, so callers other than the owner may send it
 	Joins  bool // the step is keyed and has an own branch: a called service joins with it
+	Aborts bool // with Joins: the step only keeps the transaction from committing, after a join has failed
 
 	// LocksOf lists the services at which the step has locks but no operation. The record does not name their
 	// registrations, so the leader checks them before proposing it.
@@ -481,7 +482,7 @@ const (
 	NoticeLeading    NoticeKind = iota + 1 // N: open transactions taken over
 	NoticeFollowing                        // no fields
 	NoticeBegan                            // ID
-	NoticeRefused                          // Reason
+	NoticeRefused                          // Reason; under overload, Service, Owner and Text: the cause
 	NoticeBlocked                          // ID: waits for a lock
 	NoticeGranted                          // ID; DurUs since the begin
 	NoticeDecided                          // ID, Committed, Reason, Service; DurUs since the begin
@@ -511,6 +512,7 @@ type Notice struct {
 	Kind      NoticeKind
 	ID        txnid.ID
 	Service   string
+	Owner     string
 	Member    string
 	Phase     Phase
 	Reason    reason.Code

@@ -22,7 +22,7 @@ func (s *Shard) respond(token Token, v *View) { s.reply(Reply{Token: token, View
 func (s *Shard) reject(token Token, err *reason.Error) {
 	s.addCoordinatorTime(err)
 	if err.Code != reason.IdempotencyKeyInUse { // the driver usually turns that into a replay or a retry
-		s.notice(Notice{Kind: NoticeRefused, Reason: err.Code})
+		s.notice(Notice{Kind: NoticeRefused, Reason: err.Code, Service: err.Details["service"], Owner: err.Details["identity"], Text: err.Details["cause"]})
 	}
 	s.reply(Reply{Token: token, Err: err})
 }

@@ -57,6 +57,10 @@ func (s *Shard) enlist(ev *Enlist) {
 		}
 	}
 	err := s.checkLevel(ev.Enlist)
+	if err == nil && ev.Aborts { // like a rollback, it is never rejected for load
+		s.proposeStep(ev)
+		return
+	}
 	if err == nil {
 		err = s.checkCapacity(ev.Enlist)
 	}

@@ -34,6 +34,8 @@ type Vitals struct {
 	Refusals     map[string]int `json:"Refusals"`         // recent API rejections at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
 	NoKeys       map[string]int `json:"NoKeys"`           // recent operations without keys, by service
 
+	Overloads []Overload `json:"Overloads,omitzero"` // of the shards that it leads, in no order
+
 	// The findings of the sweep. Only the leader of shard 0 has any. The lists are capped.
 	Orphans      []Orphan       `json:"Orphans,omitzero"`
 	OrphanCounts map[string]int `json:"OrphanCounts,omitzero"` // total number of orphans, by service
@@ -90,4 +92,12 @@ type AgentDown struct {
 type UnusableFile struct {
 	Flag string `json:"Flag"`
 	Why  string `json:"Why"` // contains no secrets
+}
+
+// Overload counts the recent rejections that have one cause.
+type Overload struct {
+	Cause    string `json:"Cause"`    // the rejection's detail of that name; empty for the fixed limits of a service
+	Service  string `json:"Service"`  // may be empty
+	Identity string `json:"Identity"` // may be empty
+	Rejected int    `json:"Rejected"`
 }

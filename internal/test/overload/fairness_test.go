@@ -129,6 +129,20 @@ func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
 	})
 }
 
+func TestVitalsNameTheOverloadedService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2)
+		w.register("bank", &service{})
+		w.register("stock", busyService())
+		rejected := w.offer(submits(transfer), phase{10, 80}).failures(0)[overloaded]
+		var v wire.Vitals
+		w.driver.AddVitals(&v)
+		if want := (wire.Overload{Cause: "service", Service: "stock", Rejected: rejected}); len(v.Overloads) != 1 || v.Overloads[0] != want {
+			t.Errorf("got %+v, want %+v", v.Overloads, want)
+		}
+	})
+}
+
 func TestLargestUserIsRejectedFirstNearTheLimit(t *testing.T) {
 	const limit = 320
 	type request struct{ identity, service string }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/driver"
@@ -43,7 +44,7 @@ func newWorld(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world {
 	for _, f := range tune {
 		f(&cfg)
 	}
-	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, queue.New(queue.Config{}, w), nil)
+	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, queue.New(queue.Config{}, w), driver.NewMetrics(prometheus.NewRegistry()))
 	for i := range shards {
 		w.groups = append(w.groups, &group{w: w, machine: w.driver.Machine(i), leadership: make(chan replog.Leadership)})
 	}
