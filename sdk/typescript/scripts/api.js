@@ -40,6 +40,7 @@ const alternatives = (type) => (type.isUnionType() ? type.getTypes() : [type]);
 const generic = (type) => (type.isTypeReference() ? type.getTarget() : type);
 const typeArguments = (type) => (type.isTypeReference() ? checker.getTypeArguments(type) : []);
 const isOptional = (symbol) => (symbol.flags & SymbolFlags.Optional) !== 0;
+const aliasText = (type) => type.getAliasSymbol()?.declarations[0].resolve().getText();
 const changed = (old, now, path) => `${path}: changed from ${checker.typeToString(old)} to ${checker.typeToString(now)}`;
 
 function members(type) {
@@ -60,6 +61,10 @@ const pairwise = (old, now, flow, path) => old.slice(0, now.length).flatMap((typ
 
 function compare(old, now, flow, path) {
   if (old.id === now.id || (old.isTypeParameter() && now.isTypeParameter())) return [];
+  // The compiler cannot relate conditional types whose type parameters come from different packages.
+  if (old.isConditionalType() && aliasText(old) && aliasText(old) === aliasText(now)) {
+    return pairwise(old.getAliasTypeArguments(), now.getAliasTypeArguments(), flow, path);
+  }
   const [source, target] = flow === IN ? [old, now] : [now, old];
   if (old.isUnionType() || now.isUnionType()) {
     const match = (from, to) => (flow === IN ? compare(from, to, flow, path) : compare(to, from, flow, path));

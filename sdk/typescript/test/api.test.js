@@ -18,6 +18,8 @@ export declare class Client<Db = never> {
   close(): void;
 }
 export declare function newId(): string;
+export type Stored<T> = T extends Date ? string : T;
+export declare function store<T>(value: T): Stored<T>;
 `;
 
 function incompatibilities(t, edits, entry = ".") {
@@ -62,6 +64,7 @@ test("the API check reports each breaking change", (t) => {
     ["id: string | number", "id: string"],
     ["close(): void", "private close"],
     ["newId()", "newId(prefix: string)"],
+    ["Date ? string", "Date ? number"],
   ];
   assert.deepEqual(incompatibilities(t, edits), [
     "Client.close: removed",
@@ -73,6 +76,7 @@ test("the API check reports each breaking change", (t) => {
     "Result.id: may now be undefined",
     "index.Alias: removed",
     "index.newId(prefix): now required",
+    "index.store(): changed from Stored<T> to Stored<T>",
   ]);
 });
 
