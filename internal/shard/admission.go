@@ -180,7 +180,7 @@ func (s *Shard) admitWork(w *newWork) *reason.Error {
 			continue
 		}
 		if waitUs, limitUs := b.judge(nowUs, s.budgetUs(w, q), w.userOf(q)); waitUs > limitUs {
-			return overloaded(q, waitUs/1000, limitUs/1000)
+			return overloaded(s.culprit(q, b), waitUs/1000, limitUs/1000)
 		}
 		paced = paced || b.overloaded(nowUs)
 	}
@@ -193,6 +193,15 @@ func (s *Shard) admitWork(w *newWork) *reason.Error {
 	}
 	s.shares.add(w)
 	return nil
+}
+
+// culprit returns the queue to blame for the wait in another. A node without CPU time also slows its calls to healthy services.
+func (s *Shard) culprit(q queueID, b *backlog) queueID {
+	id := queueID{cause: CauseNode}
+	if node := s.backlogs.byQueue[id]; node != nil && len(node.periods) > 0 && nodeWaits*node.waitUs > b.waitUs {
+		return id
+	}
+	return q
 }
 
 func overloaded(q queueID, waitMs, limitMs int64) *reason.Error {
