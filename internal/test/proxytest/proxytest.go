@@ -28,6 +28,7 @@ type Proxy struct {
 
 	running sync.WaitGroup
 	mu      sync.Mutex
+	server  string
 	filter  Filter
 	down    bool
 	conns   map[net.Conn]struct{}
@@ -47,14 +48,17 @@ func Intercept(t testing.TB, address string, newFilter func(ctx context.Context,
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Proxy{Address: listener.Addr().String(), conns: map[net.Conn]struct{}{}}
+	p := &Proxy{Address: listener.Addr().String(), server: address, conns: map[net.Conn]struct{}{}}
 	p.running.Go(func() {
 		for {
 			client, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			server, err := net.Dial("tcp", address)
+			p.mu.Lock()
+			target := p.server
+			p.mu.Unlock()
+			server, err := net.Dial("tcp", target)
 			if err != nil {
 				_ = client.Close()
 				continue
@@ -86,6 +90,13 @@ func (p *Proxy) SetFilter(filter Filter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.filter = filter
+}
+
+// Redirect sends new connections to another server, as a virtual address does after a failover.
+func (p *Proxy) Redirect(address string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.server = address
 }
 
 // SetDown closes all connections, and all new ones until it is called with false.
