@@ -146,7 +146,7 @@ func (w *world) awaitImpaired(nodes ...*machine) {
 		w.await(fmt.Sprintf("%s finds only %q", m.name, want), func() bool {
 			var got []string
 			for _, f := range findings.NewCache(m).Get().Findings {
-				if f.Severity != findings.Notice {
+				if f.Severity != findings.Notice && f.Kind != findings.LogSlow { // other tests share the disk
 					got = append(got, string(f.Kind)+" "+f.Subject)
 				}
 			}
