@@ -56,6 +56,7 @@ linters:
             - "**/internal/lock/*.go"
             - "**/internal/txn/*.go"
             - "**/internal/shard/*.go"
+            - "**/internal/outcome/*.go"
             - "!$test"
           allow:
             - bytes
@@ -96,6 +97,8 @@ linters:
             - github.com/assent-tx/assent/internal/auth/signature # likewise
             - github.com/assent-tx/assent/internal/unanswered # likewise
             - github.com/assent-tx/assent/internal/batch # likewise
+            - github.com/assent-tx/assent/internal/outcome # likewise
+            - github.com/assent-tx/assent/internal/agentlink # likewise, and outcome
           deny:
             - pkg: github.com/assent-tx/assent/internal
               desc: users compile this package; it must not need what they cannot import

@@ -7,11 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strings"
 
-	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // Action is work that a service performs directly, without preparing it first. Its functions run in
@@ -88,40 +87,18 @@ func (onlyActions) Rollback(context.Context, *sql.Tx, Branch) error { return err
 
 var errNothingPrepared = errors.New("the service has only actions, but a branch is prepared in its database: run it with the Handler that prepared it")
 
-// newActionRunner returns the participant that runs p's actions. It uses the same database and rules, but
-// keeps its outcome rows in a separate table. A prepared branch is forgotten before the actions of its
-// transaction are, and older versions without actions would delete all rows by the earlier watermark.
-func (p *Participant) newActionRunner() *Participant {
-	a := &Participant{
-		cfg: p.cfg, log: p.log, identity: p.identity, bind: p.bind, mysql: p.mysql,
-		runsActions: true, table: store.ActionTable, scopeBase: p.scopeBase + actionScopeOffset,
-		shares:  p.shares,
-		working: p.working, bookkeeping: p.bookkeeping, background: p.background,
-	}
-	if a.cfg.Dialect.spec.Prepared { // actions never use prepared transactions
-		a.cfg.Dialect = PostgreSQL()
-		if p.mysql != nil {
-			a.cfg.Dialect = MySQL()
-		}
-	}
-	a.db = p.db.WithDialect(a.cfg.Dialect.spec)
-	a.working.MaxAttempts = localtx.MaxAttempts
-	a.cfg.Handler, a.cfg.Preparer = nil, nil
-	a.queries = a.cfg.Dialect.spec.Queries(p.cfg.timeouts())
-	for _, query := range a.queries.All() {
-		*query = strings.ReplaceAll(*query, store.OutcomeTable, store.ActionTable)
-	}
-	a.jobs.start(a)
-	a.open.start(a)
-	return a
-}
-
 // do runs the call's action, or returns its stored outcome. A vote of yes or read_only means success.
-func (p *Participant) do(ctx context.Context, c *Call) (Vote, error) {
-	if c.action.marked {
-		return p.actions.isMarked(ctx, c)
-	}
-	return p.actions.Prepare(ctx, c)
+func (p *Participant) do(ctx context.Context, c *Call) (backend.Vote, error) {
+	return carryChecked(ctx, p, c, func(ctx context.Context) (backend.Vote, error) {
+		if c.action.marked {
+			return p.checkMark(ctx, c)
+		}
+		v, err := p.workOrRefuse(ctx, c, c.as(outcome.Do))
+		if err == nil && v.Vote == outcome.Yes {
+			err = p.actions.AwaitDurable(ctx)
+		}
+		return v, err
+	})
 }
 
 // perform runs Do.
@@ -143,57 +120,24 @@ func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil
 
 // undo undoes the call's action, or leaves a tombstone if it has not run.
 func (p *Participant) undo(ctx context.Context, c *Call) error {
-	a := p.actions
-	_, err := Carry(ctx, a, c, func(ctx context.Context) (Vote, error) {
-		if err := a.checkCall(ctx, c); err != nil {
-			return Vote{}, err
+	a, call := p.actions, c.as(outcome.Undo)
+	err := a.DB.Transact(ctx, a.Working, func(tx *sql.Tx) (bool, error) {
+		step, err := a.Enter(ctx, tx, call)
+		if err != nil || !step.Work {
+			return true, err
 		}
-		a.forget.Observe(c.home(), c.ForgottenBelow)
-		err := a.db.Transact(ctx, a.working, func(tx *sql.Tx) (bool, error) {
-			err := a.undoIn(ctx, tx, c)
-			return err == nil, err
-		})
-		if err == nil && !a.noStandby.Load() {
-			err = a.db.AwaitReplication(ctx)
+		result := json.RawMessage("null")
+		if len(step.Results) > 0 {
+			result = step.Results[0] // not the call's result: the undo may have been sent before do responded
 		}
-		return Vote{}, err
+		ctx, err := ContextWithTransaction(ctx, c.Transaction)
+		if err != nil {
+			return false, err
+		}
+		return true, a.RunGuarded(ctx, tx, call, step.Row.State, func() error { return c.action.Undo(ctx, tx, c.Operations[0], result) })
 	})
-	return err
-}
-
-func (p *Participant) undoIn(ctx context.Context, tx *sql.Tx, c *Call) error {
-	_, inserted, err := p.insertRow(ctx, tx, c, store.Row{State: store.RolledBack, Token: c.Token, Term: c.Term})
 	if err != nil {
 		return err
 	}
-	if _, err := p.isForgotten(ctx, tx, c); err != nil || inserted {
-		return err
-	}
-	r, err := store.ReadRow(ctx, tx, p.queries.Lock, keyOf(c))
-	switch {
-	case err != nil:
-		return err
-	case r == nil:
-		return store.ErrRaced
-	case r.State != store.Committed: // already undone, or it had no effect
-		return p.admit(ctx, tx, c, r, r.State)
-	}
-	if err := p.admit(ctx, tx, c, r, store.RolledBack); err != nil {
-		return err
-	}
-	result := json.RawMessage("null")
-	if len(r.Results) > 0 {
-		result = r.Results[0] // not the call's result: the undo may have been sent before do responded
-	}
-	ctx, err = ContextWithTransaction(ctx, c.Transaction)
-	if err != nil {
-		return err
-	}
-	if err := p.forbidCommit(ctx, tx); err != nil {
-		return err
-	}
-	if err := c.action.Undo(ctx, tx, c.Operations[0], result); err != nil {
-		return fmt.Errorf("undo: %w", err)
-	}
-	return p.checkTxOpen(ctx, tx, c, store.RolledBack)
+	return a.AwaitDurable(ctx)
 }

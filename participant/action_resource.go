@@ -156,7 +156,8 @@ func (s *sqlActions) Undo(ctx context.Context, c *Call) error {
 		_, err := s.p.callExternal(ctx, c)
 		return err
 	}
-	return s.p.undo(ctx, c)
+	_, err = carryChecked(ctx, s.p, c, func(ctx context.Context) (any, error) { return nil, s.p.undo(ctx, c) })
+	return err
 }
 
 func (s *sqlActions) Validate(ctx context.Context, c *Call) error {

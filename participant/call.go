@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -191,4 +193,19 @@ func (c *Call) home() protocol.Home { return protocol.Home{Shard: c.Shard, Shard
 
 func keyOf(c *Call) protocol.BranchKey {
 	return protocol.BranchKey{Transaction: c.Transaction, Branch: c.Branch}
+}
+
+func (c *Call) stamp() outcome.Stamp { return outcome.Stamp{Term: c.Term, Token: c.Token} }
+
+// as returns the call for the backend. It leaves Mismatch to the caller, because that hashes the operations.
+func (c *Call) as(kind outcome.Kind) *backend.Call {
+	content := outcome.Content{Digest: c.Digest, OpCount: c.Executed + c.Count, OnePhase: c.OnePhase}
+	call := &backend.Call{
+		Call:      outcome.Call{Kind: kind, Stamp: c.stamp(), Content: content, Retried: !c.mayRefuse()},
+		BranchKey: keyOf(c), Cluster: c.Cluster, Home: c.home(), MayWait: c.MayWait, Operations: c.Operations,
+	}
+	if c.reservation != nil {
+		call.Reserves, call.Operations = true, []json.RawMessage{c.reservation.record}
+	}
+	return call
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/assent-tx/assent/internal/batch"
 	"github.com/assent-tx/assent/participant/internal/protocol"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // The coordinator abandons a call after a timeout and retries. If work were canceled with its call,
@@ -37,7 +36,7 @@ type jobTracker struct {
 	running        sync.WaitGroup
 }
 
-// turn serializes the calls of one branch. All fields except free are guarded by works.mu.
+// turn serializes the calls of one branch. All fields except free are guarded by jobTracker.mu.
 type turn struct {
 	free      chan struct{} // capacity 1: full while a call works on the branch
 	users     int           // calls that hold the turn or wait for it
@@ -51,7 +50,7 @@ type job struct {
 	ctx       context.Context //nolint:containedctx // the work's context, not the call's
 	stop      context.CancelFunc
 	limit     time.Duration
-	abandoned bool // its caller has stopped waiting; guarded by works.mu
+	abandoned bool // its caller has stopped waiting; guarded by jobTracker.mu
 }
 
 const (
@@ -68,25 +67,26 @@ func (w *jobTracker) start(p *Participant) {
 	w.p, w.turns, w.abandoned, w.extendedLimits = p, make(map[protocol.BranchKey]*turn), make(map[Phase]int), make(map[protocol.BranchKey]time.Duration)
 }
 
-// jobContextKey is the context key that marks a job's context. Its value is the Participant.
+// jobContextKey is the context key that marks a job's context. Its value is the jobTracker.
 type jobContextKey struct{}
 
 // Carry runs the work of one call so that it outlives the call: if ctx ends first, Carry returns
 // ctx's error and the work continues. A Resource that wraps Prepare, Execute or Finish with logic of
 // its own should call them from work, where they run as part of the same job.
 func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(context.Context) (T, error)) (T, error) {
-	if ctx.Value(jobContextKey{}) == p {
+	jobs := &p.tableOf(c).jobs
+	if ctx.Value(jobContextKey{}) == jobs {
 		return work(ctx)
 	}
 	var zero T
 	ctx = p.mayOverflow(ctx, c.Phase)
-	t, err := p.jobs.enter(ctx, c)
+	t, err := jobs.enter(ctx, c)
 	if err != nil {
 		return zero, err
 	}
-	j, err := p.jobs.begin(ctx, t, c)
+	j, err := jobs.begin(ctx, t, c)
 	if err != nil {
-		p.jobs.leave(t, c)
+		jobs.leave(t, c)
 		return zero, err
 	}
 	type result struct {
@@ -96,7 +96,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 	}
 	done := make(chan result, 1)
 	go func() {
-		defer p.jobs.running.Done()
+		defer jobs.running.Done()
 		batch.GrowStack()
 		a := result{err: errors.New("the service exited the goroutine that ran its work")}
 		defer func() {
@@ -109,7 +109,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 				p.log.Error("the service panicked", "service", p.cfg.Service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch,
 					"panic", redacted, "stack", string(debug.Stack()))
 			}
-			p.jobs.end(t, j, a.err)
+			jobs.end(t, j, a.err)
 			done <- a
 		}()
 		release, err := p.takeCallSlot(j.ctx, c)
@@ -130,7 +130,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 		}
 		return a.value, a.err
 	case <-ctx.Done():
-		p.jobs.abandon(j)
+		jobs.abandon(j)
 		return zero, ctx.Err()
 	}
 }
@@ -157,7 +157,7 @@ func (w *jobTracker) enter(ctx context.Context, c *Call) (*turn, error) {
 	t.users++
 	if ends {
 		t.rollbacks++
-		if t.job != nil && t.job.canceledBy(c) && !w.p.open.interrupt(c) {
+		if t.job != nil && t.job.canceledBy(c) && (c.Phase == PhaseUndo || !w.p.open.interrupt(c)) {
 			t.job.stop()
 		}
 	}
@@ -185,7 +185,7 @@ func (w *jobTracker) enter(ctx context.Context, c *Call) (*turn, error) {
 
 // canceledBy reports whether the rollback c cancels the job.
 func (j *job) canceledBy(c *Call) bool {
-	return j.call.undecided() && (&store.Row{Term: j.call.Term, Token: j.call.Token}).Stale(c.Term, c.Token) == nil
+	return j.call.undecided() && j.call.stamp().Stale(c.stamp()) == nil
 }
 
 // undecided reports whether the call does the work of a branch that may still be rolled back.
@@ -206,7 +206,7 @@ func (w *jobTracker) begin(ctx context.Context, t *turn, c *Call) (*job, error) 
 		return nil, fmt.Errorf("%w: the work of %d abandoned calls is still running", ErrOverloaded, w.abandoned[c.Phase])
 	}
 	j := &job{call: c, limit: max(w.extendedLimits[keyOf(c)], jobTimeoutFactor*w.p.cfg.Limits.CallTimeout, callerTimeout(ctx))}
-	j.ctx, j.stop = context.WithTimeoutCause(context.WithValue(context.WithoutCancel(ctx), jobContextKey{}, w.p), j.limit, errJobTimeout)
+	j.ctx, j.stop = context.WithTimeoutCause(context.WithValue(context.WithoutCancel(ctx), jobContextKey{}, w), j.limit, errJobTimeout)
 	t.job = j
 	w.running.Add(1)
 	return j, nil
@@ -288,10 +288,26 @@ func (w *jobTracker) stop() {
 
 // checkCall rejects calls from another cluster or a replaced incarnation, and calls intended for other data.
 func (p *Participant) checkCall(ctx context.Context, c *Call) error {
-	if p.bind != nil {
-		if err := p.bind(ctx, c); err != nil {
-			return err
-		}
+	if err := p.checkIdentity(c); err != nil {
+		return err
 	}
-	return p.checkIncarnation(ctx, c)
+	if err := p.branches.Bind(ctx, c.Cluster, c.Transaction); err != nil {
+		return err
+	}
+	return p.incarnations.Check(ctx, c.Cluster, c.Token, p.branches.RaiseIncarnation)
+}
+
+// carryChecked is Carry for a call that may write. It checks the call first, and returns no response with an error.
+func carryChecked[T any](ctx context.Context, p *Participant, c *Call, work func(context.Context) (T, error)) (T, error) {
+	return Carry(ctx, p, c, func(ctx context.Context) (none T, err error) {
+		if err := p.checkCall(ctx, c); err != nil {
+			return none, err
+		}
+		p.tableOf(c).Forget.Observe(c.home(), c.ForgottenBelow) // only now: another cluster's watermark does not apply here
+		response, err := work(ctx)
+		if err != nil {
+			return none, err
+		}
+		return response, nil
+	})
 }

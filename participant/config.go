@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
-
-	"github.com/assent-tx/assent/participant/internal/mysql"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // Config configures a Participant. Service, DB, Dialect and one of Handler, Preparer, Operations,
@@ -71,7 +68,7 @@ type Config struct {
 	// open branch.
 	OpenIdle time.Duration
 
-	// Reservations is for the SQL agents.
+	// Deprecated: A service that reserves should use a Handler.
 	Reservations *Reservations
 
 	Limits         Limits        // limits of the HTTP binding
@@ -92,25 +89,17 @@ func (cfg *Config) complete() error {
 		return err
 	}
 	if len(cfg.Operations) > 0 {
-		operations := dispatcher{operations: cfg.Operations, guarded: cfg.Dialect.spec.CommitGuard}
+		operations := dispatcher{operations: cfg.Operations, checkGuard: cfg.Dialect.spec.CheckGuard}
 		if cfg.Handler != nil || cfg.Preparer != nil {
 			return errors.New("Config.Operations takes the place of Config.Handler and Config.Preparer: set only one of them")
 		}
 		if err := operations.check(&cfg.Dialect); err != nil {
 			return err
 		}
-		if cfg.Dialect.spec.Prepared {
-			cfg.Preparer = operations
-		} else {
-			cfg.Handler = operations
-		}
+		cfg.setWork(operations)
 	}
 	if len(cfg.Actions) > 0 && cfg.Handler == nil && cfg.Preparer == nil {
-		if cfg.Dialect.spec.Prepared {
-			cfg.Preparer = onlyActions{}
-		} else {
-			cfg.Handler = onlyActions{}
-		}
+		cfg.setWork(onlyActions{})
 	}
 	switch {
 	case cfg.Service == "":
@@ -147,7 +136,7 @@ func (cfg *Config) complete() error {
 			cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, max(conns/2, 1))
 		}
 	}
-	if conns := cfg.DB.Stats().MaxOpenConnections; cfg.Dialect.spec.MySQL && conns >= mysql.MinConns {
+	if conns := cfg.DB.Stats().MaxOpenConnections; cfg.Dialect.spec.ReservedConns > 0 && conns > 0 {
 		cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, conns-2) // so that none has to be suspended
 	}
 	if cfg.OpenIdle <= 0 {
@@ -163,6 +152,11 @@ func (cfg *Config) complete() error {
 	return nil
 }
 
-func (cfg *Config) timeouts() store.Timeouts {
-	return store.Timeouts{Lock: cfg.LockTimeout, Statement: cfg.StatementTimeout}
+// setWork sets Preparer or Handler, whichever the dialect takes.
+func (cfg *Config) setWork(work Handler) {
+	if cfg.Dialect.spec.Prepared {
+		cfg.Preparer = work
+	} else {
+		cfg.Handler = work
+	}
 }

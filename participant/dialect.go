@@ -1,6 +1,7 @@
 package participant
 
 import (
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/mysql"
 	"github.com/assent-tx/assent/participant/internal/postgres"
 	"github.com/assent-tx/assent/participant/internal/sqlite"
@@ -10,7 +11,8 @@ import (
 // Dialect holds what differs between databases. Create one with SQLite, PostgreSQL,
 // PostgreSQLPrepared, MySQL or MySQLPrepared.
 type Dialect struct {
-	spec store.Dialect
+	spec    store.Dialect
+	connect backend.Connector
 }
 
 // SQLite returns the dialect for SQLite 3.35 or later, with any driver that accepts ? placeholders.
@@ -27,7 +29,7 @@ type Dialect struct {
 // relies on the connection's commit hook, which this package takes over; modernc.org/sqlite and
 // github.com/mattn/go-sqlite3 provide one. With any other driver, or a wrapped one, the vote is also
 // no, but the later writes persist. In that case the service must return every statement's error.
-func SQLite() Dialect { return Dialect{sqlite.Dialect()} }
+func SQLite() Dialect { return Dialect{sqlite.Dialect(), backend.ConnectPlain} }
 
 // PostgreSQL returns the dialect for PostgreSQL 13 or later, for a service that reserves, confirms and
 // cancels with a Handler. It needs a database/sql driver that accepts $n placeholders and whose errors
@@ -53,7 +55,7 @@ func SQLite() Dialect { return Dialect{sqlite.Dialect()} }
 //			c.Close(ended) // an already canceled context, to close immediately
 //		}
 //	}
-func PostgreSQL() Dialect { return Dialect{postgres.Dialect()} }
+func PostgreSQL() Dialect { return Dialect{postgres.Dialect(), postgres.Connect} }
 
 // PostgreSQLPrepared returns the dialect for PostgreSQL 13 or later, for a service that implements
 // Preparer and lets the database hold its branches. The package ends the *sql.Tx with PREPARE
@@ -92,7 +94,7 @@ func PostgreSQL() Dialect { return Dialect{postgres.Dialect()} }
 // SET without LOCAL. A role or search path that it sets with SET LOCAL applies only to its own work,
 // including deferred constraints and triggers. The package's statements run after those, as the role
 // that began the transaction.
-func PostgreSQLPrepared() Dialect { return Dialect{postgres.PreparedDialect()} }
+func PostgreSQLPrepared() Dialect { return Dialect{postgres.PreparedDialect(), postgres.Connect} }
 
 // MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // reserves, confirms and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN
@@ -116,7 +118,7 @@ func PostgreSQLPrepared() Dialect { return Dialect{postgres.PreparedDialect()} }
 //
 // These servers cannot reject a commit outside an XA transaction. If a Handler or an action commits, explicitly
 // or implicitly, its work so far persists and counts as a success, even if it then returns an error.
-func MySQL() Dialect { return Dialect{mysql.Dialect()} }
+func MySQL() Dialect { return Dialect{mysql.Dialect(), mysql.Connect} }
 
 // MySQLPrepared returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // implements Preparer and lets the database hold its branches as XA transactions. The notes at MySQL
@@ -150,4 +152,19 @@ func MySQL() Dialect { return Dialect{mysql.Dialect()} }
 //
 // Prefer sql.LevelReadCommitted in Config.Isolation where lock keys protect the data. At higher levels
 // a prepared branch also locks the gaps between rows, and blocks unrelated inserts until it ends.
-func MySQLPrepared() Dialect { return Dialect{mysql.PreparedDialect()} }
+func MySQLPrepared() Dialect { return Dialect{mysql.PreparedDialect(), mysql.Connect} }
+
+// XAStats describes a participant with the dialect MySQLPrepared.
+type XAStats struct {
+	HeldConnections int    // connections that prepared branches are attached to
+	LostDecisions   uint64 // calls that found a branch locked but unlisted; the server needs a restart
+	ServerChanges   uint64 // times that the data was found on another server than before
+}
+
+// XAStats returns the participant's current figures. They are zero with other dialects.
+func (p *Participant) XAStats() (s XAStats) {
+	if xa, ok := p.branches.Driver.(*mysql.XADriver); ok {
+		s.HeldConnections, s.LostDecisions, s.ServerChanges = xa.Stats()
+	}
+	return s
+}

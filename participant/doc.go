@@ -82,13 +82,12 @@
 //
 // # Source layout
 //
-// This package has the public types, and the rules that decide a branch's outcome:
+// This package has the public types, and runs the service's work. Assent's internal/outcome decides each transition.
 //
-//	prepare.go, finish.go, outcome.go    votes, decisions and their rows
+//	prepare.go, finish.go                votes and decisions
 //	execute.go, open*.go, suspend.go     branches that stay open between calls
-//	prepared.go, postgres_*, mysql_*     branches that the database holds
 //	action*.go, mark.go, inbox.go        actions, the outbox and the inbox
-//	own.go, reservation*.go, script.go   what only agents use
+//	agent.go, deprecated.go              what only agents use
 //	http*.go, regist*.go                 the HTTP binding and registration
 //
 // The mechanics are in packages under internal, which never import this one:
@@ -98,7 +97,8 @@
 //	fence                     identities, clusters, incarnations and watermarks
 //	diagnose                  errors that are safe to show
 //	localtx                   local transactions and their retries
-//	sqlite, postgres, mysql   each database's SQL, sessions and errors
+//	sqlite, postgres, mysql   each database's drivers: its SQL, sessions and errors
+//	backend                   applies transitions to the rows, through the driver that New chooses
 //	pool                      connections for commits when the pool is full
 //	store                     the format of the tables, and what a dialect provides
 //	protocol                  shared ids and errors

@@ -10,8 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/participant/internal/localtx"
-	"github.com/assent-tx/assent/participant/internal/mysql"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -66,14 +65,10 @@ func (p *Participant) Execute(ctx context.Context, c *Call) (Execution, error) {
 	if p.executor == nil {
 		return *refusedExecution(ReasonExecuteUnsupported, unsupportedMessage), nil
 	}
-	return Carry(ctx, p, c, func(ctx context.Context) (Execution, error) { return p.execution(ctx, c) })
+	return carryChecked(ctx, p, c, func(ctx context.Context) (Execution, error) { return p.execution(ctx, c) })
 }
 
 func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error) {
-	if err := p.checkCall(ctx, c); err != nil {
-		return Execution{}, err
-	}
-	p.forget.Observe(c.home(), c.ForgottenBelow)
 	b, err := p.open.enter(ctx, c, false)
 	if err != nil {
 		return Execution{}, err
@@ -93,8 +88,8 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 	switch {
 	case err == nil:
 		return x, nil
-	case p.prepared != nil && errors.Is(err, store.ErrBranchBusy): // perhaps because it is prepared
-		if prepared, err := p.prepared.isPrepared(ctx, c); err == nil && prepared {
+	case errors.Is(err, store.ErrBranchBusy): // perhaps because it is prepared
+		if prepared, err := p.branches.IsPrepared(ctx, c.as(outcome.Execute)); err == nil && prepared {
 			return *refusedExecution(ReasonBranchEnded, "the branch is prepared"), nil
 		}
 	}
@@ -103,15 +98,10 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 
 // refuse records the refusal of an open branch, unless the branch already has a row or is forgotten.
 func (p *Participant) refuse(ctx context.Context, c *Call, reason string, retryable bool) error {
-	r := refused(c, reason, retryable)
-	r.Operations = nil // never passed to a handler
-	return p.db.Transact(ctx, p.bookkeeping, func(tx *sql.Tx) (bool, error) {
-		_, inserted, err := p.insertRow(ctx, tx, c, *r)
-		if err != nil || !inserted {
-			return false, err
-		}
-		below, err := p.isForgotten(ctx, tx, c)
-		return !below, err
+	t, call := p.branches, c.as(outcome.Execute).WithVerdict(noVote(reason, retryable))
+	return t.DB.Transact(ctx, t.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		claim, err := t.Claim(ctx, tx, call)
+		return claim.Inserted && !claim.Forgotten, err
 	})
 }
 
@@ -124,17 +114,17 @@ func (p *Participant) executeOrRefuse(ctx context.Context, c *Call, b *openBranc
 	}
 	n, last := len(b.operations), c.First+len(c.Operations)
 	switch {
-	case b.transaction == nil && (c.First > 0 || c.Execution != "" || c.Opened):
-		if err := p.checkUnheld(ctx, c); err != nil {
+	case b.tx == nil && (c.First > 0 || c.Execution != "" || c.Opened):
+		if err := p.branches.CheckUnheld(ctx, c.as(outcome.Execute)); err != nil {
 			return Execution{}, err
 		}
 		if x, err := p.endedExecution(ctx, c); err != nil || x != nil {
 			return deref(x), err
 		}
 		return *refusedExecution(ReasonExecutionLost, "this branch has no open transaction here"), nil
-	case b.transaction == nil && c.Mismatch() != "":
+	case b.tx == nil && c.Mismatch() != "":
 		return *refusedExecution(ReasonExecutionMismatch, c.Mismatch()), nil
-	case b.transaction == nil:
+	case b.tx == nil:
 		return p.executeFirst(ctx, c, b)
 	case c.Execution != "" && c.Execution != b.id:
 		return *refusedExecution(ReasonExecutionLost, "this branch was executed in another transaction, which is gone"), nil
@@ -168,7 +158,7 @@ func deref(x *Execution) Execution {
 // transaction.
 func (p *Participant) executeFirst(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
 	var x Execution
-	err := p.db.Retry(ctx, p.working.MaxAttempts, func() (err error) {
+	err := p.branches.DB.Retry(ctx, p.branches.Working.MaxAttempts, func() (err error) {
 		x, err = p.openAndRun(ctx, c, b)
 		if err != nil && b.ended != nil && b.ended.Err() != nil {
 			err = fmt.Errorf("%w: %w", errEndedConcurrently, err)
@@ -195,27 +185,13 @@ func (p *Participant) executeFirst(ctx context.Context, c *Call, b *openBranch) 
 
 // openAndRun begins the local transaction with the outcome row, and executes.
 func (p *Participant) openAndRun(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
-	if err := p.open.begin(ctx, b, c); err != nil {
+	if err := p.open.reserve(b, c); err != nil {
 		return Execution{}, err
 	}
 	work, cancel := b.workContext(ctx)
 	defer cancel()
-	// The row says "refused" until the vote, which is correct if it were committed before then.
-	first := newRow(c, store.Refused)
-	first.Operations = nil
-	mark, inserted, err := p.insertRow(work, b.transaction, c, first)
-	if err != nil {
-		return Execution{}, err
-	}
-	if !inserted {
-		return *refusedExecution(ReasonBranchEnded, ""), nil
-	}
-	b.localID = mark
-	if below, err := p.isForgotten(work, b.transaction, c); err != nil || below {
-		return *refusedExecution(ReasonBranchEnded, forgottenReason), err
-	}
-	if err := p.forbidCommit(work, b.transaction); err != nil {
-		return Execution{}, err
+	if ended, err := p.open.beginTransaction(work, b, c); err != nil || ended != nil {
+		return deref(ended), err
 	}
 	return p.run(work, c, b)
 }
@@ -224,7 +200,7 @@ func (p *Participant) openAndRun(ctx context.Context, c *Call, b *openBranch) (E
 func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (Execution, error) {
 	work, cancel := b.workContext(ctx)
 	defer cancel()
-	if _, err := b.transaction.ExecContext(work, `SAVEPOINT `+savepoint); err != nil {
+	if _, err := b.tx.SQL.ExecContext(work, `SAVEPOINT `+savepoint); err != nil {
 		return p.lost(c, b, err)
 	}
 	x, err := p.run(work, c, b)
@@ -234,14 +210,14 @@ func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (
 	if refusal := p.refusalFor(err); refusal != nil {
 		return *refusal, nil
 	}
-	if p.db.Dialect.Retryable(err) { // a retry would keep the same snapshot, or the same place in the deadlock
+	if p.branches.Dialect.Retryable(err) { // a retry would keep the same snapshot, or the same place in the deadlock
 		p.log.Debug("execution hit a conflict", "service", p.cfg.Service, "transaction", c.Transaction, "error", c.Redact(err))
 		return *refusedExecution(ReasonExecutionConflict, "the database requires the transaction to be retried"), nil
 	}
-	if _, undo := b.transaction.ExecContext(work, `ROLLBACK TO SAVEPOINT `+savepoint); undo != nil {
+	if _, undo := b.tx.SQL.ExecContext(work, `ROLLBACK TO SAVEPOINT `+savepoint); undo != nil {
 		return p.lost(c, b, errors.Join(err, undo))
 	}
-	if p.db.Dialect.LockTimeout(err) {
+	if p.branches.Dialect.LockTimeout(err) {
 		err = fmt.Errorf("%w: a lock was not granted in time: %w", ErrOverloaded, err)
 	}
 	return Execution{}, err
@@ -268,13 +244,13 @@ func (p *Participant) refusalFor(err error) *Execution {
 		}
 		return refusedExecution(ReasonExecutionRefused, no.reason)
 	}
-	verdict := p.refusalReason(err)
+	verdict := p.branches.RefusalReason(err)
 	switch {
 	case errors.Is(err, store.ErrTxEndedEarly):
 		return refusedExecution(ReasonExecutionLost, verdict)
 	case verdict == "":
 		return nil
-	case p.db.Dialect.Retryable(err), p.db.Dialect.LockTimeout(err):
+	case p.branches.Dialect.Retryable(err), p.branches.Dialect.LockTimeout(err):
 		return refusedExecution(ReasonExecutionConflict, verdict)
 	}
 	return refusedExecution(ReasonExecutionRefused, verdict)
@@ -290,10 +266,10 @@ func (p *Participant) run(ctx context.Context, c *Call, b *openBranch) (Executio
 		}
 	}()
 	x, err := p.runAll(ctx, c, b)
-	if err == nil && x.Executed && p.db.Dialect.MayEndTxEarly { // on PostgreSQL, executeOne has checked
-		err = p.checkTxOpen(ctx, b.transaction, c, store.Refused)
+	if err == nil && x.Executed {
+		err = p.branches.CheckExecuted(ctx, b.tx.SQL, c.as(outcome.Execute))
 	}
-	err = localtx.Explain(ctx, b.guard, err)
+	err = p.branches.DB.Explain(ctx, b.tx.Guard, err)
 	done = true
 	return x, err
 }
@@ -325,24 +301,12 @@ func (p *Participant) runAll(ctx context.Context, c *Call, b *openBranch) (Execu
 
 // endedExecution returns the refusal that the branch's row implies, or nil if there is no row.
 func (p *Participant) endedExecution(ctx context.Context, c *Call) (*Execution, error) {
-	var x *Execution
-	err := p.db.Transact(ctx, p.bookkeeping, func(tx *sql.Tx) (bool, error) {
-		x = nil
-		r, err := store.ReadRow(ctx, tx, p.queries.Lock, keyOf(c))
-		if err != nil || r == nil {
-			return false, err
-		}
-		if err := p.admit(ctx, tx, c, r, r.State); err != nil {
-			return false, err
-		}
-		x = refusedExecution(ReasonBranchEnded, "the branch is "+r.State)
-		if code, message, _ := strings.Cut(r.Reason, ": "); r.State == store.Refused && slices.Contains(refusals, code) {
-			x = refusedExecution(code, message) // repeat the original refusal
-		}
-		return true, nil
-	})
-	if p.xa != nil && mysql.IsLockTimeout(err) { // unlike PostgreSQL, InnoDB waits for a row that is not committed
-		err = store.ErrBranchBusy
+	step, err := p.branches.Visit(ctx, c.as(outcome.Execute))
+	if err != nil || !step.HasRow() {
+		return nil, err
 	}
-	return x, err
+	if code, message, _ := strings.Cut(step.Response.Reason, ": "); slices.Contains(refusals, code) {
+		return refusedExecution(code, message), nil // repeat the original refusal
+	}
+	return refusedExecution(ReasonBranchEnded, "the branch is "+step.Row.State), nil
 }

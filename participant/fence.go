@@ -3,10 +3,10 @@ package participant
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
@@ -107,7 +107,7 @@ func (f *Fence) Close() { f.forget.Close() }
 
 // ErrForgotten is the error for a call of an action whose transaction is below the watermark: it is no
 // longer known whether the action ran. It wraps ErrStale.
-var ErrForgotten = fmt.Errorf("%w: %s", ErrStale, forgottenReason)
+var ErrForgotten = outcome.ErrForgotten
 
 // Shard is one of a coordinator's shards. Each has its own watermark.
 type Shard struct{ Index, Count uint32 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/serve"
 )
@@ -347,7 +348,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	for i := range page.Branches {
 		if b := &page.Branches[i]; b.AgeMs == 0 && b.SinceMs > 0 {
-			b.AgeMs = ageMs(b.SinceMs)
+			b.AgeMs = backend.AgeMs(b.SinceMs)
 		}
 	}
 	if len(list) == limit {

@@ -1,6 +1,7 @@
 package participant
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -12,9 +13,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/localtx"
-	"github.com/assent-tx/assent/participant/internal/mysql"
-	"github.com/assent-tx/assent/participant/internal/postgres"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
@@ -64,16 +64,13 @@ func NewInbox(ctx context.Context, cfg InboxConfig) (*Inbox, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
-	var server *mysql.Server
-	if cfg.Dialect.spec.MySQL {
-		var err error
-		if server, err = mysql.NewServer(ctx, cfg.DB, cfg.Logger.With("service", cfg.Consumer), store.Timeouts{}, defaultCallTimeout); err != nil {
-			return nil, fmt.Errorf("participant: %w", err)
-		}
+	// Handlers have no time limits.
+	b := backend.New(backend.Config{Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Consumer), CallTimeout: defaultCallTimeout})
+	if err := cfg.Dialect.connect(ctx, b); err != nil {
+		return nil, fmt.Errorf("participant: %w", err)
 	}
-	db := localtx.New(cfg.DB, cfg.Dialect.spec, server, 0) // handlers have no time limit
-	in := &Inbox{cfg: cfg, queries: db.Dialect.Inbox, db: db, stopped: make(chan struct{})}
-	if err := db.CreateTables(ctx, in.queries.Schema); err != nil {
+	in := &Inbox{cfg: cfg, queries: b.Dialect.Inbox, db: b.DB, stopped: make(chan struct{})}
+	if err := b.CreateTables(ctx, in.queries.Schema); err != nil {
 		return nil, fmt.Errorf("participant: create the inbox's table: %w", err)
 	}
 	ctx, in.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -123,13 +120,11 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 	}
 	err = in.db.Transact(ctx, in.policy(in.cfg.Isolation), func(tx *sql.Tx) (_ bool, err error) {
 		if ran, err = in.Record(ctx, tx, id); err != nil || !ran {
-			return err == nil && in.db.Dialect.MySQL, err // there a duplicate changes the row, and must commit
+			return in.queries.WritesDuplicates, err
 		}
 		// If the database ends the transaction and the handler ignores the error, the savepoint is gone.
-		before, after := `SAVEPOINT `+inboxSavepoint, `RELEASE SAVEPOINT `+inboxSavepoint
-		if in.db.Dialect.CommitGuard { // so is the cursor, which also keeps the handler from committing
-			before, after = postgres.DeclareCommitGuard, postgres.CloseCommitGuard
-		}
+		before := cmp.Or(in.queries.Before, `SAVEPOINT `+inboxSavepoint)
+		after := cmp.Or(in.queries.After, `RELEASE SAVEPOINT `+inboxSavepoint)
 		if _, err := tx.ExecContext(ctx, before); err != nil {
 			return false, err
 		}

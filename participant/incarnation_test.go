@@ -1,6 +1,9 @@
 package participant_test
 
 import (
+	"context"
+	"database/sql"
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -72,5 +75,27 @@ func TestOlderIncarnationIsRejected(t *testing.T) {
 	// The new incarnation can finish a branch that the old one prepared.
 	if o, err := p.Finish(ctx, asOf(finishCall(before, participant.PhaseRollback), eraCluster, "00000010")); o != participant.OutcomeRolledBack || err != nil {
 		t.Error(o, err)
+	}
+}
+
+func TestPrepareOfARestoredClusterFencesOlderActions(t *testing.T) {
+	p := start(t, openLedger(t, ledgerFile(t)), func(c *participant.Config) {
+		c.Handler = handler{}
+		c.Actions = map[string]participant.Action{"notify": {
+			Do: func(context.Context, *sql.Tx, json.RawMessage) (json.RawMessage, error) { return nil, nil },
+		}}
+	})
+	do := func() error {
+		c := asOf(prepareCall(id(1000), `1`), eraCluster, "00000001")
+		c.Phase, c.Action = participant.PhaseDo, "notify"
+		_, err := participant.ActionsOf(p).Do(t.Context(), c)
+		return err
+	}
+	if err := do(); err != nil {
+		t.Fatal(err)
+	}
+	must(p.Prepare(t.Context(), asOf(prepareCall(id(2000), `1`), eraCluster, "00000002")))(t)
+	if err := do(); !errors.Is(err, participant.ErrStale) {
+		t.Errorf("an action of the replaced incarnation: error = %v, want ErrStale", err)
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // This file implements an outbox with a check. A service changes its own database, and work must happen
@@ -48,8 +49,9 @@ func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) 
 	if !p.cfg.hasMarkCheck() {
 		return errors.New("participant: the coordinator has no way to check the mark: add Marked() to Config.Actions")
 	}
-	yes, err := p.actions.mark(ctx, tx, &Call{Phase: PhaseDo, Transaction: transaction}, store.Committed)
-	if err == nil && !yes || errors.Is(err, ErrStale) {
+	c := Call{Transaction: transaction, Branch: markBranch}
+	step, err := p.actions.Enter(ctx, tx, c.as(outcome.Mark))
+	if err == nil && step.Response.Value != outcome.Yes || errors.Is(err, ErrStale) {
 		err = ErrEnded
 	}
 	if err != nil {
@@ -67,54 +69,17 @@ func (cfg *Config) hasMarkCheck() bool {
 	return false
 }
 
-// mark inserts the row that the client and the check share, unless it exists, and reports whether the
-// row says yes.
-func (p *Participant) mark(ctx context.Context, tx *sql.Tx, c *Call, state string) (yes bool, err error) {
-	shared := *c
-	shared.Branch = markBranch
-	_, inserted, err := p.insertRow(ctx, tx, &shared, store.Row{State: state})
-	if err != nil {
-		return false, err
-	}
-	if _, err := p.isForgotten(ctx, tx, &shared); err != nil {
-		return false, err
-	}
-	if inserted {
-		return state == store.Committed, nil
-	}
-	r, err := store.ReadRow(ctx, tx, p.queries.Lock, keyOf(&shared))
-	switch {
-	case err != nil:
-		return false, err
-	case r == nil:
-		return false, store.ErrRaced
-	}
-	return r.State == store.Committed, nil
-}
-
-// isMarked handles a call of the check.
-func (p *Participant) isMarked(ctx context.Context, c *Call) (Vote, error) {
-	return Carry(ctx, p, c, func(ctx context.Context) (Vote, error) {
-		if err := p.checkCall(ctx, c); err != nil {
-			return Vote{}, err
-		}
-		p.forget.Observe(c.home(), c.ForgottenBelow)
-		yes := false
-		err := p.db.Transact(ctx, p.bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
-			if yes, err = p.mark(ctx, tx, c, store.Refused); err == nil {
-				err = p.syncRow(ctx, tx, protocol.BranchKey{Transaction: c.Transaction, Branch: markBranch})
-			}
-			return err == nil, err
-		})
-		if err == nil && !p.noStandby.Load() {
-			err = p.db.AwaitReplication(ctx)
-		}
-		switch {
-		case err != nil:
-			return Vote{}, err
-		case !yes:
-			return Vote{Vote: "no", Reason: "the client has not committed its local transaction, and can no longer do so"}, nil
-		}
-		return Vote{Vote: "yes"}, nil
+// checkMark handles a call of the check.
+func (p *Participant) checkMark(ctx context.Context, c *Call) (backend.Vote, error) {
+	a, call := p.actions, c.as(outcome.Check)
+	call.Branch = markBranch
+	var step backend.Step
+	err := a.DB.Transact(ctx, a.Bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
+		step, err = a.Enter(ctx, tx, call)
+		return true, err
 	})
+	if err == nil {
+		err = a.AwaitDurable(ctx)
+	}
+	return step.Vote(), err
 }

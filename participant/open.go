@@ -3,18 +3,15 @@ package participant
 import (
 	"context"
 	"crypto/rand"
-	"database/sql"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/localtx"
-	"github.com/assent-tx/assent/participant/internal/mysql"
 	"github.com/assent-tx/assent/participant/internal/protocol"
-	"github.com/assent-tx/assent/participant/internal/sqlite"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // openBranches tracks the branches whose local transaction stays open between calls.
@@ -49,23 +46,16 @@ type openBranch struct {
 	// Guarded by openBranches.mu.
 	users int                // calls that hold the turn or wait for it
 	stop  context.CancelFunc // cancels work in the local transaction; nil if not open
-	term  uint64             // the highest seen
-	token string             // likewise
+	seen  outcome.Stamp      // the highest seen
 	home  protocol.Home      // the transaction's home shard
 
 	// Owned by the holder of the turn.
-	transaction *sql.Tx   // nil if the branch is not open or is suspended
-	suspended   bool      // the executed operations must be replayed
-	mysql       *mysql.Tx // on MySQL, takes the place of conn, discardConn, release and guard
-	conn        *sql.Conn
-	disconnect  func()             // releases conn
-	ended       context.Context    //nolint:containedctx // canceled by stop
-	discardConn context.CancelFunc // discards the connection
-	release     func()             // releases the database's single writer
-	releaseSlot func()             // releases its share of the pool
-	guard       *sqlite.Guard      // guards conn; may be nil
-	id          string             // identifies this execution to the coordinator
-	localID     string             // the database's id of the local transaction; see insertRow
+	tx          *localtx.Tx     // nil if the branch is not open or is suspended
+	suspended   bool            // the executed operations must be replayed
+	ended       context.Context //nolint:containedctx // canceled by stop
+	releaseSlot func()          // releases its share of the pool
+	id          string          // identifies this execution to the coordinator
+	localID     string          // the database's id of the local transaction
 	operations  []json.RawMessage
 	results     []json.RawMessage // one for each of operations
 	digests     [][]byte          // the running digest after each of operations
@@ -106,7 +96,7 @@ func (o *openBranches) enter(ctx context.Context, c *Call, ends bool) (*openBran
 		o.branches[b.key] = b
 	}
 	b.users++
-	if ends && b.stop != nil && b.stale(c) == nil {
+	if ends && b.stop != nil && b.seen.Stale(c.stamp()) == nil {
 		b.stop()
 	}
 	o.mu.Unlock()
@@ -125,7 +115,7 @@ func (o *openBranches) enter(ctx context.Context, c *Call, ends bool) (*openBran
 }
 
 // isOpen reports whether the branch has executed operations whose results are still valid.
-func (b *openBranch) isOpen() bool { return b.transaction != nil || b.suspended }
+func (b *openBranch) isOpen() bool { return b.tx != nil || b.suspended }
 
 // interrupt cancels the work running in a branch that c rolls back, unless c is stale. It reports
 // whether the branch is open.
@@ -136,7 +126,7 @@ func (o *openBranches) interrupt(c *Call) bool {
 	if b == nil || b.stop == nil {
 		return false
 	}
-	if b.stale(c) == nil {
+	if b.seen.Stale(c.stamp()) == nil {
 		b.stop()
 	}
 	return true
@@ -152,7 +142,7 @@ func (o *openBranches) leave(b *openBranch) {
 func (o *openBranches) handOver(b *openBranch) {
 	if b.isOpen() {
 		next := o.p.cfg.OpenIdle - time.Since(b.used)
-		if b.transaction != nil && o.p.cfg.suspendsIdleBranches() {
+		if b.tx != nil && o.p.cfg.suspendsIdleBranches() {
 			next = min(next, o.suspendAfter())
 		}
 		if b.idle == nil {
@@ -174,86 +164,41 @@ func (o *openBranches) dropUser(b *openBranch) {
 	}
 }
 
-// stale is like row.stale. o.mu must be held.
-func (b *openBranch) stale(c *Call) error {
-	return (&store.Row{Term: b.term, Token: b.token}).Stale(c.Term, c.Token)
-}
-
 // admit rejects a stale call to an open branch, and otherwise records the call's term and token.
 func (o *openBranches) admit(b *openBranch, c *Call) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if err := b.stale(c); err != nil {
+	if err := b.seen.Stale(c.stamp()); err != nil {
 		return err
 	}
-	b.term, b.token = c.Term, max(b.token, c.Token)
+	b.seen = b.seen.Max(c.stamp())
 	return nil
 }
 
-// begin opens the branch. The holder of the turn must end it, even if begin fails.
-func (o *openBranches) begin(ctx context.Context, b *openBranch, c *Call) error {
-	if err := o.reserve(b, c); err != nil {
-		return err
-	}
-	b.id = rand.Text()
-	return o.beginTransaction(ctx, b, c)
-}
-
-// beginTransaction begins the local transaction of a branch that is open.
-func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *Call) error {
-	ctx, cancel := b.workContext(ctx)
-	defer cancel()
-	var err error
+// beginTransaction begins the local transaction of a branch that is open, with its outcome row. If the branch may not
+// execute, it returns the refusal. That has no message if the branch has a row, which says how it ended.
+func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *Call) (ended *Execution, err error) {
+	t, call := o.p.branches, c.as(outcome.Execute)
 	if b.releaseSlot, err = o.p.shares.TakeOpenSlot(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	if o.p.mysql != nil {
-		if b.mysql, err = o.p.db.BeginMySQL(ctx, localtx.Policy{Options: o.p.opened, BeginXA: o.p.xa.beginner(c)}, o.p.db.OpenIdleLimit(ctx, o.p.cfg.OpenIdle)); err == nil {
-			b.transaction = b.mysql.SQL
-		}
-		return err
+	if b.tx, err = t.DB.Open(ctx, t.WorkPolicy(call), o.connect, o.p.cfg.OpenIdle, t.CallTimeout); err != nil {
+		return nil, err
 	}
-	if b.release, err = o.p.db.TakeWriter(ctx); err != nil {
-		return err
+	claim, err := t.Claim(ctx, b.tx.SQL, call)
+	switch {
+	case err != nil:
+		return nil, err
+	case !claim.Inserted:
+		return refusedExecution(ReasonBranchEnded, ""), nil
+	case claim.Forgotten:
+		return refusedExecution(ReasonBranchEnded, outcome.ForgottenReason), nil
 	}
-	if b.conn, b.disconnect, err = o.connect(ctx); err != nil {
-		return err
-	}
-	if b.guard, err = o.p.db.Guard(b.conn); err != nil {
-		return err
-	}
-	// The transaction's context must outlive the call. It is never canceled while the connection is
-	// healthy, because that would discard the connection.
-	var life context.Context
-	life, b.discardConn = context.WithCancel(context.Background())
-	inTime := context.AfterFunc(ctx, b.discardConn)
-	b.transaction, err = b.conn.BeginTx(life, o.p.opened)
-	if !inTime() && err == nil {
-		err = ctx.Err()
-	}
-	if err != nil {
-		return err
-	}
-	return o.p.db.LimitIdleTime(ctx, b.transaction, o.p.db.OpenIdleLimit(ctx, o.p.cfg.OpenIdle))
+	b.localID = claim.LocalID
+	return nil, t.BeginWork(ctx, b.tx.SQL, call)
 }
 
-// commit commits the local transaction. It may have committed even if an error is returned.
-func (b *openBranch) commit(ctx context.Context) error {
-	if b.mysql != nil {
-		return b.mysql.Commit(ctx)
-	}
-	defer context.AfterFunc(ctx, b.discardConn)()
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	b.guard.Disarm()
-	if err := b.transaction.Commit(); err != nil {
-		return &store.CommitError{Err: err}
-	}
-	return nil
-}
-
-// reserve counts the branch as open, subject to MaxOpenBranches.
+// reserve counts the branch as open, subject to MaxOpenBranches. The holder of the turn must end it.
 func (o *openBranches) reserve(b *openBranch, c *Call) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -264,7 +209,8 @@ func (o *openBranches) reserve(b *openBranch, c *Call) error {
 		return fmt.Errorf("%w: %d branches are open", ErrOverloaded, o.open)
 	}
 	o.open++
-	b.term, b.token, b.home = c.Term, c.Token, c.home()
+	b.id = rand.Text()
+	b.seen, b.home = c.stamp(), c.home()
 	b.ended, b.stop = context.WithCancel(context.Background())
 	return nil
 }
@@ -294,7 +240,7 @@ func (o *openBranches) end(b *openBranch) {
 	defer o.mu.Unlock()
 	o.open--
 	b.stop()
-	b.stop, b.term, b.token = nil, 0, ""
+	b.stop, b.seen = nil, outcome.Stamp{}
 	b.ended, b.idle, b.suspended = nil, nil, false
 	b.id = ""
 	b.operations, b.results, b.digests, b.bytes = nil, nil, nil, 0
@@ -302,28 +248,13 @@ func (o *openBranches) end(b *openBranch) {
 
 // endTransaction rolls back the local transaction and releases its resources.
 func (o *openBranches) endTransaction(b *openBranch) {
-	if b.mysql != nil {
-		b.mysql.End(b.ended, nil)
-		b.mysql = nil
-	} else if b.transaction != nil {
-		late := time.AfterFunc(o.p.cfg.Limits.CallTimeout, b.discardConn)
-		_ = b.transaction.Rollback() // fails only if the connection is lost or the transaction has ended
-		late.Stop()
-	}
-	if b.discardConn != nil {
-		b.discardConn()
-	}
-	b.guard.Disarm()
-	if b.conn != nil {
-		b.disconnect()
-	}
-	if b.release != nil {
-		b.release()
+	if b.tx != nil {
+		b.tx.End(b.ended, nil)
 	}
 	if b.releaseSlot != nil {
 		b.releaseSlot()
 	}
-	b.transaction, b.conn, b.guard, b.discardConn, b.release, b.releaseSlot, b.localID = nil, nil, nil, nil, nil, nil, ""
+	b.tx, b.releaseSlot, b.localID = nil, nil, ""
 }
 
 // checkIdle runs when the idle timer fires. It ends a branch that has been idle for too long, or has it
@@ -343,7 +274,7 @@ func (o *openBranches) checkIdle(b *openBranch) {
 	switch idle := time.Since(b.used); {
 	case b.isOpen() && idle >= o.p.cfg.OpenIdle:
 		o.expire(b)
-	case b.transaction != nil && idle >= o.suspendAfter() && o.p.cfg.suspendsIdleBranches() && o.hasWaiters():
+	case b.tx != nil && idle >= o.suspendAfter() && o.p.cfg.suspendsIdleBranches() && o.hasWaiters():
 		o.suspend(b)
 	}
 }
@@ -352,7 +283,7 @@ func (o *openBranches) checkIdle(b *openBranch) {
 func (o *openBranches) expire(b *openBranch) {
 	o.p.log.Warn("an open branch was rolled back: it was idle for too long", "service", o.p.cfg.Service,
 		"transaction", b.key.Transaction, "branch", b.key.Branch, "limit", o.p.cfg.OpenIdle)
-	c := &Call{Phase: PhaseExecute, Transaction: b.key.Transaction, Branch: b.key.Branch, Term: b.term, Token: b.token, Shard: b.home.Shard, Shards: b.home.Shards}
+	c := &Call{Phase: PhaseExecute, Transaction: b.key.Transaction, Branch: b.key.Branch, Term: b.seen.Term, Token: b.seen.Token, Shard: b.home.Shard, Shards: b.home.Shards}
 	o.end(b)
 	ctx, cancel := context.WithTimeout(context.Background(), o.p.cfg.Limits.CallTimeout)
 	defer cancel()

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/participant/internal/postgres"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -61,15 +60,15 @@ func (r Request) Decode(v any) error {
 // dispatcher is the Handler, Preparer and Executor of a service that has Config.Operations.
 type dispatcher struct {
 	operations map[string]Operation
-	guarded    bool // see store.Dialect.CommitGuard
+	checkGuard func(context.Context, *sql.Tx) error // see store.Dialect; may be nil
 }
 
 // checkBetween runs between two operations, because the second would autocommit if the first has ended tx.
 func (d dispatcher) checkBetween(ctx context.Context, tx *sql.Tx, isFirst bool) error {
-	if isFirst || !d.guarded {
+	if isFirst || d.checkGuard == nil {
 		return nil
 	}
-	return postgres.CheckGuard(ctx, tx)
+	return d.checkGuard(ctx, tx)
 }
 
 // check rejects operations that do not fit the dialect. The coordinator checks types and templates.

@@ -2,19 +2,15 @@ package participant
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"slices"
-	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/fence"
-	"github.com/assent-tx/assent/participant/internal/localtx"
-	"github.com/assent-tx/assent/participant/internal/mysql"
 	"github.com/assent-tx/assent/participant/internal/pool"
-	"github.com/assent-tx/assent/participant/internal/postgres"
 	"github.com/assent-tx/assent/participant/internal/serve"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -23,39 +19,42 @@ import (
 // for concurrent use, and several processes may share the database. A database serves only one
 // coordinator cluster.
 type Participant struct {
-	cfg       Config
-	log       *slog.Logger
-	auth      *serve.Authenticator
-	db        *localtx.DB
-	queries   store.Queries
-	preparer  Preparer
-	executor  Executor // nil if the service executes nothing before prepare
-	jobs      jobTracker
-	open      openBranches
-	prepared  preparedBranches // native or xa; nil with a Handler
-	native    *native          // nil unless the dialect is PostgreSQLPrepared
-	xa        *xaBranches      // nil unless the dialect is MySQLPrepared
-	mysql     *mysql.Server    // nil unless the database is MySQL or MariaDB
-	scripts   scripts          // set only with native
-	shares    *pool.Shares     // shared with actions
-	forget    fence.Forgetter
-	noStandby atomic.Bool // postgres.NoStandbyCondition, as of the last local transaction
-
-	actions     *Participant                       // runs the service's actions; nil if it has none
-	runsActions bool                               // this is another Participant's actions
-	table       string                             // the table of outcome rows
-	bind        func(context.Context, *Call) error // rejects other clusters' calls; nil if the database is not bound to one
-
-	scopeBase    int64 // the service's first scope; see scope.go
+	cfg          Config
+	log          *slog.Logger
+	auth         *serve.Authenticator
+	preparer     Preparer
+	executor     Executor // nil if the service executes nothing before prepare
+	branches     *table
+	actions      *table
+	open         openBranches
+	shares       *pool.Shares
 	incarnations fence.Incarnations
-	firstCheck   sharedRun // see CanGroup
-	identity     string    // the identity of the data; see identity.go
-
-	working     localtx.Policy // local transactions that run the service's work
-	opened      *sql.TxOptions // those that execute it before prepare
-	bookkeeping localtx.Policy // those that do not run it
-	background  localtx.Policy // likewise, when no call is waiting for them
+	agent        *agentSDK
 }
+
+// table is a table of outcome rows, and the calls that are working on them.
+type table struct {
+	*backend.Backend
+	jobs jobTracker
+}
+
+func (p *Participant) startTable(b *backend.Backend) *table {
+	t := &table{Backend: b}
+	t.jobs.start(p)
+	b.Forget.Start(b.Log, p.cfg.ForgetInterval, b.DeleteForgotten)
+	return t
+}
+
+func (p *Participant) tableOf(c *Call) *table {
+	if c.action != nil {
+		return p.actions
+	}
+	return p.branches
+}
+
+// commitRejecter is a Preparer that itself rejects every statement that ends a transaction, as the PostgreSQL
+// agent's does. It is spared the round trips of the guard.
+type commitRejecter interface{ RejectsCommits() }
 
 var _ Resource = (*Participant)(nil)
 
@@ -74,97 +73,53 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 		cfg.Logger.Warn("the start is waiting for the database; if a statement such as VACUUM FULL is waiting to lock one of Assent's tables, cancel it, "+
 			"since it may be waiting for a prepared branch", "service", cfg.Service)
 	}).Stop()
-	if cfg.Reservations.only() && cfg.Dialect.spec.Prepared {
-		cfg.Dialect.spec.Check = postgres.CheckServer // without max_prepared_transactions
+	p := &Participant{cfg: cfg, log: cfg.Logger, auth: auth, preparer: cfg.Preparer, shares: cfg.newShares()}
+	if cfg.Handler != nil {
+		p.preparer = cfg.Handler
 	}
-	var server *mysql.Server
-	if !cfg.Dialect.spec.MySQL {
-		err = cfg.Dialect.spec.Check(ctx, cfg.DB)
-	} else if server, err = mysql.NewServer(ctx, cfg.DB, cfg.Logger.With("service", cfg.Service), cfg.timeouts(), cfg.Limits.CallTimeout); err == nil {
-		err = server.Check()
+	p.executor, _ = p.preparer.(Executor)
+	_, rejectsCommits := p.preparer.(commitRejecter)
+	link := agentlink.Of[Call, Vote](p.preparer)
+	b := backend.New(backend.Config{
+		Service: cfg.Service, Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Service),
+		Isolation: cfg.Isolation, Timeouts: store.Timeouts{Lock: cfg.LockTimeout, Statement: cfg.StatementTimeout},
+		CallTimeout: cfg.Limits.CallTimeout, MinIdle: jobTimeoutFactor * cfg.Limits.CallTimeout,
+		Reservations: cfg.Reservations.or(link.Reservations), RejectsCommits: rejectsCommits,
+	})
+	if err = cfg.Dialect.connect(ctx, b); err == nil {
+		err = b.Open(ctx, len(cfg.Actions) > 0)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
-	if cfg.Dialect.spec.Advise != nil {
-		if advice := cfg.Dialect.spec.Advise(ctx, cfg.DB); advice != "" {
-			cfg.Logger.Warn(advice, "service", cfg.Service)
-			if server != nil {
-				server.OtherEngines = true
-			}
-		}
-	}
-	p := &Participant{
-		cfg: cfg, log: cfg.Logger, auth: auth, queries: cfg.Dialect.spec.Queries(cfg.timeouts()), preparer: cfg.Preparer,
-		working:     localtx.Policy{Options: cfg.Dialect.spec.Options(cfg.Isolation), MaxAttempts: localtx.MaxAttempts},
-		opened:      cfg.Dialect.spec.Options(sql.LevelReadCommitted),
-		bookkeeping: localtx.Policy{Options: cfg.Dialect.spec.Options(sql.LevelReadCommitted), MaxAttempts: localtx.MaxAttempts},
-		background:  localtx.Policy{Options: cfg.Dialect.spec.Options(sql.LevelReadCommitted), MaxAttempts: localtx.MaxAttempts, Background: true},
-	}
-	p.db = localtx.New(cfg.DB, cfg.Dialect.spec, server, jobTimeoutFactor*cfg.Limits.CallTimeout)
-	p.shares, p.table, p.mysql = p.cfg.newShares(), store.OutcomeTable, server
-	if cfg.Handler != nil {
-		p.preparer = cfg.Handler
-	}
-	p.scopeBase = firstScope(cfg.Service)
-	p.executor, _ = p.preparer.(Executor)
-	p.jobs.start(p)
+	p.branches = p.startTable(b)
+	p.actions = p.startTable(b.ForActions())
 	p.open.start(p)
-	schema := cfg.Dialect.spec.Schema
-	if len(cfg.Actions) > 0 { // only if needed, because the role may lack the right to create tables
-		schema = append(slices.Clip(schema), cfg.Dialect.spec.ActionSchema()...)
-	}
-	if err := p.db.CreateTables(ctx, schema); err != nil {
-		return nil, fmt.Errorf("participant: create tables: %w", err)
-	}
-	if err := p.loadIdentity(ctx); err != nil {
-		return nil, fmt.Errorf("participant: %w", err)
-	}
-	if err := p.recordService(ctx); err != nil {
-		return nil, fmt.Errorf("participant: %w", err)
-	}
-	if cfg.Dialect.spec.CheckTables != nil {
-		if err := cfg.Dialect.spec.CheckTables(ctx, cfg.DB); err != nil {
-			return nil, fmt.Errorf("participant: %w", err)
-		}
-	}
-	if cfg.Dialect.spec.Prepared {
-		p.working.MaxAttempts = maxPrepareAttempts
-	}
-	if cfg.Dialect.spec.MySQL {
-		if err := p.startMySQL(ctx); err != nil { // last, because only Close releases its connection
-			return nil, fmt.Errorf("participant: %w", err)
-		}
-	} else if cfg.Dialect.spec.Prepared {
-		if p.native, err = newNative(ctx, p); err != nil {
-			return nil, fmt.Errorf("participant: %w", err)
-		}
-		p.prepared, p.scripts, p.bind = p.native, p.makeScripts(), p.native.bind
-	}
-	if len(cfg.Actions) > 0 {
-		p.actions = p.newActionRunner()
-		p.actions.startForgetting()
-	}
-	p.startForgetting()
+	p.agent = newAgentSDK(p)
+	link.SDK = p.agent
 	return p, nil
 }
 
 // Close stops the background work, cancels the work of abandoned calls, and rolls back open branches
 // that are not prepared. Stop serving the participant's handler first.
 func (p *Participant) Close() {
-	if p.actions != nil {
-		p.actions.Close()
-	}
-	p.jobs.stop() // first: a job may hold one open branch's turn while it waits for another's resources
+	p.actions.jobs.stop()
+	p.branches.jobs.stop() // first: a job may hold one open branch's turn while it waits for another's resources
 	p.open.close()
-	p.jobs.running.Wait()
-	p.forget.Close()
-	if p.xa != nil {
-		p.xa.txs.Attached.Close()
+	for _, t := range []*table{p.actions, p.branches} {
+		t.jobs.running.Wait()
+		t.Forget.Close()
 	}
-	if !p.runsActions {
-		p.mysql.Close()
-	}
+	p.branches.Close()
+}
+
+// Identity returns the identity of the participant's data. It is stored with the outcome rows, so it is
+// the same for every process that uses the database, and for any restored copy of it.
+func (p *Participant) Identity() string { return p.branches.Identity }
+
+// checkIdentity rejects a call that is intended for other data.
+func (p *Participant) checkIdentity(c *Call) error {
+	return fence.MatchIdentity(c.Identity, p.branches.Identity)
 }
 
 // OpenBranches returns the number of branches whose local transaction is open between calls; see

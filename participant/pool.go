@@ -17,12 +17,9 @@ func (cfg *Config) poolSize() int {
 
 // newShares returns the shares of the participant's pool.
 func (cfg *Config) newShares() *pool.Shares {
-	shares := &pool.Shares{Size: cfg.poolSize, MaxOpenBranches: cfg.MaxOpenBranches}
+	shares := &pool.Shares{Size: cfg.poolSize, MaxOpenBranches: cfg.MaxOpenBranches, Reserved: cfg.Dialect.spec.ReservedConns}
 	if cfg.Dialect.spec.SingleWriter { // a call waits for the writer before it takes a connection
 		shares.Size = func() int { return 0 }
-	}
-	if cfg.Dialect.spec.MySQL {
-		shares.Reserved = 1
 	}
 	return shares
 }
@@ -31,7 +28,7 @@ func (cfg *Config) newShares() *pool.Shares {
 // its own. A reservation takes one only if it runs alone.
 func (p *Participant) takeCallSlot(ctx context.Context, c *Call) (release func(), err error) {
 	works := c.Phase == PhaseDo || c.Phase == PhaseUndo ||
-		c.Phase == PhasePrepare && len(c.Operations) > 0 && c.reservation == nil && !p.open.has(c) && (p.prepared == nil || !p.prepared.holds(c))
+		c.Phase == PhasePrepare && len(c.Operations) > 0 && c.reservation == nil && !p.open.has(c) && !p.branches.Holds(keyOf(c))
 	if works {
 		return p.shares.TakeWorkSlot(ctx)
 	}
@@ -40,7 +37,7 @@ func (p *Participant) takeCallSlot(ctx context.Context, c *Call) (release func()
 
 // mayOverflow lets a call of the given phase use an extra connection.
 func (p *Participant) mayOverflow(ctx context.Context, phase Phase) context.Context {
-	if p.db.Dialect.SingleWriter || p.cfg.PoolSize > 0 {
+	if p.branches.Dialect.SingleWriter || p.cfg.PoolSize > 0 {
 		return ctx
 	}
 	var l pool.Lane

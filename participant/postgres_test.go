@@ -36,6 +36,7 @@ func TestPostgreSQLSuiteOnASharedServer(t *testing.T) {
 		{"the work takes another role", otherSettings},
 		{"other encodings", otherEncodings},
 		{"a rollback overtakes a running prepare", fence},
+		{"a prepare overtakes a running rollback", rollbackOvertaken},
 		{"the database votes", databaseVotes},
 		{"serialization failures are retried", serializationFailures},
 		{"the listing names cluster and age", postgresListing},

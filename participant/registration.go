@@ -129,8 +129,8 @@ func (p *Participant) Registration(baseURL string) Registration {
 		endpoints.Params, endpoints.Locks = maps.Clone(p.cfg.Actions[name].Params), slices.Clone(p.cfg.Actions[name].Locks)
 		r.Actions[name] = endpoints
 	}
-	if p.prepared != nil {
-		r.bound = p.prepared.boundTo
+	r.bound = func(ctx context.Context) (string, error) {
+		return p.branches.BoundTo(p.mayOverflow(ctx, PhaseStatus)) // commits may be waiting for the registration
 	}
 	return r
 }

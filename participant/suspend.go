@@ -2,6 +2,7 @@ package participant
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -9,9 +10,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/pool"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // An open branch holds resources that other calls need: SQLite's only write lock, or the last
@@ -71,7 +71,7 @@ func (o *openBranches) connect(ctx context.Context) (conn *sql.Conn, disconnect 
 // reveals waiters only through WaitCount, which never decreases. Any waiter counted since the pool
 // last had a free connection may still be waiting.
 func (o *openBranches) hasWaiters() bool {
-	if o.p.db.HasWaitingWriters() {
+	if o.p.branches.DB.HasWaitingWriters() {
 		return true
 	}
 	stats := o.p.cfg.DB.Stats()
@@ -93,7 +93,7 @@ func (p *Participant) resume(ctx context.Context, c *Call, b *openBranch) error 
 	if !b.suspended {
 		return nil
 	}
-	err := p.db.Retry(ctx, p.working.MaxAttempts, func() (err error) {
+	err := p.branches.DB.Retry(ctx, p.branches.Working.MaxAttempts, func() (err error) {
 		done := false
 		defer func() {
 			if !done || err != nil { // the service panicked or failed
@@ -120,28 +120,12 @@ func (p *Participant) resume(ctx context.Context, c *Call, b *openBranch) error 
 }
 
 func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error {
-	if err := p.open.beginTransaction(ctx, b, c); err != nil {
-		return err
-	}
 	work, cancel := b.workContext(ctx)
 	defer cancel()
-	first := newRow(c, store.Refused) // as in openAndRun
-	first.Operations = nil
-	mark, inserted, err := p.insertRow(work, b.transaction, c, first)
-	if err != nil {
+	if ended, err := p.open.beginTransaction(work, b, c); err != nil {
 		return err
-	}
-	if !inserted {
-		return fmt.Errorf("%w: the branch was ended", errReplayDiverged)
-	}
-	b.localID = mark
-	if below, err := p.isForgotten(work, b.transaction, c); err != nil {
-		return err
-	} else if below {
-		return fmt.Errorf("%w: %s", errReplayDiverged, forgottenReason)
-	}
-	if err := p.forbidCommit(work, b.transaction); err != nil {
-		return err
+	} else if ended != nil {
+		return fmt.Errorf("%w: %s", errReplayDiverged, cmp.Or(ended.Message, "the branch was ended"))
 	}
 	for i := range b.operations {
 		result, err := p.executeOne(work, c, b, b.operations[:i+1])
@@ -152,19 +136,17 @@ func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error 
 			return errReplayDiverged
 		}
 	}
-	if p.db.Dialect.MayEndTxEarly {
-		err = p.checkTxOpen(work, b.transaction, c, store.Refused)
-	}
-	return localtx.Explain(work, b.guard, err)
+	err := p.branches.CheckExecuted(work, b.tx.SQL, c.as(outcome.Execute))
+	return p.branches.DB.Explain(work, b.tx.Guard, err)
 }
 
 // executeOne calls the service's Executor for the last of operations.
 func (p *Participant) executeOne(ctx context.Context, c *Call, b *openBranch, operations []json.RawMessage) (json.RawMessage, error) {
 	branch := c.branch(operations)
 	branch.OnePhase, branch.Executed = false, len(operations)-1
-	result, err := p.executor.Execute(ctx, b.transaction, branch)
+	result, err := p.executor.Execute(ctx, b.tx.SQL, branch)
 	if err == nil {
-		err = p.checkStillGuarded(ctx, b.transaction)
+		err = p.branches.CheckStillGuarded(ctx, b.tx.SQL)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("execute: %w", err)

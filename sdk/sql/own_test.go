@@ -1,5 +1,6 @@
 //go:build integration
 
+//nolint:staticcheck // these tests also keep the deprecated methods for own branches working
 package sdksql_test
 
 import (

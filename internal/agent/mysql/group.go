@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -91,7 +92,7 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 var errNotJoinable = errors.New("a statement needs a request of its own")
 
 // Try implements sqlagent.GroupTx.
-func (tx *groupTx) Try(ctx context.Context, rows []participant.Statement, work []*sqlagent.Work) error {
+func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work) error {
 	operations, joinable := make([][]*operation, len(work)), true
 	for i, w := range work {
 		var err error
@@ -144,7 +145,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []participant.Statement, work [
 
 // Commit implements sqlagent.GroupTx. If a trigger or function has changed a setting, later calls may have run under
 // it, so all run again alone. That also reports a write that cannot be undone.
-func (tx *groupTx) Commit(ctx context.Context, closing []participant.Statement) error {
+func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) error {
 	s := tx.session
 	if tx.begin != "" { // no call has run
 		return s.exec(ctx, "ROLLBACK")

@@ -10,7 +10,7 @@ import (
 	gomysql "github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
-	"github.com/assent-tx/assent/participant"
+	"github.com/assent-tx/assent/internal/agentlink"
 )
 
 // separator joins the statements of a request. Its line break ends a comment.
@@ -43,7 +43,7 @@ func (tx *groupTx) runEach(ctx context.Context, opening string, w *sqlagent.Work
 
 // runSeveral runs calls in at most two requests. The driver reports either the row counts of a request or its rows, so
 // calls that return rows follow the others. Its errors do not identify a statement.
-func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []participant.Statement, work []*sqlagent.Work, operations [][]*operation) error {
+func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation) error {
 	texts := []string{begin}
 	for _, s := range rows {
 		texts = append(texts, s.SQL)

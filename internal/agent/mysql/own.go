@@ -21,7 +21,7 @@ var createProcedure = regexp.MustCompile(`(?s)(CREATE PROCEDURE IF NOT EXISTS (\
 func (d *database) allowOwnBranches(ctx context.Context) error {
 	within, cancel := context.WithTimeout(ctx, installTimeout)
 	defer cancel()
-	err := d.AllowOwnBranches(within)
+	err := d.worker.SDK.AllowOwnBranches(within)
 	if err == nil {
 		err = d.installProcedures(within)
 	}
@@ -56,7 +56,7 @@ func (d *database) installProcedures(ctx context.Context) error {
 
 // Vote handles the prepare of an own branch.
 func (d *database) Vote(ctx context.Context, c *participant.Call) (participant.Vote, error) {
-	v, err := d.VoteOnOwnBranch(ctx, c)
+	v, err := d.worker.SDK.VoteOnOwnBranch(ctx, c)
 	if err == nil {
 		d.worker.metrics.Voted(v.Vote)
 	}

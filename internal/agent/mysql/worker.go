@@ -20,6 +20,7 @@ const inspectTimeout = 10 * time.Second
 
 // worker executes operations.
 type worker struct {
+	sqlagent.Link
 	killer       killer
 	engines      engineCheck
 	catalog      *sqlagent.Catalog

@@ -414,7 +414,7 @@ func forgottenDuringFastPath(t *testing.T, b *fixture) {
 			VALUES ($1, 1, 'rolled_back', '', 1, false, '', 1, 0, 0)`, id); err != nil {
 			t.Fatal(err)
 		}
-		script, ok := a.Script(prepareCall(id, op(take5)))
+		script, ok := a.worker.SDK.Script(prepareCall(id, op(take5)))
 		if !ok {
 			t.Fatal("no script")
 		}

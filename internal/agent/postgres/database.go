@@ -24,6 +24,7 @@ type database struct {
 	*participant.Participant
 	db        *sql.DB // backed by pool
 	pool      *pgxpool.Pool
+	worker    *worker
 	metrics   *metrics
 	catalog   *sqlagent.Catalog
 	textCache textCache
@@ -83,9 +84,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		return nil, err
 	}
 	cfg := s.Config(env, d.db)
-	w := &worker{d.metrics, d.catalog}
-	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), w
-	d.reservations = sqlagent.NewReservations(env, &cfg, d.catalog, &engine{w, d.groups}, d.metrics.Metrics)
+	d.worker = &worker{metrics: d.metrics, catalog: d.catalog}
+	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), d.worker
+	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.catalog, &engine{d.worker, d.groups}, d.metrics.Metrics)
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	// Not SetMaxOpenConns: at that limit, database/sql would pass a session to the next caller without resetSession.
 	cfg.PoolSize = s.MaxConnections

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -29,11 +30,11 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 }
 
 func (d *database) prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
-	if script, ok := d.Script(c); ok {
+	if script, ok := d.worker.SDK.Script(c); ok {
 		if work, ok := d.plainWork(ctx, c); ok {
 			done, timeout := d.prepareInOneTrip(ctx, &script, work)
 			if done {
-				d.Prepared(c)
+				d.worker.SDK.Prepared(c)
 				d.metrics.Voted("yes")
 				d.metrics.fast.Inc()
 				return participant.Vote{Vote: "yes"}, nil
@@ -63,7 +64,7 @@ func (d *database) Finish(ctx context.Context, c *participant.Call) (participant
 }
 
 func (d *database) finish(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
-	if sql, ok := d.CommitScript(c); ok && d.commit(ctx, sql) {
+	if sql, ok := d.worker.SDK.CommitScript(c); ok && d.commit(ctx, sql) {
 		return participant.OutcomeCommitted, nil
 	}
 	o, err := d.reservations.Finish(ctx, c)
@@ -84,7 +85,7 @@ func (d *database) commit(ctx context.Context, sql string) bool {
 	defer t.free()
 	pg := conn.Conn().PgConn()
 	t.alone(sql)
-	if err := t.statement(ctx, pg, &participant.Statement{SQL: checkSyncCommit}); err != nil {
+	if err := t.statement(ctx, pg, &agentlink.Statement{SQL: checkSyncCommit}); err != nil {
 		return false
 	}
 	t.end()
@@ -94,8 +95,8 @@ func (d *database) commit(ctx context.Context, sql string) bool {
 
 // plainWork returns the statements of a call if all of them qualify for the fast path: they return no rows,
 // and the server can check their expectations.
-func (d *database) plainWork(ctx context.Context, c *participant.Call) ([]participant.Statement, bool) {
-	var work []participant.Statement
+func (d *database) plainWork(ctx context.Context, c *participant.Call) ([]agentlink.Statement, bool) {
+	var work []agentlink.Statement
 	for index, payload := range c.Operations {
 		op, err := decode(ctx, d.catalog, payload, index)
 		if err != nil {
@@ -153,7 +154,7 @@ func (t *textCache) get(f textKey) string {
 // plain returns the statement as the fast path sends it. The expectation must be checked before the
 // transaction is prepared. If it were checked afterwards, a crash could leave a prepared branch whose
 // expectation was never verified.
-func (t *textCache) plain(s *sqlagent.Statement) (out participant.Statement, ok bool) {
+func (t *textCache) plain(s *sqlagent.Statement) (out agentlink.Statement, ok bool) {
 	f := textKey{s.SQL, -1}
 	if s.Expect != nil {
 		f.rows = *s.Expect.Rows
@@ -214,7 +215,7 @@ func (e *timeoutError) in(operations []*sqlagent.Operation) error {
 // prepareInOneTrip sends the whole branch at once and reports whether it is now prepared. If a timeout in one of the
 // statements was the cause of a failure, it also returns a *timeoutError. The statements are parsed each time,
 // because one that was prepared before a column's type changed would keep the old type and truncate values.
-func (d *database) prepareInOneTrip(ctx context.Context, s *participant.Script, work []participant.Statement) (bool, *timeoutError) {
+func (d *database) prepareInOneTrip(ctx context.Context, s *agentlink.Script, work []agentlink.Statement) (bool, *timeoutError) {
 	conn, err := d.pool.Acquire(ctx)
 	if err != nil {
 		return false, nil
@@ -223,10 +224,10 @@ func (d *database) prepareInOneTrip(ctx context.Context, s *participant.Script, 
 	pg := conn.Conn().PgConn()
 	t := newTrip()
 	defer t.free()
-	own := func(st *participant.Statement) bool {
+	own := func(st *agentlink.Statement) bool {
 		return t.statement(ctx, pg, st) == nil // the SDK's path will report the error
 	}
-	if !own(&participant.Statement{SQL: s.Begin}) || !own(&s.Insert) {
+	if !own(&agentlink.Statement{SQL: s.Begin}) || !own(&s.Insert) {
 		return false, nil
 	}
 	for i := range work {
@@ -235,7 +236,7 @@ func (d *database) prepareInOneTrip(ctx context.Context, s *participant.Script, 
 	if !own(&s.Settle) {
 		return false, nil
 	}
-	t.unnamed(&participant.Statement{SQL: s.End})
+	t.unnamed(&agentlink.Statement{SQL: s.End})
 	t.end()
 	tag, err := t.run(ctx, pg)
 	if err == nil && tag == "PREPARE TRANSACTION" {

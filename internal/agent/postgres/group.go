@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
-	"github.com/assent-tx/assent/participant"
+	"github.com/assent-tx/assent/internal/agentlink"
 )
 
 // engine implements sqlagent.Engine.
@@ -95,7 +95,7 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 func lost(cause error) error { return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost, cause) }
 
 // Try implements sqlagent.GroupTx.
-func (tx *groupTx) Try(ctx context.Context, rows []participant.Statement, work []*sqlagent.Work) error {
+func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work) error {
 	err := tx.try(ctx, rows, work)
 	switch {
 	case len(tx.pending) > 0: // nothing was sent
@@ -120,7 +120,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []participant.Statement, work [
 	return err
 }
 
-func (tx *groupTx) try(ctx context.Context, rows []participant.Statement, work []*sqlagent.Work) error {
+func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work) error {
 	if err := tx.prepareOwn(ctx, rows); err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func after(w *sqlagent.Work) []string {
 }
 
 // prepareOwn prepares the SDK's statements, and those that every group runs.
-func (tx *groupTx) prepareOwn(ctx context.Context, statements []participant.Statement) error {
+func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statement) error {
 	for _, text := range [...]string{beginGroup, checkConstraints, deferConstraints, resetSettings, groupSettings, setSavepoint, keepWork, discardTemporary, commitGroup} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
@@ -299,7 +299,7 @@ func readWork(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 }
 
 // Commit implements sqlagent.GroupTx.
-func (tx *groupTx) Commit(ctx context.Context, closing []participant.Statement) error {
+func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) error {
 	if err := tx.prepareOwn(ctx, closing); err != nil {
 		return err
 	}

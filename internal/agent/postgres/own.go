@@ -16,12 +16,12 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 		}
 		d.log.Warn("cannot install the schema assent_v1, which only own branches need: have an administrator run the output of `assent schema postgres --role ROLE`", "error", err)
 	}
-	return d.AllowOwnBranches(ctx)
+	return d.worker.SDK.AllowOwnBranches(ctx)
 }
 
 // Vote handles the prepare of an own branch.
 func (d *database) Vote(ctx context.Context, c *participant.Call) (participant.Vote, error) {
-	v, err := d.VoteOnOwnBranch(ctx, c)
+	v, err := d.worker.SDK.VoteOnOwnBranch(ctx, c)
 	d.resetPoolOnStandby(err)
 	if err == nil {
 		d.metrics.Voted(v.Vote)

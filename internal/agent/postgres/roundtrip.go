@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/assent-tx/assent/participant"
+	"github.com/assent-tx/assent/internal/agentlink"
 )
 
 // roundTrip is one round trip to the server, encoded directly in the wire protocol. Only the errors and the last
@@ -56,14 +56,14 @@ func (t *roundTrip) prepared(name string, params [][]byte) {
 }
 
 // unnamed queues a statement as an unnamed one, which the session does not keep.
-func (t *roundTrip) unnamed(st *participant.Statement) {
+func (t *roundTrip) unnamed(st *agentlink.Statement) {
 	t.put(&pgproto3.Parse{Query: st.SQL})
 	t.prepared("", st.Params)
 }
 
 // statement queues one of the agent's own statements. It uses a named prepared statement unless the
 // connection goes through a pooler.
-func (t *roundTrip) statement(ctx context.Context, pg *pgconn.PgConn, st *participant.Statement) error {
+func (t *roundTrip) statement(ctx context.Context, pg *pgconn.PgConn, st *agentlink.Statement) error {
 	if pg.CustomData()[throughPooler] != nil {
 		t.unnamed(st)
 		return nil

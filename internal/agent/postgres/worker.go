@@ -25,6 +25,7 @@ const (
 // worker executes operations; it implements participant.Preparer and
 // participant.Executor.
 type worker struct {
+	sqlagent.Link
 	metrics *metrics
 	catalog *sqlagent.Catalog
 }

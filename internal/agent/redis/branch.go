@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -74,8 +75,7 @@ func (d *database) Finish(ctx context.Context, c *participant.Call) (participant
 	return participant.Outcome(reply[0]), nil
 }
 
-// Status implements participant.Resource. A branch that voted read_only has no outcome of its own. It counts as
-// committed if it was one-phase, and otherwise as prepared, which is compatible with either decision.
+// Status implements participant.Resource.
 func (d *database) Status(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
 	if err := d.fence.CheckIdentity(c); err != nil {
 		return "", err
@@ -87,18 +87,13 @@ func (d *database) Status(ctx context.Context, c *participant.Call) (participant
 	case len(reply) != 2:
 		return "", fmt.Errorf("the status script returned %d values", len(reply))
 	}
-	switch state, onePhase := reply[0], reply[1] == "1"; {
-	case state == nil:
-		return participant.OutcomeUnknown, nil
-	case state == "committed", state == "read_only" && onePhase:
-		return participant.OutcomeCommitted, nil
-	case state == "prepared", state == "read_only":
-		return participant.OutcomePrepared, nil
-	case state == "rolled_back", state == "refused":
-		return participant.OutcomeRolledBack, nil
-	default: // written by a newer version or another program, so draw no conclusion
+	state, exists := reply[0].(string)
+	if exists && !outcome.IsState(state) {
 		return "", fmt.Errorf("the branch's record has the unknown state %.32q", state)
 	}
+	row := outcome.Row{State: state, Content: outcome.Content{OnePhase: reply[1] == "1"}}
+	step, err := outcome.Next(row, outcome.Call{Kind: outcome.Status})
+	return participant.Outcome(step.Response.Value), err
 }
 
 // InDoubt implements participant.Resource.

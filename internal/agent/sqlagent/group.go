@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -38,9 +39,9 @@ type GroupTx interface {
 	//
 	// For a single Work, the error wraps ErrBlocked if it would have had to wait, and is from No if the statements refuse
 	// the branch as they would alone.
-	Try(ctx context.Context, rows []participant.Statement, work []*Work) error
+	Try(ctx context.Context, rows []agentlink.Statement, work []*Work) error
 	// Commit runs the statements, and commits if all of them succeed.
-	Commit(ctx context.Context, closing []participant.Statement) error
+	Commit(ctx context.Context, closing []agentlink.Statement) error
 }
 
 // Errors of GroupTx.Try.
@@ -78,7 +79,7 @@ func (m *member) prepares() bool { return m.call.Phase == participant.PhasePrepa
 // groups runs the calls that are waiting in one local transaction, so that they share its round trips, its row locks
 // and its sync. It never waits to fill a group: the next one forms while this one runs.
 type groups struct {
-	sdk     *participant.Participant
+	sdk     agentlink.SDK[participant.Call, participant.Vote]
 	engine  Engine
 	log     *slog.Logger
 	metrics groupMetrics
@@ -105,7 +106,7 @@ func newGroupMetrics() groupMetrics {
 	}
 }
 
-func startGroups(sdk *participant.Participant, engine Engine, catalog *Catalog) *groups {
+func startGroups(sdk agentlink.SDK[participant.Call, participant.Vote], engine Engine, catalog *Catalog) *groups {
 	ctx, stop := context.WithCancel(context.Background())
 	g := &groups{sdk: sdk, engine: engine, log: catalog.log, metrics: catalog.groupMetrics, queue: make(chan *member), stopped: ctx.Done(), stop: stop}
 	g.running.Go(func() {
@@ -192,7 +193,7 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 	defer cancel()
 	// All instances lock rows in the order of their keys, which makes deadlocks rare.
 	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
-	run := groupRun{script: g.sdk.NewGroupScript(), blocked: &g.blocked}
+	run := groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked}
 	err := g.engine.RunGroup(ctx, func(tx GroupTx) error {
 		for rest := members; len(rest) > 0; {
 			n := len(rest)
@@ -225,7 +226,7 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 
 // groupRun is the progress of one group.
 type groupRun struct {
-	script   *participant.GroupScript
+	script   agentlink.Group[participant.Call, participant.Vote]
 	blocked  *blockedKeys
 	finished []*member // their results hold if the group commits
 	waits    int
@@ -235,11 +236,11 @@ type groupRun struct {
 // work of one that has failed.
 func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) error {
 	members, work := make([]*member, 0, len(candidates)), make([]*Work, 0, len(candidates))
-	calls := make([]participant.GroupCall, 0, len(candidates))
+	calls := make([]agentlink.Member[participant.Call], 0, len(candidates))
 	for _, m := range candidates {
 		if m.postponed = r.blocked.find(m.keys) != nil || m.isSlow(); !m.postponed {
 			members, work = append(members, m), append(work, &m.Work)
-			calls = append(calls, participant.GroupCall{Call: m.call, WasRefused: m.wasRefused})
+			calls = append(calls, agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused})
 		}
 	}
 	if len(members) == 0 || r.waits >= maxBlockedMembers {

@@ -12,8 +12,13 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant"
 )
+
+// Link is embedded by an agent's Preparer.
+type Link = agentlink.Link[participant.Call, participant.Vote]
 
 // Engine runs the statements of reservations on one kind of server.
 type Engine interface {
@@ -35,6 +40,7 @@ type Engine interface {
 // SDK handles every case from the branch's row, so falling back to it is always safe, even after an unknown outcome.
 type Reservations struct {
 	sdk     *participant.Participant
+	link    *Link
 	catalog *Catalog
 	engine  Engine
 	metrics Metrics
@@ -46,17 +52,18 @@ type Reservations struct {
 	storing singleflight.Group
 }
 
-// NewReservations adds reservations to the SDK's configuration. Call Start with the participant.
-func NewReservations(env *agent.Environment, cfg *participant.Config, catalog *Catalog, engine Engine, metrics Metrics) *Reservations {
-	r := &Reservations{catalog: catalog, engine: engine, metrics: metrics}
-	cfg.Reservations = &participant.Reservations{End: r.endAlone, Only: env.FinishOnly || catalog.OnlyReserves()}
+// NewReservations adds reservations to the link, before participant.New reads it. Call Start with the participant.
+func NewReservations(env *agent.Environment, link *Link, catalog *Catalog, engine Engine, metrics Metrics) *Reservations {
+	r := &Reservations{link: link, catalog: catalog, engine: engine, metrics: metrics}
+	link.Reservations = agentlink.Reservations{End: r.endAlone, Only: env.FinishOnly || catalog.OnlyReserves()}
 	return r
 }
 
 // Start begins to run groups, until Close.
 func (r *Reservations) Start(sdk *participant.Participant) {
-	if r.sdk = sdk; r.catalog != nil {
-		r.groups = startGroups(sdk, r.engine, r.catalog)
+	r.sdk = sdk
+	if r.catalog != nil {
+		r.groups = startGroups(r.link.SDK, r.engine, r.catalog)
 	}
 }
 
@@ -77,7 +84,7 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		return v, false, nil
 	}
 	steps := p.reserveSteps(c.OnePhase)
-	c = c.AsReservation(p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
+	c = r.link.SDK.AsReservation(c, p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
 		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
 		results, err := []Result(nil), unfit
 		if err == nil {
@@ -129,7 +136,7 @@ func (r *Reservations) storeDefinitions(ctx context.Context, p plan) error {
 		_, err, _ := r.storing.Do(d.version, func() (any, error) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), groupTimeout) // other calls wait for it too
 			defer cancel()
-			return nil, r.sdk.StoreDefinition(ctx, d.version, d.encoded)
+			return nil, r.link.SDK.StoreDefinition(ctx, d.version, d.encoded)
 		})
 		if err != nil {
 			return err
@@ -166,8 +173,9 @@ func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome
 	return outcome, nil
 }
 
-// endAlone implements participant.Reservations.End. It needs no operations file.
-func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, phase participant.Phase, encoded json.RawMessage) error {
+// endAlone implements agentlink.Reservations.End. It needs no operations file.
+func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, decision outcome.Kind, encoded json.RawMessage) error {
+	phase := participant.Phase(decision)
 	var record []reserved
 	if err := json.Unmarshal(encoded, &record); err != nil {
 		return fmt.Errorf("read the reservation: %w", err)
@@ -196,7 +204,7 @@ func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, phase participa
 }
 
 func (r *Reservations) loadDefinition(ctx context.Context, tx *sql.Tx, version string) (*definition, error) {
-	encoded, err := r.sdk.Definition(ctx, tx, version)
+	encoded, err := r.link.SDK.Definition(ctx, tx, version)
 	if err != nil {
 		return nil, err
 	}

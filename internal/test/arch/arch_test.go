@@ -123,7 +123,7 @@ func TestAllowedImportsRespectLayers(t *testing.T) {
 				t.Errorf("%s may import %s, which is not in the table", dir, to)
 			case p.Ring == Pure && target.Ring != Pure && to != "internal/mutant":
 				t.Errorf("%s is pure and may import %s, which is not", dir, to)
-			case p.Ring == Public && target.Ring != Public:
+			case p.Ring == Public && target.Ring != Public && to != "internal/outcome": // the SDK's own pure core
 				t.Errorf("%s is public and may import %s, which is not", dir, to)
 			case strings.HasPrefix(to, "cmd/"):
 				t.Errorf("%s may import a command, %s", dir, to)

@@ -29,24 +29,34 @@ var Table = map[string]Package{
 	"api/assent/v1": {Ring: Public},
 
 	"participant": {Ring: Public, Imports: []string{
-		"discovery", "internal/auth/signature", "internal/unanswered", "internal/batch",
-		"participant/internal/protocol", "participant/internal/registry", "participant/internal/serve", "participant/internal/fence",
-		"participant/internal/pool", "participant/internal/store", "participant/internal/localtx", "participant/internal/diagnose",
-		"participant/internal/sqlite", "participant/internal/postgres", "participant/internal/mysql",
+		"discovery", "internal/agentlink", "internal/auth/signature", "internal/batch",
+		"internal/outcome", "internal/unanswered", "participant/internal/backend", "participant/internal/diagnose",
+		"participant/internal/fence", "participant/internal/localtx", "participant/internal/mysql", "participant/internal/pool",
+		"participant/internal/postgres", "participant/internal/protocol", "participant/internal/registry", "participant/internal/serve",
+		"participant/internal/sqlite", "participant/internal/store",
 	}},
-	"participant/internal/protocol": {Ring: Public},
+	"participant/internal/protocol": {Ring: Public, Imports: []string{"internal/outcome"}},
 	"participant/internal/registry": {Ring: Public, Imports: []string{"discovery", "internal/typed", "participant/internal/protocol"}},
 	"participant/internal/serve":    {Ring: Public, Imports: []string{"internal/auth/signature", "internal/batch", "internal/typed", "participant/internal/protocol"}},
 	"participant/internal/fence":    {Ring: Public, Imports: []string{"participant/internal/protocol"}},
 	"participant/internal/pool":     {Ring: Public, Imports: []string{"participant/internal/protocol"}},
-	"participant/internal/store":    {Ring: Public, Imports: []string{"participant/internal/protocol"}},
+	"participant/internal/store":    {Ring: Public, Imports: []string{"internal/outcome", "participant/internal/protocol"}},
 	"participant/internal/sqlite":   {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/store"}},
-	"participant/internal/postgres": {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/store"}},
-	"participant/internal/mysql":    {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/store", "participant/internal/pool"}},
+	"participant/internal/postgres": {Ring: Public, Imports: []string{
+		"internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
+		"participant/internal/protocol", "participant/internal/store",
+	}},
+	"participant/internal/mysql": {Ring: Public, Imports: []string{
+		"internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
+		"participant/internal/pool", "participant/internal/protocol", "participant/internal/store",
+	}},
+	"participant/internal/backend": {Ring: Public, Imports: []string{
+		"internal/agentlink", "internal/outcome", "participant/internal/fence", "participant/internal/localtx",
+		"participant/internal/protocol", "participant/internal/sqlite", "participant/internal/store",
+	}},
 	"participant/internal/diagnose": {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/postgres", "participant/internal/mysql"}},
 	"participant/internal/localtx": {Ring: Public, Imports: []string{
-		"participant/internal/protocol", "participant/internal/store", "participant/internal/pool",
-		"participant/internal/sqlite", "participant/internal/postgres", "participant/internal/mysql",
+		"participant/internal/pool", "participant/internal/protocol", "participant/internal/sqlite", "participant/internal/store",
 	}},
 
 	"internal/typed": {Ring: Public}, // needed by discovery; users do not call it
@@ -56,6 +66,9 @@ var Table = map[string]Package{
 	"internal/home":           {Ring: Public},                                      // for the client
 	"sdk/sql":                 {Ring: Public},
 	"internal/unanswered":     {Ring: Public}, // shared by the client and participant
+
+	"internal/outcome":   {Ring: Pure},                                          // for participant
+	"internal/agentlink": {Ring: Public, Imports: []string{"internal/outcome"}}, // shared by participant and the SQL agents
 
 	"internal/txnid":  {Ring: Pure},
 	"internal/trace":  {Ring: Pure},
@@ -152,21 +165,23 @@ var Table = map[string]Package{
 	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/freeport", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
 
 	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
-	"internal/agent/postgres": {Ring: Edge, Imports: []string{"participant", "internal/agent", "internal/typed", "internal/agent/sqlagent", "sdk/sql"}},
-	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "participant", "internal/declare", "internal/typed", "internal/wire", "internal/yamlfile"}},
-	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/typed", "participant", "sdk/sql"}},
-	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/typed", "participant"}},
+	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
+	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/agentlink", "internal/declare", "internal/outcome", "internal/typed", "internal/wire", "internal/yamlfile", "participant"}},
+	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
+	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/outcome", "internal/typed", "participant"}},
 	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "internal/trace", "participant"}},
 	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/txnid", "participant"}},
 	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed", "participant"}},
 	"internal/agent/rabbitmq": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed", "participant"}},
 
 	// Test beds and the demo.
-	"internal/test/certtest":    {Ring: Edge},
-	"internal/test/proxytest":   {Ring: Edge},
-	"internal/test/kafkatest":   {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/freeport", "internal/demo/localserver"}},
-	"internal/test/mysqltest":   {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/demo/localserver"}},
-	"internal/test/natstest":    {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/demo/localserver"}},
+	"internal/test/certtest":       {Ring: Edge},
+	"internal/test/proxytest":      {Ring: Edge},
+	"internal/test/kafkatest":      {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/freeport", "internal/demo/localserver"}},
+	"internal/test/mysqltest":      {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/demo/localserver"}},
+	"internal/test/natstest":       {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/demo/localserver"}},
+	"internal/test/transitiontest": {Ring: Edge, Imports: []string{"internal/outcome", "participant"}},
+
 	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/proxytest", "participant", "rm/rmtest"}},
 	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/test/certtest", "internal/demo/localserver"}},
 	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/demo/localserver"}},
@@ -195,7 +210,7 @@ var Libraries = map[string][]string{
 	"github.com/hashicorp/raft":           {"internal/replog"},
 	"github.com/hashicorp/go-hclog":       {"internal/replog"},
 	"github.com/cockroachdb/pebble":       {"internal/replog", "internal/history"}, // history uses only its file system interface
-	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe", "internal/conformance/database"},
+	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/agentlink", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe", "internal/conformance/database"},
 	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "internal/conformance/database", "examples/conformance/client"},
 	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo/..."},
 	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo/..."},

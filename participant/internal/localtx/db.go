@@ -6,25 +6,23 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/participant/internal/mysql"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // DB runs local transactions and queries on a pool. It is safe for concurrent use.
 type DB struct {
 	Dialect store.Dialect
+	Begin   BeginFunc // if set, takes the place of BeginTx
 
 	pool    *sql.DB
-	mysql   *mysql.Server // nil unless the database is MySQL or MariaDB
 	minIdle time.Duration
 	writer  chan struct{} // semaphore for this process's single write transaction; nil if not needed
 	waiting *atomic.Int64 // number of calls waiting for writer
 }
 
-// New returns a DB for the pool. server must be set for MySQL and MariaDB only. A transaction may be idle for at
-// least minIdle, or without limit if that is 0.
-func New(pool *sql.DB, dialect store.Dialect, server *mysql.Server, minIdle time.Duration) *DB {
-	db := &DB{Dialect: dialect, pool: pool, mysql: server, minIdle: minIdle, waiting: new(atomic.Int64)}
+// New returns a DB for the pool. A transaction may be idle for at least minIdle, or without limit if that is 0.
+func New(pool *sql.DB, dialect store.Dialect, minIdle time.Duration) *DB {
+	db := &DB{Dialect: dialect, pool: pool, minIdle: minIdle, waiting: new(atomic.Int64)}
 	if dialect.SingleWriter {
 		db.writer = make(chan struct{}, 1)
 	}
@@ -40,9 +38,6 @@ func (db *DB) WithDialect(dialect store.Dialect) *DB {
 
 // CreateTables runs the statements of a schema.
 func (db *DB) CreateTables(ctx context.Context, schema []string) error {
-	if db.mysql != nil {
-		return mysql.CreateTables(ctx, db.pool, schema)
-	}
 	policy := Policy{Options: db.Dialect.Options(sql.LevelReadCommitted), MaxAttempts: maxSchemaAttempts}
 	return db.Transact(ctx, policy, func(tx *sql.Tx) (bool, error) {
 		for _, statement := range schema {
@@ -54,8 +49,8 @@ func (db *DB) CreateTables(ctx context.Context, schema []string) error {
 	})
 }
 
-// TakeWriter waits for its turn, if the database has a single writer.
-func (db *DB) TakeWriter(ctx context.Context) (release func(), err error) {
+// takeWriter waits for its turn, if the database has a single writer.
+func (db *DB) takeWriter(ctx context.Context) (release func(), err error) {
 	if db.writer != nil {
 		db.waiting.Add(1)
 		defer db.waiting.Add(-1)
@@ -63,7 +58,7 @@ func (db *DB) TakeWriter(ctx context.Context) (release func(), err error) {
 	return db.takeWriterInBackground(ctx)
 }
 
-// takeWriterInBackground is like TakeWriter, but does not cause open branches to be suspended.
+// takeWriterInBackground is like takeWriter, but does not cause open branches to be suspended.
 func (db *DB) takeWriterInBackground(ctx context.Context) (release func(), err error) {
 	if db.writer == nil {
 		return func() {}, nil
@@ -76,5 +71,5 @@ func (db *DB) takeWriterInBackground(ctx context.Context) (release func(), err e
 	}
 }
 
-// HasWaitingWriters reports whether a call is waiting in TakeWriter.
+// HasWaitingWriters reports whether a call is waiting in takeWriter.
 func (db *DB) HasWaitingWriters() bool { return db.waiting.Load() > 0 }

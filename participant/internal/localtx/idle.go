@@ -30,13 +30,8 @@ func (db *DB) idleLimit(ctx context.Context) time.Duration {
 	return limit + idleGrace
 }
 
-// OpenIdleLimit is idleLimit for an open branch. Between two statements, one call may end and the next may begin.
-func (db *DB) OpenIdleLimit(ctx context.Context, openIdle time.Duration) time.Duration {
-	return 2*db.idleLimit(ctx) + min(openIdle, maxIdleLimit)
-}
-
-// LimitIdleTime sets the idle limit of tx. On MySQL, BeginMySQL does that.
-func (db *DB) LimitIdleTime(ctx context.Context, tx *sql.Tx, limit time.Duration) error {
+// limitIdleTime sets the idle limit of tx.
+func (db *DB) limitIdleTime(ctx context.Context, tx *sql.Tx, limit time.Duration) error {
 	if limit == 0 || db.Dialect.LimitIdle == nil {
 		return nil
 	}

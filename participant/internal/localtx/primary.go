@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/assent-tx/assent/participant/internal/mysql"
 	"github.com/assent-tx/assent/participant/internal/pool"
-	"github.com/assent-tx/assent/participant/internal/postgres"
 )
 
 // After a failover, the pool may hold or open connections to a standby. A standby shows neither prepared
@@ -37,12 +35,10 @@ func (db *DB) onOneServer(ctx context.Context, f func(*sql.Conn) error) error {
 	defer done()
 	defer conn.Close()
 	err = f(conn)
-	if errors.Is(err, mysql.ErrReadOnly) {
+	if err != nil && db.Dialect.Standby != "" && db.Dialect.IsStandby(err) {
 		pool.Discard(conn)
-	} else if postgres.SQLState(err) == postgres.ReadOnlyTransaction {
-		pool.Discard(conn)
-		if !errors.Is(err, postgres.ErrStandby) {
-			err = fmt.Errorf("%w: %w", postgres.ErrStandby, err)
+		if !errors.Is(err, db.Dialect.ErrStandby) {
+			err = fmt.Errorf("%w: %w", db.Dialect.ErrStandby, err)
 		}
 	}
 	return err
@@ -66,11 +62,8 @@ func (db *DB) OnPrimary(ctx context.Context, f func(*sql.Conn) error) error {
 		if err := conn.QueryRowContext(ctx, db.Dialect.Standby).Scan(&standby); err != nil {
 			return fmt.Errorf("check whether the server is a standby: %w", err)
 		}
-		switch {
-		case standby && db.mysql != nil:
-			return mysql.ErrReadOnly
-		case standby:
-			return postgres.ErrStandby
+		if standby {
+			return db.Dialect.ErrStandby
 		}
 		return f(conn)
 	})

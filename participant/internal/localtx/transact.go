@@ -1,6 +1,7 @@
 package localtx
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -8,8 +9,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/assent-tx/assent/participant/internal/mysql"
-	"github.com/assent-tx/assent/participant/internal/postgres"
 	"github.com/assent-tx/assent/participant/internal/sqlite"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -18,19 +17,33 @@ import (
 type Policy struct {
 	Options     *sql.TxOptions
 	MaxAttempts int
-	Background  bool        // no call waits for it, so open branches need not be suspended
-	BeginXA     XABeginFunc // if set, the transaction is an XA transaction
-	ClaimsRow   bool        // the caller sends the pending start of an XA transaction, with its first statement
+	Background  bool      // no call waits for it, so open branches need not be suspended
+	Begin       BeginFunc // if set, takes the place of DB.Begin
 }
 
-// XABeginFunc begins the XA transaction of a branch.
-type XABeginFunc func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*mysql.Tx, error)
+// BeginFunc begins a transaction that the server ends once it has been idle for the given time.
+type BeginFunc func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*Tx, error)
+
+// Tx is a local transaction that outlives the context which began it.
+type Tx struct {
+	SQL    *sql.Tx
+	Commit func(context.Context) error            // it may have committed even if an error is returned
+	End    func(ctx context.Context, cause error) // rolls back unless it has committed, and releases the connection
+	Guard  *sqlite.Guard                          // may be nil
+}
+
+func (db *DB) beginner(policy Policy) BeginFunc {
+	if policy.Begin != nil {
+		return policy.Begin
+	}
+	return db.Begin
+}
 
 // Transact runs f in a local transaction, and retries in a new one after a retryable error. f reports
 // whether to commit, and an error rolls back. If the commit itself fails, the transaction may still have
 // committed. That is safe: no definite response was sent, and the next call finds the row.
 func (db *DB) Transact(ctx context.Context, policy Policy, f func(tx *sql.Tx) (commit bool, err error)) error {
-	take := db.TakeWriter
+	take := db.takeWriter
 	if policy.Background {
 		take = db.takeWriterInBackground
 	}
@@ -40,8 +53,8 @@ func (db *DB) Transact(ctx context.Context, policy Policy, f func(tx *sql.Tx) (c
 	}
 	defer release()
 	return db.Retry(ctx, policy.MaxAttempts, func() error {
-		if db.mysql != nil {
-			return db.transactMySQL(ctx, policy, f)
+		if db.beginner(policy) != nil {
+			return db.transactCustom(ctx, policy, f)
 		}
 		return db.transactOnce(ctx, policy.Options, f)
 	})
@@ -49,7 +62,7 @@ func (db *DB) Transact(ctx context.Context, policy Policy, f func(tx *sql.Tx) (c
 
 func (db *DB) transactOnce(ctx context.Context, options *sql.TxOptions, f func(tx *sql.Tx) (bool, error)) error {
 	return db.OnServer(ctx, func(conn *sql.Conn) error {
-		guard, err := db.Guard(conn)
+		guard, err := db.guard(conn)
 		if err != nil {
 			return err
 		}
@@ -60,15 +73,12 @@ func (db *DB) transactOnce(ctx context.Context, options *sql.TxOptions, f func(t
 		}
 		defer func() { _ = tx.Rollback() }() // also if f panics; a no-op after a commit
 		commit := false
-		if err = db.LimitIdleTime(ctx, tx, db.idleLimit(ctx)); err == nil {
+		if err = db.limitIdleTime(ctx, tx, db.idleLimit(ctx)); err == nil {
 			commit, err = f(tx)
 		}
-		err = Explain(ctx, guard, err)
+		err = db.Explain(ctx, guard, err)
 		if err == nil && commit {
-			guard.Disarm()
-			if err = tx.Commit(); err != nil {
-				err = &store.CommitError{Err: err}
-			}
+			err = commitGuarded(tx, guard)
 		}
 		if errors.Is(err, driver.ErrBadConn) { // not wrapped: the work has begun, so OnServer must not retry it
 			return fmt.Errorf("the connection was lost: %s", err.Error())
@@ -77,8 +87,8 @@ func (db *DB) transactOnce(ctx context.Context, options *sql.TxOptions, f func(t
 	})
 }
 
-// Guard blocks commits on conn until Disarm is called. It returns nil if the database needs no guard.
-func (db *DB) Guard(conn *sql.Conn) (*sqlite.Guard, error) {
+// guard blocks commits on conn until Disarm is called. It returns nil if the database needs no guard.
+func (db *DB) guard(conn *sql.Conn) (*sqlite.Guard, error) {
 	if !db.Dialect.MayEndTxEarly {
 		return nil, nil //nolint:nilnil // Disarm and Explain accept a nil guard
 	}
@@ -87,16 +97,17 @@ func (db *DB) Guard(conn *sql.Conn) (*sqlite.Guard, error) {
 
 // Explain wraps an error of the work in store.ErrTxEndedEarly if it was caused by the premature end of the
 // local transaction, unless ctx has ended.
-func Explain(ctx context.Context, g *sqlite.Guard, err error) error {
-	if ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || postgres.IsCommitGuardError(err) || err != nil && g.HasTripped()) {
+func (db *DB) Explain(ctx context.Context, g *sqlite.Guard, err error) error {
+	guarded := g.HasTripped() || db.Dialect.IsGuardError != nil && db.Dialect.IsGuardError(err)
+	if err != nil && ctx.Err() == nil && (guarded || errors.Is(err, sql.ErrTxDone)) {
 		return fmt.Errorf("%w: %w", store.ErrTxEndedEarly, err)
 	}
 	return err
 }
 
-// transactMySQL is transactOnce for MySQL and MariaDB.
-func (db *DB) transactMySQL(ctx context.Context, policy Policy, f func(tx *sql.Tx) (bool, error)) (err error) {
-	t, err := db.BeginMySQL(ctx, policy, db.idleLimit(ctx))
+// transactCustom is transactOnce with a BeginFunc.
+func (db *DB) transactCustom(ctx context.Context, policy Policy, f func(tx *sql.Tx) (bool, error)) (err error) {
+	t, err := db.beginner(policy)(ctx, policy.Options.Isolation, db.idleLimit(ctx))
 	if err != nil {
 		return err
 	}
@@ -105,25 +116,65 @@ func (db *DB) transactMySQL(ctx context.Context, policy Policy, f func(tx *sql.T
 	if err == nil && commit {
 		err = t.Commit(ctx)
 	}
-	if errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil {
-		return fmt.Errorf("%w: %w", store.ErrTxEndedEarly, err)
-	}
-	return err
+	return db.Explain(ctx, nil, err)
 }
 
-// BeginMySQL begins a local transaction.
-func (db *DB) BeginMySQL(ctx context.Context, policy Policy, idle time.Duration) (t *mysql.Tx, err error) {
-	xa := policy.BeginXA != nil
-	if xa {
-		t, err = policy.BeginXA(ctx, policy.Options.Isolation, idle)
-	} else {
-		t, err = db.mysql.Begin(ctx, policy.Options.Isolation, idle, "")
+// Connector acquires a connection.
+type Connector func(context.Context) (conn *sql.Conn, disconnect func(), err error)
+
+// Open begins a transaction that stays open between calls, which may be openIdle apart. timeout bounds its rollback.
+// If it returns a Tx, even with an error, the caller must end that.
+func (db *DB) Open(ctx context.Context, policy Policy, connect Connector, openIdle, timeout time.Duration) (*Tx, error) {
+	idle := 2*db.idleLimit(ctx) + min(openIdle, maxIdleLimit) // between two statements, one call may end and the next may begin
+	if begin := db.beginner(policy); begin != nil {
+		return begin(ctx, policy.Options.Isolation, idle)
 	}
-	if err != nil || !t.IsPending() || xa && policy.ClaimsRow {
-		return t, err
-	}
-	if err := t.Start(ctx); err != nil {
+	release, err := db.takeWriter(ctx)
+	if err != nil {
 		return nil, err
 	}
-	return t, nil
+	conn, disconnect, err := connect(ctx)
+	if err != nil {
+		release()
+		return nil, err
+	}
+	// The transaction's context must outlive the call. It is never canceled while the connection is
+	// healthy, because that would discard the connection.
+	life, discardConn := context.WithCancel(context.Background())
+	t := new(Tx)
+	t.End = func(context.Context, error) {
+		if t.SQL != nil {
+			late := time.AfterFunc(timeout, discardConn)
+			_ = t.SQL.Rollback() // fails only if the connection is lost or the transaction has ended
+			late.Stop()
+		}
+		discardConn()
+		t.Guard.Disarm()
+		disconnect()
+		release()
+	}
+	t.Commit = func(ctx context.Context) error {
+		defer context.AfterFunc(ctx, discardConn)()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return commitGuarded(t.SQL, t.Guard)
+	}
+	if t.Guard, err = db.guard(conn); err != nil {
+		return t, err
+	}
+	inTime := context.AfterFunc(ctx, discardConn)
+	t.SQL, err = conn.BeginTx(life, policy.Options)
+	if !inTime() || err != nil {
+		return t, cmp.Or(err, ctx.Err())
+	}
+	return t, db.limitIdleTime(ctx, t.SQL, idle)
+}
+
+func commitGuarded(tx *sql.Tx, guard *sqlite.Guard) error {
+	guard.Disarm()
+	if err := tx.Commit(); err != nil {
+		return &store.CommitError{Err: err}
+	}
+	return nil
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// AttachedBranches keeps the connections that prepared XA transactions are attached to. Losing one is
+// attachedBranches keeps the connections that prepared XA transactions are attached to. Losing one is
 // safe: the transaction stays prepared, and another connection can end it.
-type AttachedBranches struct {
+type attachedBranches struct {
 	mu       sync.Mutex
 	branches map[protocol.BranchKey]*attachedBranch
 	watchers sync.WaitGroup
@@ -33,7 +33,7 @@ type attachedBranch struct {
 const pingInterval = 500 * time.Millisecond
 
 // add takes over the connection of a prepared transaction.
-func (a *AttachedBranches) add(key protocol.BranchKey, t *Tx, free func()) {
+func (a *attachedBranches) add(key protocol.BranchKey, t *Tx, free func()) {
 	a.drop(key) // the server has accepted the XID again, so an earlier connection no longer has it
 	b := &attachedBranch{Tx: t, since: time.Now(), free: free, taken: make(chan struct{}), unwatched: make(chan struct{})}
 	a.mu.Lock()
@@ -46,7 +46,7 @@ func (a *AttachedBranches) add(key protocol.BranchKey, t *Tx, free func()) {
 }
 
 // watch pings the connection until the branch is taken, and removes the branch if that fails.
-func (a *AttachedBranches) watch(key protocol.BranchKey, b *attachedBranch) {
+func (a *attachedBranches) watch(key protocol.BranchKey, b *attachedBranch) {
 	defer close(b.unwatched)
 	for err := error(nil); err == nil; {
 		select {
@@ -68,7 +68,7 @@ func (a *AttachedBranches) watch(key protocol.BranchKey, b *attachedBranch) {
 }
 
 // take removes a branch and hands its connection to the caller. It returns nil if there is none.
-func (a *AttachedBranches) take(key protocol.BranchKey) *attachedBranch {
+func (a *attachedBranches) take(key protocol.BranchKey) *attachedBranch {
 	a.mu.Lock()
 	b := a.branches[key]
 	delete(a.branches, key)
@@ -82,7 +82,7 @@ func (a *AttachedBranches) take(key protocol.BranchKey) *attachedBranch {
 
 // End runs XA COMMIT or XA ROLLBACK on the branch's connection, and reports whether that succeeded. It
 // returns an error only if the branch is still attached, so that the next call can use the connection.
-func (a *AttachedBranches) End(ctx context.Context, key protocol.BranchKey, statement string) (ended bool, err error) {
+func (a *attachedBranches) End(ctx context.Context, key protocol.BranchKey, statement string) (ended bool, err error) {
 	b := a.take(key)
 	if b == nil {
 		return false, nil
@@ -103,7 +103,7 @@ func (a *AttachedBranches) End(ctx context.Context, key protocol.BranchKey, stat
 }
 
 // drop closes a branch's connection, which leaves the branch prepared.
-func (a *AttachedBranches) drop(key protocol.BranchKey) {
+func (a *attachedBranches) drop(key protocol.BranchKey) {
 	if b := a.take(key); b != nil {
 		pool.Discard(b.conn)
 		b.free()
@@ -111,21 +111,21 @@ func (a *AttachedBranches) drop(key protocol.BranchKey) {
 }
 
 // Has reports whether the branch is attached to a connection of this process.
-func (a *AttachedBranches) Has(key protocol.BranchKey) bool {
+func (a *attachedBranches) Has(key protocol.BranchKey) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.branches[key] != nil
 }
 
 // Count returns the number of connections that branches hold.
-func (a *AttachedBranches) Count() int {
+func (a *attachedBranches) Count() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.branches)
 }
 
 // newest returns the number of branches, the highest of their transaction ids, and when the last one was attached.
-func (a *AttachedBranches) newest() (count int, transaction string, attached time.Time) {
+func (a *attachedBranches) newest() (count int, transaction string, attached time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for key, b := range a.branches { // in any order: the results are maximums
@@ -137,7 +137,7 @@ func (a *AttachedBranches) newest() (count int, transaction string, attached tim
 }
 
 // Close drops all branches. No call may be in progress.
-func (a *AttachedBranches) Close() {
+func (a *attachedBranches) Close() {
 	a.mu.Lock()
 	keys := slices.Collect(maps.Keys(a.branches))
 	a.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 func Dialect() store.Dialect {
 	return store.Dialect{
 		Name:          "MySQL",
-		MySQL:         true,
+		ReservedConns: 1,
 		MayEndTxEarly: true, // a deadlock rolls back the whole transaction
 		Schema:        schema,
 		Queries:       func(store.Timeouts) store.Queries { return queries() },
@@ -25,8 +25,9 @@ func Dialect() store.Dialect {
 		LockTimeout:   IsLockTimeout,
 		RefusalReason: func(error) string { return "" }, // there are no deferred constraints
 		TxOpen:        txOpen,
-		Standby:       `SELECT ` + ReadOnlyCondition,
-		Advise:        adviseOnEngines,
+		Standby:       `SELECT ` + readOnlyCondition,
+		IsStandby:     func(err error) bool { return errors.Is(err, ErrReadOnly) },
+		ErrStandby:    ErrReadOnly,
 		Inbox:         inbox,
 	}
 }
@@ -41,8 +42,8 @@ func PreparedDialect() store.Dialect {
 	return d
 }
 
-// ReadOnlyCondition is an SQL condition. The variable is a number or a word, depending on the version.
-const ReadOnlyCondition = `CONCAT(@@global.read_only) NOT IN ('0', 'OFF')`
+// readOnlyCondition is an SQL condition. The variable is a number or a word, depending on the version.
+const readOnlyCondition = `CONCAT(@@global.read_only) NOT IN ('0', 'OFF')`
 
 // schema stores text in binary columns, so that it is compared bytewise and no character set
 // applies. session and connection_id identify the local transaction that last wrote the row; see
@@ -79,13 +80,13 @@ var schema = []string{
 	) ENGINE = InnoDB`,
 }
 
+const insertInto = store.InsertInto + `, session, connection_id) VALUES `
+
 func queries() store.Queries {
 	q := store.PlainQueries()
 	// A duplicate is an error, which undoes only this statement. INSERT IGNORE would hide other errors,
 	// and the row count of ON DUPLICATE KEY UPDATE depends on the DSN.
-	q.Insert = `INSERT INTO assent_outcome
-		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms, session, connection_id)
-		VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, @assent_session, CONNECTION_ID())`
+	q.Insert = insertInto + `(` + store.InsertValues + `, @assent_session, CONNECTION_ID())`
 	q.Lock = store.ReadQuery + ` FOR UPDATE`
 	q.Claim = `SELECT 1 FROM assent_outcome WHERE txn = ? AND branch = ? FOR UPDATE NOWAIT`
 	q.Finish = "" // there is no UPDATE … RETURNING
@@ -108,10 +109,10 @@ func txOpen(ctx context.Context, tx *sql.Tx, table string, key protocol.BranchKe
 	return open, err
 }
 
-// Remove deletes the rows whose keys the query returns. A DELETE over a range would wait for every
+// Remove deletes the rows whose keys Queries.Remove returns. A DELETE over a range would wait for every
 // locked row in it, including the uncommitted rows of prepared branches.
-func Remove(ctx context.Context, tx *sql.Tx, table, query string, args []any) error {
-	rows, err := tx.QueryContext(ctx, query, args...)
+func (d driver) Remove(ctx context.Context, tx *sql.Tx, args []any) error {
+	rows, err := tx.QueryContext(ctx, d.B.Queries.Remove, args...)
 	if err != nil {
 		return err
 	}
@@ -132,13 +133,14 @@ func Remove(ctx context.Context, tx *sql.Tx, table, query string, args []any) er
 	// off sql_safe_updates, which rejects the join: the first on MariaDB, the second on MySQL.
 	_, err = tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ o
 		FROM (`+strings.Join(keys, " UNION ALL ")+`) k
-		STRAIGHT_JOIN `+table+` o FORCE INDEX (PRIMARY) ON o.txn = k.txn AND o.branch = k.branch`)
+		STRAIGHT_JOIN `+d.B.Table+` o FORCE INDEX (PRIMARY) ON o.txn = k.txn AND o.branch = k.branch`)
 	return err
 }
 
 // CreateTables runs those statements of schema whose table is missing, because even CREATE TABLE IF
 // NOT EXISTS needs the right to create tables. It rejects a table that is not transactional.
-func CreateTables(ctx context.Context, db *sql.DB, schema []string) error {
+func (d driver) CreateTables(ctx context.Context, schema []string) error {
+	db := d.B.Pool
 	for _, statement := range schema {
 		table := strings.Fields(strings.TrimPrefix(statement, "CREATE TABLE IF NOT EXISTS"))[0]
 		var engine sql.NullString
@@ -179,9 +181,12 @@ func adviseOnEngines(ctx context.Context, db *sql.DB) string {
 	return ""
 }
 
-// CheckUndoable returns a reason to refuse work that has written to a table that is not transactional. The server
+// CheckWork returns a reason to refuse work that has written to a table that is not transactional. The server
 // reveals that only with a warning on a rollback, even if that is to a savepoint and undoes nothing.
-func CheckUndoable(ctx context.Context, tx *sql.Tx) (refusal string, err error) {
+func (d driver) CheckWork(ctx context.Context, tx *sql.Tx) (refusal string, err error) {
+	if !d.server.OtherEngines || d.B.Actions { // a refused action may be retried
+		return "", nil
+	}
 	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_undoable`); IsError(err, engineUnsupported) {
 		return "the work read or wrote an Aria table, and a write to it cannot be undone: convert the table to InnoDB", nil
 	} else if err != nil {
@@ -216,7 +221,8 @@ var inbox = store.InboxQueries{
 		KEY by_age (consumer, handled_ms)
 	) ENGINE = InnoDB`},
 	// A duplicate changes the row, which counts as 2 rows. Its commit then waits until the first delivery's is
-	// durable; see syncRow in package participant.
-	Insert: store.InboxInsert + ` ON DUPLICATE KEY UPDATE handled_ms = handled_ms + 1`,
-	Expire: `DELETE FROM assent_inbox WHERE consumer = ? AND handled_ms < ? ORDER BY handled_ms, id_hash LIMIT ?`,
+	// durable; see Backend.update.
+	WritesDuplicates: true,
+	Insert:           store.InboxInsert + ` ON DUPLICATE KEY UPDATE handled_ms = handled_ms + 1`,
+	Expire:           `DELETE FROM assent_inbox WHERE consumer = ? AND handled_ms < ? ORDER BY handled_ms, id_hash LIMIT ?`,
 }

@@ -10,20 +10,20 @@ import (
 // Error numbers of MySQL and MariaDB that this package acts on.
 const (
 	recordChanged      = 1020 // MariaDB's innodb_snapshot_isolation
-	DuplicateKey       = 1062
+	duplicateKey       = 1062
 	syntaxError        = 1064
 	unknownThread      = 1094
 	engineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table
 	incompleteRollback = 1196 // a warning
 	lockWaitTimeout    = 1205
 	deadlock           = 1213
-	SubqueryRows       = 1242
+	subqueryRows       = 1242
 	OptionPrevents     = 1290 // read_only
 	incorrectValue     = 1366
-	XAUnknown          = 1397
+	xaUnknown          = 1397
 	xaWrongState       = 1399
-	XAFatal            = 1401 // also XA RECOVER without XA_RECOVER_ADMIN
-	XARolledBack       = 1402
+	xaFatal            = 1401 // also XA RECOVER without XA_RECOVER_ADMIN
+	xaRolledBack       = 1402
 	wrongValueForType  = 1411
 	xaDuplicate        = 1440
 	xaTimeout          = 1613
@@ -74,7 +74,7 @@ func IsError(err error, numbers ...int) bool {
 
 // Retryable reports whether the transaction had no effect, and may succeed if retried.
 func Retryable(err error) bool {
-	return IsError(err, deadlock, xaDeadlock, xaTimeout, XARolledBack, xaRetry, recordChanged)
+	return IsError(err, deadlock, xaDeadlock, xaTimeout, xaRolledBack, xaRetry, recordChanged)
 }
 
 // IsLockTimeout reports whether a lock was not granted in time.
@@ -96,6 +96,9 @@ const integrityClass = "23"
 
 // xaRefusalReason returns why a prepare's error is a no vote, or "" if it is not.
 func xaRefusalReason(err error) string {
+	if errors.Is(err, errSlotsPrepared) {
+		return errSlotsPrepared.Error()
+	}
 	e := FieldsOf(err)
 	if Retryable(err) || IsLockTimeout(err) || strings.HasPrefix(e.State, integrityClass) ||
 		IsError(err, checkViolated, xaWrongState, xaTemporaryTable, mixedEngines) {

@@ -52,11 +52,11 @@ func (t *Tx) started(ctx context.Context, err error) error {
 	xid := t.pending.xid
 	t.pending = nil
 	switch {
-	case err == nil, IsError(err, DuplicateKey):
+	case err == nil, IsError(err, duplicateKey):
 		t.xid = xid
 	case IsError(err, xaDuplicate):
 		return store.ErrBranchBusy
-	case IsError(err, SubqueryRows):
+	case IsError(err, subqueryRows):
 		t.state = txUncertain // the next connection may reach the primary
 		return t.server.recheck(ctx, t.conn)
 	}
@@ -91,9 +91,6 @@ func (t *Tx) concludeJoined(ctx context.Context, next txState, statements []stri
 	return err
 }
 
-// IsPending reports whether the start has yet to be sent, with Start or StartWith.
-func (t *Tx) IsPending() bool { return t.pending != nil }
-
 // Start sends the pending start. If that fails, it ends the transaction.
 func (t *Tx) Start(ctx context.Context) error {
 	if err := t.started(ctx, t.exec(ctx, t.pending.statements)); err != nil {
@@ -109,10 +106,7 @@ func (t *Tx) Start(ctx context.Context) error {
 // StartWith sends the pending start and query in one request, and scans a row into results if there are any. Unless
 // reached is set, err is why the query did not run.
 func (t *Tx) StartWith(ctx context.Context, query string, args, results []any) (reached bool, err error) {
-	if query, err = inlineArgs(query, args); err != nil {
-		return false, err
-	}
-	query = t.pending.statements + "; " + query
+	query = string(appendQuery([]byte(t.pending.statements+"; "), query, args...))
 	if len(results) > 0 {
 		err = t.SQL.QueryRowContext(ctx, query).Scan(results...)
 	} else {

@@ -5,30 +5,30 @@ import (
 	"database/sql"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/protocol"
-	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// OwnSession is the session in the outcome row of an own branch. It names no user-level lock, so the
+// ownSession is the session in the outcome row of an own branch. It names no user-level lock, so the
 // application's connection is never killed: it may be back in its pool by the time that KILL arrives.
 // sdk/sql/mysql.sql depends on the value.
-const OwnSession = "own"
+const ownSession = "own"
 
-// RowOwner is the session that wrote a branch's row, whether or not that is committed.
-type RowOwner struct {
+// rowOwner is the session that wrote a branch's row, whether or not that is committed.
+type rowOwner struct {
 	Lock       string // empty if there is no row
 	connection uint64
-	Alive      bool      // the session still holds its user-level lock
-	twoPhase   bool      // the row is that of a yes vote in a two-phase commit
-	Seen       store.Row // the row's term and token
+	Alive      bool          // the session still holds its user-level lock
+	twoPhase   bool          // the row is that of a yes vote in a two-phase commit
+	Seen       outcome.Stamp // the row's term and token
 }
 
 // Orphaned reports whether the row is committed, prepared or being rolled back, but no longer worked on. That is
 // never known of an own branch.
-func (o RowOwner) Orphaned() bool { return o.twoPhase && !o.Alive && o.Lock != OwnSession }
+func (o rowOwner) Orphaned() bool { return o.twoPhase && !o.Alive && o.Lock != ownSession }
 
 // Evict kills the owner's session, and reports whether the server may still have it.
-func (o RowOwner) Evict(ctx context.Context, conn *sql.Conn) (present bool, err error) {
+func (o rowOwner) Evict(ctx context.Context, conn *sql.Conn) (present bool, err error) {
 	if present, err = Kill(ctx, conn, o.Lock); err != nil || present {
 		return present, err
 	}
@@ -38,8 +38,8 @@ func (o RowOwner) Evict(ctx context.Context, conn *sql.Conn) (present bool, err 
 	return present, err
 }
 
-// ReadOwner returns the owner of a branch's row, or sql.ErrNoRows. tx must run at read uncommitted.
-func ReadOwner(ctx context.Context, tx *sql.Tx, key protocol.BranchKey) (o RowOwner, err error) {
+// readOwner returns the owner of a branch's row, or sql.ErrNoRows. tx must run at read uncommitted.
+func readOwner(ctx context.Context, tx *sql.Tx, key protocol.BranchKey) (o rowOwner, err error) {
 	err = tx.QueryRowContext(ctx, `SELECT session, connection_id, term, token,
 			IS_USED_LOCK(CAST(session AS CHAR)) IS NOT NULL, state = 'committed' AND NOT one_phase
 			FROM assent_outcome WHERE txn = ? AND branch = ?`, key.Transaction, key.Branch).Scan(&o.Lock, &o.connection, &o.Seen.Term, &o.Seen.Token, &o.Alive, &o.twoPhase)

@@ -38,11 +38,11 @@ type Server struct {
 	Changes atomic.Uint64 // see participant.XAStats.ServerChanges
 }
 
-// MinConns covers the reserved connection, one to end branches, and two that hold them.
-const MinConns = 4
+// minConns covers the reserved connection, one to end branches, and two that hold them.
+const minConns = 4
 
-// NewServer reads the server's version and settings.
-func NewServer(ctx context.Context, db *sql.DB, log *slog.Logger, work store.Timeouts, callTimeout time.Duration) (*Server, error) {
+// newServer reads the server's version and settings.
+func newServer(ctx context.Context, db *sql.DB, log *slog.Logger, work store.Timeouts, callTimeout time.Duration) (*Server, error) {
 	m := &Server{
 		db: db, Log: log, Variables: make(map[string]string),
 		timeouts: work, callTimeout: callTimeout,
@@ -118,14 +118,14 @@ func (m *Server) Check() error {
 	case strings.Contains(v["sql_mode"], "EMPTY_STRING_IS_NULL"):
 		return errors.New("the sessions have EMPTY_STRING_IS_NULL in sql_mode: set sql_mode without it in the DSN")
 	}
-	if conns := m.db.Stats().MaxOpenConnections; conns > 0 && conns < MinConns {
-		return fmt.Errorf("the pool allows %d connections, but at least %d are needed", conns, MinConns)
+	if conns := m.db.Stats().MaxOpenConnections; conns > 0 && conns < minConns {
+		return fmt.Errorf("the pool allows %d connections, but at least %d are needed", conns, minConns)
 	}
 	return checkSyncing(v["innodb_flush_log_at_trx_commit"], on("log_bin"), v["sync_binlog"])
 }
 
-// NotSyncingCondition is the SQL condition for the settings that checkSyncing rejects.
-const NotSyncingCondition = `@@global.innodb_flush_log_at_trx_commit NOT IN (1, 3) OR (@@global.log_bin AND @@global.sync_binlog <> 1)`
+// notSyncingCondition is the SQL condition for the settings that checkSyncing rejects.
+const notSyncingCondition = `@@global.innodb_flush_log_at_trx_commit NOT IN (1, 3) OR (@@global.log_bin AND @@global.sync_binlog <> 1)`
 
 // checkSyncing rejects a server that does not sync its logs at every commit.
 func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
@@ -142,7 +142,7 @@ func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
 func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
 	var readOnly, binlog bool
 	var flushLog, syncBinlog string
-	err := conn.QueryRowContext(ctx, `SELECT `+ReadOnlyCondition+`, @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog`).
+	err := conn.QueryRowContext(ctx, `SELECT `+readOnlyCondition+`, @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog`).
 		Scan(&readOnly, &flushLog, &binlog, &syncBinlog)
 	switch {
 	case err != nil:
@@ -159,13 +159,13 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
 
 // sessionSettings returns the statement that configures a session for one local transaction, and the one
 // that undoes it. The first also takes the user-level lock with the given name. It fails with
-// SubqueryRows on a read-only server, and for an XA transaction also if the server does not sync its
+// subqueryRows on a read-only server, and for an XA transaction also if the server does not sync its
 // logs or log_bin differs from binlog.
 func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa, binlog bool) (set, restore string) {
 	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
-	unfit := ReadOnlyCondition // read_only does not stop a privileged account from writing to a replica
+	unfit := readOnlyCondition // read_only does not stop a privileged account from writing to a replica
 	if xa {
-		unfit += ` OR ` + NotSyncingCondition + ` OR @@global.log_bin <> ` + strconv.FormatBool(binlog)
+		unfit += ` OR ` + notSyncingCondition + ` OR @@global.log_bin <> ` + strconv.FormatBool(binlog)
 	}
 	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + unfit + `)`
 	restore = `SET @assent_session = NULL, @assent_locked = RELEASE_LOCK('` + lock + `')`
@@ -213,9 +213,9 @@ func (m *Server) Reserve(ctx context.Context) error {
 	return err
 }
 
-// Close returns the reserved connection. It is safe to call more than once, and on nil.
+// Close returns the reserved connection. It is safe to call more than once.
 func (m *Server) Close() {
-	if m == nil || m.reserved == nil {
+	if m.reserved == nil {
 		return
 	}
 	if conn := <-m.reserved; conn != nil {
@@ -245,7 +245,7 @@ func (m *Server) ReadLatest(ctx context.Context, result any, query string, args 
 			}
 		}
 		var readOnly bool
-		if err = conn.QueryRowContext(ctx, `SELECT (`+query+`), `+ReadOnlyCondition, args...).Scan(result, &readOnly); err == nil {
+		if err = conn.QueryRowContext(ctx, `SELECT (`+query+`), `+readOnlyCondition, args...).Scan(result, &readOnly); err == nil {
 			if !readOnly {
 				return nil
 			}

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -16,7 +18,7 @@ import (
 //   - The last free slot is reserved for transactions that are already prepared elsewhere. Those can complete,
 //     which frees a slot in each database.
 //   - That is not enough with three databases. Once no slot is free and none will be without a decision, a prepare
-//     that would wait for a younger transaction votes no; see XARequest.MustYield.
+//     that would wait for a younger transaction votes no; see backend.Call.MustYield.
 
 const (
 	// slotStall is how long prepared branches must block a call before it stops waiting for a slot. Decisions that
@@ -26,7 +28,7 @@ const (
 	slotCongestion = time.Second
 )
 
-var ErrSlotsPrepared = errors.New("prepared branches hold every database connection, and waiting for one could deadlock with another database")
+var errSlotsPrepared = errors.New("prepared branches hold every database connection, and waiting for one could deadlock with another database")
 
 // xaSlots counts the XA transactions that have a connection.
 type xaSlots struct {
@@ -63,8 +65,8 @@ func (s *xaSlots) free() {
 
 // takeSlot waits until the branch may hold a connection. It does not wait while the slots are stalled, because the
 // calls that can end the stall may be queued behind this one.
-func (x *XA) takeSlot(ctx context.Context, r XARequest) error {
-	freed, patience, err := x.trySlot(r)
+func (x *XA) takeSlot(ctx context.Context, c *backend.Call) error {
+	freed, patience, err := x.trySlot(c)
 	if freed == nil {
 		return err
 	}
@@ -77,23 +79,25 @@ func (x *XA) takeSlot(ctx context.Context, r XARequest) error {
 		case <-ctx.Done():
 			return x.slots.overloaded()
 		}
-		freed, patience, err = x.trySlot(r)
+		freed, patience, err = x.trySlot(c)
 	}
 	return err
 }
 
 // trySlot takes a slot or fails, unless it returns a channel. The caller then tries again when that is closed, or
 // after patience.
-func (x *XA) trySlot(r XARequest) (freed <-chan struct{}, patience time.Duration, err error) {
+func (x *XA) trySlot(c *backend.Call) (freed <-chan struct{}, patience time.Duration, err error) {
 	prepared, youngest, attached := x.Attached.newest() // before s.mu, which is taken under the lock of x.attached
+	// A first branch will be prepared, and no other branch of its transaction is yet.
+	first := c.Kind == outcome.Prepare && c.MayWait && !c.OnePhase
 	s := &x.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// Open branches may stay for minutes, so the only slot that they leave is not reserved.
-	reserved := s.reserveLast && r.First && s.used > s.open
+	reserved := s.reserveLast && first && s.used > s.open
 	if free := s.limit - s.used; free > 1 || free == 1 && !reserved {
 		s.used++
-		if r.Open {
+		if c.Kind == outcome.Execute {
 			s.open++
 		}
 		return nil, 0, nil
@@ -102,13 +106,13 @@ func (x *XA) trySlot(r XARequest) (freed <-chan struct{}, patience time.Duration
 	if prepared > 0 && prepared+s.open >= s.used { // no running call is about to free a slot
 		if patience -= time.Since(attached); patience <= 0 {
 			s.stalled = time.Now()
-			if r.MustYield(youngest) {
-				return nil, 0, ErrSlotsPrepared
+			if c.MustYield(youngest) {
+				return nil, 0, errSlotsPrepared
 			}
 			return nil, 0, s.overloaded()
 		}
 	}
-	if r.First && time.Since(s.stalled) < slotCongestion {
+	if first && time.Since(s.stalled) < slotCongestion {
 		return nil, 0, s.overloaded()
 	}
 	if s.freed == nil {

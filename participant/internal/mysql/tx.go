@@ -67,7 +67,7 @@ func (m *Server) Begin(ctx context.Context, level sql.IsolationLevel, idle time.
 		stop()
 	}
 	if err != nil {
-		if IsError(err, SubqueryRows) {
+		if IsError(err, subqueryRows) {
 			err = m.recheck(ctx, conn)
 		}
 		pool.Discard(conn)

@@ -11,39 +11,26 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
 // xaFormat is the formatID of this package's XIDs: "ASNT". MariaDB requires it to be below 2^31.
 const xaFormat = 0x41534e54
 
-// XABranch identifies an XA transaction within its database.
-type XABranch struct {
-	Cluster string
-	Key     protocol.BranchKey
-}
-
-// XARequest describes the call that begins an XA transaction.
-type XARequest struct {
-	Branch XABranch
-	Open   bool // the transaction stays open between calls
-	First  bool // it will be prepared, and no other branch of its transaction is yet
-	// MustYield reports whether the call must vote no rather than wait for a branch of the transaction holder.
-	MustYield func(holder string) bool
-}
-
 // XA names, begins and prepares the XA transactions of one database, and limits the connections that they hold.
 type XA struct {
 	Qualifier string // the prefix of every bqual; identifies the database on its server
-	Attached  AttachedBranches
+	Attached  attachedBranches
 
 	server *Server
 	active sync.Map // *sql.Tx to *Tx
 	slots  xaSlots
 }
 
-// NewXA returns the XA for the database with the given identity.
-func NewXA(m *Server, identity string) *XA {
+// newXA returns the XA for the database with the given identity.
+func newXA(m *Server, identity string) *XA {
 	// XA RECOVER lists the whole server. The identity is not enough, because a copy of the database has it too.
 	database := m.Variables["database"]
 	if m.Variables["lower_case_table_names"] != "0" {
@@ -63,12 +50,12 @@ func NewXA(m *Server, identity string) *XA {
 
 // XID returns the branch's XID as written in statements. The gtrid is the cluster followed by the
 // transaction without its hyphens, which is exactly the limit of 64 bytes.
-func (x *XA) XID(b XABranch) string {
-	return fmt.Sprintf("X'%x',X'%x',%d", b.Cluster+strings.ReplaceAll(b.Key.Transaction, "-", ""), x.Qualifier+strconv.FormatUint(uint64(b.Key.Branch), 10), xaFormat)
+func (x *XA) XID(c *backend.Call) string {
+	return fmt.Sprintf("X'%x',X'%x',%d", c.Cluster+strings.ReplaceAll(c.Transaction, "-", ""), x.Qualifier+strconv.FormatUint(uint64(c.Branch), 10), xaFormat)
 }
 
 // parseXID parses a row of XA RECOVER, and reports whether it is a branch of this database.
-func (x *XA) parseXID(format int64, gtridLength int, data string) (b XABranch, ours bool) {
+func (x *XA) parseXID(format int64, gtridLength int, data string) (b backend.InDoubt, ours bool) {
 	const length = 64
 	if format != xaFormat || gtridLength != length || len(data) < length {
 		return b, false
@@ -76,27 +63,27 @@ func (x *XA) parseXID(format int64, gtridLength int, data string) (b XABranch, o
 	id := data[32:length]
 	number, ours := strings.CutPrefix(data[length:], x.Qualifier)
 	branch, err := strconv.ParseUint(number, 10, 32)
-	b = XABranch{Cluster: data[:32], Key: protocol.BranchKey{Transaction: id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:], Branch: uint32(branch)}}
-	return b, ours && err == nil && protocol.ValidCluster(b.Cluster) && protocol.ValidID(b.Key.Transaction)
+	b = backend.InDoubt{Cluster: data[:32], Transaction: id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:], Branch: uint32(branch)}
+	return b, ours && err == nil && protocol.ValidCluster(b.Cluster) && protocol.ValidID(b.Transaction)
 }
 
 // Begin begins the branch's XA transaction.
-func (x *XA) Begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, r XARequest) (*Tx, error) {
-	if err := x.takeSlot(ctx, r); err != nil {
+func (x *XA) Begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, c *backend.Call) (*Tx, error) {
+	if err := x.takeSlot(ctx, c); err != nil {
 		return nil, err
 	}
 	var t *Tx
 	onEnd := func(attached bool) {
-		if r.Open {
+		if c.Kind == outcome.Execute {
 			x.slots.endOpen()
 		}
 		if attached {
-			x.Attached.add(r.Branch.Key, t, x.slots.free)
+			x.Attached.add(c.BranchKey, t, x.slots.free)
 		} else {
 			x.slots.free()
 		}
 	}
-	t, err := x.server.Begin(ctx, level, idle, x.XID(r.Branch))
+	t, err := x.server.Begin(ctx, level, idle, x.XID(c))
 	if err != nil {
 		onEnd(false)
 		return nil, err
@@ -123,14 +110,14 @@ func (x *XA) Prepare(ctx context.Context, tx *sql.Tx) error {
 	return t.(*Tx).prepare(ctx)
 }
 
-// Recover returns this database's prepared branches.
-func (x *XA) Recover(ctx context.Context, conn *sql.Conn) ([]XABranch, error) {
+// Recover returns this database's prepared branches, without their ages.
+func (x *XA) Recover(ctx context.Context, conn *sql.Conn) ([]backend.InDoubt, error) {
 	rows, err := conn.QueryContext(ctx, `XA RECOVER`)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
-	var list []XABranch
+	var list []backend.InDoubt
 	for rows.Next() {
 		var format int64
 		var gtridLength, bqualLength int

@@ -8,16 +8,16 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// Limits of a PreparedCache.
+// Limits of a preparedCache.
 const (
 	maxHeldBranches     = 65_536
 	maxHeldResultsBytes = 64 << 20
 )
 
-// PreparedCache caches the branches that this process prepared: their gids, which saves a query, and their
+// preparedCache caches the branches that this process prepared: their gids, which saves a query, and their
 // results, which are invisible in the database until the commit. It is only a hint, and evicts the
 // oldest entries at its limits.
-type PreparedCache struct {
+type preparedCache struct {
 	mu       sync.Mutex
 	branches map[protocol.BranchKey]*list.Element
 	byAge    list.List // of *cacheEntry, oldest first
@@ -32,7 +32,7 @@ type cacheEntry struct {
 }
 
 // Add records a branch that has been prepared.
-func (m *PreparedCache) Add(key protocol.BranchKey, gid string, results []json.RawMessage) {
+func (m *preparedCache) Add(key protocol.BranchKey, gid string, results []json.RawMessage) {
 	r := &cacheEntry{key: key, gid: gid, results: results}
 	for _, result := range results {
 		r.bytes += len(result)
@@ -52,24 +52,24 @@ func (m *PreparedCache) Add(key protocol.BranchKey, gid string, results []json.R
 	}
 }
 
-func (m *PreparedCache) drop(e *list.Element) {
+func (m *preparedCache) drop(e *list.Element) {
 	r := m.byAge.Remove(e).(*cacheEntry) //nolint:forcetypeassert // the list holds no other type
 	delete(m.branches, r.key)
 	m.bytes -= r.bytes
 }
 
 // Has reports whether the branch is cached.
-func (m *PreparedCache) Has(key protocol.BranchKey) bool { return m.get(key) != nil }
+func (m *preparedCache) Has(key protocol.BranchKey) bool { return m.get(key) != nil }
 
 // Results returns the branch's results, or nil if it is not cached.
-func (m *PreparedCache) Results(key protocol.BranchKey) []json.RawMessage {
+func (m *preparedCache) Results(key protocol.BranchKey) []json.RawMessage {
 	if r := m.get(key); r != nil {
 		return r.results
 	}
 	return nil
 }
 
-func (m *PreparedCache) get(key protocol.BranchKey) *cacheEntry {
+func (m *preparedCache) get(key protocol.BranchKey) *cacheEntry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if e := m.branches[key]; e != nil {
@@ -79,7 +79,7 @@ func (m *PreparedCache) get(key protocol.BranchKey) *cacheEntry {
 }
 
 // Take removes the branch and returns its gid, or "" if it was not cached.
-func (m *PreparedCache) Take(key protocol.BranchKey) string {
+func (m *preparedCache) Take(key protocol.BranchKey) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.branches[key]

@@ -12,11 +12,11 @@ import (
 const oldestVersion = 130000 // pg_current_xact_id
 
 // CheckServer rejects a server that could lose votes.
-func CheckServer(ctx context.Context, db *sql.DB) error {
+func (d driver) CheckServer(ctx context.Context) error {
 	var version int
 	var versionText, fsync, synchronousCommit, readOnly string
 	var standby bool
-	err := db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_version'), pg_is_in_recovery(),
+	err := d.B.Pool.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_version'), pg_is_in_recovery(),
 		current_setting('fsync'), current_setting('synchronous_commit'), current_setting('default_transaction_read_only')`).
 		Scan(&version, &versionText, &standby, &fsync, &synchronousCommit, &readOnly)
 	switch {
@@ -34,13 +34,15 @@ func CheckServer(ctx context.Context, db *sql.DB) error {
 	case readOnly != "off":
 		return errors.New("PostgreSQL has default_transaction_read_only=on for this role and database: set it to off")
 	}
+	d.warnOfEncoding(ctx)
 	return nil
 }
 
-func checkPrepared(ctx context.Context, db *sql.DB) error {
-	if err := CheckServer(ctx, db); err != nil {
+func (d *PreparedDriver) CheckServer(ctx context.Context) error {
+	if err := d.driver.CheckServer(ctx); err != nil || d.B.Reservations.Only {
 		return err
 	}
+	db := d.B.Pool
 	var slots int
 	if err := db.QueryRowContext(ctx, `SELECT current_setting('max_prepared_transactions')::int`).Scan(&slots); err != nil {
 		return fmt.Errorf("query PostgreSQL for max_prepared_transactions: %w", err)
@@ -62,14 +64,14 @@ func checkPrepared(ctx context.Context, db *sql.DB) error {
 	return nil
 }
 
-// adviseOnEncoding warns about a client_encoding other than UTF-8. Go sends UTF-8, but the server trusts
+// warnOfEncoding warns about a client_encoding other than UTF-8. Go sends UTF-8, but the server trusts
 // the session's setting.
-func adviseOnEncoding(ctx context.Context, db *sql.DB) string {
+func (d driver) warnOfEncoding(ctx context.Context) {
 	var encoding string
-	if err := db.QueryRowContext(ctx, `SELECT current_setting('client_encoding')`).Scan(&encoding); err != nil || encoding == "UTF8" || encoding == "SQL_ASCII" {
-		return "" // SQL_ASCII does no conversion
+	err := d.B.Pool.QueryRowContext(ctx, `SELECT current_setting('client_encoding')`).Scan(&encoding)
+	if err == nil && encoding != "UTF8" && encoding != "SQL_ASCII" { // SQL_ASCII does no conversion
+		d.B.Log.Warn("the database interprets this service's text as " + encoding + ", but it is UTF-8: non-ASCII characters will be corrupted; add client_encoding=UTF8 to the DSN")
 	}
-	return "the database interprets this service's text as " + encoding + ", but it is UTF-8: non-ASCII characters will be corrupted; add client_encoding=UTF8 to the DSN"
 }
 
 // checkNothingPrepared rejects the PostgreSQL dialect while the database still has branches prepared by

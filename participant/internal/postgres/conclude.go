@@ -7,9 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
-	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
@@ -17,51 +16,47 @@ import (
 // path. They are still in effect for the package's final statements, and only the role that prepares a
 // transaction may end it. The transaction therefore records the role that began it.
 
-// RememberRole is an extra FROM item that records the current role.
-const RememberRole = ` CROSS JOIN set_config('assent.session', current_setting('session_authorization'), true) assent_session
+// rememberRole is an extra FROM item that records the current role.
+const rememberRole = ` CROSS JOIN set_config('assent.session', current_setting('session_authorization'), true) assent_session
 	CROSS JOIN set_config('assent.role', current_setting('role'), true) assent_role`
 
-// OwnRole is a list of expressions that restore the recorded role. Their order matters, because setting
+// ownRole is a list of expressions that restore the recorded role. Their order matters, because setting
 // session_authorization resets role.
-const OwnRole = `set_config('session_authorization', current_setting('assent.session'), true), set_config('role', current_setting('assent.role'), true)`
+const ownRole = `set_config('session_authorization', current_setting('assent.session'), true), set_config('role', current_setting('assent.role'), true)`
 
-// Conclusion is the last statements of a branch's local transaction, which take one round trip. Deferred constraints
-// and triggers run first, under the work's own settings.
-type Conclusion struct {
-	LocalID string // the transaction's id, as the insert of its row returned it
-	Guarded bool   // the commit guard is open
-	Update  string // from SettleStatement; optional
-}
-
-func (c Conclusion) text() string {
+// Conclude takes one round trip. Deferred constraints and triggers run first, under the work's own settings.
+func (d *PreparedDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
 	text := `SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL search_path = pg_catalog, pg_temp; ` +
-		`SELECT 1 / (pg_current_xact_id()::xid = '` + c.LocalID + `'::xid)::int, ` + OwnRole + `, ` + KeepDurable
-	if c.Guarded {
-		text = CloseCommitGuard + "; " + text
+		`SELECT 1 / (pg_current_xact_id()::xid = '` + end.LocalID + `'::xid)::int, ` + ownRole + `, ` + keepDurable
+	if d.B.Guarded() {
+		text = closeCommitGuard + "; " + text
 	}
-	if c.Update != "" {
-		text += "; " + c.Update
+	if end.Changed {
+		columns, err := end.Row.Columns(store.BytesOrNull)
+		if err != nil {
+			return false, err
+		}
+		text += "; " + inlineArgs(d.settle, append(columns, c.Transaction, c.Branch)...)
 	}
-	return text
+	if end.Prepares {
+		return false, d.prepare(ctx, tx, c, end, text)
+	}
+	if _, err := tx.ExecContext(ctx, text); err != nil {
+		return false, &prepareError{Err: err}
+	}
+	return true, nil
 }
 
-// Run runs the statements. The caller then commits tx.
-func (c Conclusion) Run(ctx context.Context, tx *sql.Tx) error {
-	if _, err := tx.ExecContext(ctx, c.text()); err != nil {
-		return &prepareError{Err: err}
-	}
-	return nil
-}
-
-// Prepare runs the statements and prepares the transaction, which detaches the work from tx.
+// prepare runs the statements and prepares the transaction, which detaches the work from tx.
 //
 // PREPARE TRANSACTION returns no error in an aborted transaction or outside a transaction. So the
 // statement before it must fail in those cases, and the one after it must find the prepared
 // transaction. BEGIN gives tx's rollback a transaction to end, so the connection returns to the pool
 // clean.
-func (c Conclusion) Prepare(ctx context.Context, tx *sql.Tx, gid string) error {
-	res, err := tx.ExecContext(ctx, c.text()+`; PREPARE TRANSACTION '`+gid+`'; BEGIN; `+
-		`SELECT 1 FROM pg_prepared_xact() WHERE gid = '`+gid+`' AND transaction = '`+c.LocalID+`'::xid`)
+func (d *PreparedDriver) prepare(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion, statements string) error {
+	gid := gidOf(c)
+	res, err := tx.ExecContext(ctx, statements+`; PREPARE TRANSACTION '`+gid+`'; BEGIN; `+
+		`SELECT 1 FROM pg_prepared_xact() WHERE gid = '`+gid+`' AND transaction = '`+end.LocalID+`'::xid`)
 	if err != nil {
 		return &prepareError{Err: err}
 	}
@@ -71,30 +66,16 @@ func (c Conclusion) Prepare(ctx context.Context, tx *sql.Tx, gid string) error {
 	case found != 1:
 		return errors.New("the transaction was not prepared, or was ended immediately")
 	}
+	d.held.Add(c.BranchKey, gid, end.Row.Results)
 	return nil
 }
 
-// prepareError is an error of a Conclusion. Unless it is a connection failure (see
+// prepareError is an error of Conclude. Unless it is a connection failure (see
 // connectionClasses), nothing was prepared or committed.
 type prepareError struct{ Err error }
 
 func (e *prepareError) Error() string { return e.Err.Error() }
 func (e *prepareError) Unwrap() error { return e.Err }
-
-// SettleStatement returns the statement that updates the branch's row to r.
-func SettleStatement(table string, key protocol.BranchKey, r *store.Row) (string, error) {
-	operations, err := store.EncodeList(r.Operations)
-	if err != nil {
-		return "", err
-	}
-	results, err := store.EncodeList(r.Results)
-	if err != nil {
-		return "", err
-	}
-	query := strings.Replace(store.PlainQueries().Settle, "assent_outcome", table, 1)
-	return inlineArgs(query, r.State, r.Digest, r.OpCount, r.OnePhase, r.Token, int64(r.Term), operations, results,
-		r.ReasonColumn(), time.Now().UnixMilli(), key.Transaction, key.Branch), nil
-}
 
 // inlineArgs inlines a query's arguments, because a multi-statement query cannot have parameters.
 func inlineArgs(query string, args ...any) string {
@@ -104,12 +85,10 @@ func inlineArgs(query string, args ...any) string {
 			switch arg := args[i-1].(type) {
 			case string: // hex-encoded, because the meaning of quotes depends on settings
 				b.WriteString("convert_from(decode('" + hex.EncodeToString([]byte(arg)) + "', 'hex'), 'UTF8')")
+			case nil:
+				b.WriteString("NULL")
 			case []byte:
-				if arg == nil {
-					b.WriteString("NULL")
-				} else {
-					b.WriteString("decode('" + hex.EncodeToString(arg) + "', 'hex')")
-				}
+				b.WriteString("decode('" + hex.EncodeToString(arg) + "', 'hex')")
 			default:
 				fmt.Fprint(&b, arg)
 			}

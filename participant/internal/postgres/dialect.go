@@ -21,14 +21,16 @@ func Dialect() store.Dialect {
 		Retryable:     Retryable,
 		LockTimeout:   func(err error) bool { return SQLState(err) == lockNotAvailable },
 		RefusalReason: refusalReason,
-		CommitGuard:   true,
+		CommitGuard:   declareCommitGuard,
+		CheckGuard:    CheckGuard,
+		IsGuardError:  isCommitGuardError,
 		TxOpen:        txOpen,
 		LimitIdle:     limitIdle,
-		Probe:         `SELECT ` + KeepDurable,
+		Probe:         `SELECT ` + keepDurable,
 		Standby:       `SELECT pg_is_in_recovery()`,
+		IsStandby:     func(err error) bool { return SQLState(err) == ReadOnlyTransaction },
+		ErrStandby:    ErrStandby,
 		Replicated:    replicated,
-		Check:         CheckServer,
-		Advise:        adviseOnEncoding,
 		Inbox:         inbox,
 		CheckTables:   checkNothingPrepared,
 	}
@@ -38,9 +40,9 @@ func Dialect() store.Dialect {
 func PreparedDialect() store.Dialect {
 	d := Dialect()
 	d.Name, d.Prepared = "PostgreSQL with prepared transactions", true
-	d.Queries = func(b store.Timeouts) store.Queries { return queries(min(b.Lock, duplicateWait), b, RememberRole) }
+	d.Queries = func(b store.Timeouts) store.Queries { return queries(min(b.Lock, duplicateWait), b, rememberRole) }
 	d.RefusalReason = preparedRefusalReason
-	d.Check = checkPrepared
+	d.ShortInsertWait = true
 	d.CheckTables = checkNothingReservedAtFirst
 	return d
 }
@@ -91,34 +93,36 @@ BEGIN
 	);
 END $$`
 
+// insertFrom inserts an outcome row. The FROM items that follow it configure the transaction.
+const insertFrom = store.InsertInto + `)
+	SELECT ?::text, ?::bigint, ?::text, ?::text, ?::bigint, ?::boolean, ?::text, ?::bigint, ?::bigint, ?::bytea, ?::bytea, ?::text, ?::bigint
+	FROM `
+
 // queries returns the statements for PostgreSQL. insertWait bounds the insert's wait for another
 // transaction that wrote the branch's row, and work bounds everything after it. The statements set
 // these timeouts themselves, which saves a round trip and works behind a pooler that assigns each
 // transaction a different session. remember is an extra item for the insert's FROM clause.
 func queries(insertWait time.Duration, work store.Timeouts, remember string) store.Queries {
 	q := store.PlainQueries()
-	q.Insert = `INSERT INTO assent_outcome
-		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms)
-		SELECT ?::text, ?::bigint, ?::text, ?::text, ?::bigint, ?::boolean, ?::text, ?::bigint, ?::bigint, ?::bytea, ?::bytea, ?::text, ?::bigint
-		FROM ` + setLockTimeout(insertWait) + remember + `
-		ON CONFLICT DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + NoStandbyCondition
-	q.Finish = store.FinishQuery("FROM "+SetTimeouts(work), NoStandbyCondition)
+	q.Insert = insertFrom + setLockTimeout(insertWait) + remember + `
+		ON CONFLICT DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + noStandbyCondition
+	q.Finish = store.FinishQuery("FROM "+setTimeouts(work), noStandbyCondition)
 	// Only an insert notices a row that is not committed. It is rolled back.
-	q.Claim = `INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms)
-		SELECT ?::text, ?::bigint, '', '', 0, FALSE, '', 0, 0, 0 FROM ` + setLockTimeout(min(work.Lock, duplicateWait)) + ` ON CONFLICT DO NOTHING`
+	q.Claim = store.InsertInto + `)
+		SELECT ?::text, ?::bigint, '', '', 0, FALSE, '', 0, 0, NULL, NULL, NULL, 0 FROM ` + setLockTimeout(min(work.Lock, duplicateWait)) + ` ON CONFLICT DO NOTHING`
 	// Without the lock, a duplicate call could write back stale state after the branch has moved on.
 	q.Lock = store.ReadQuery + ` FOR UPDATE`
 	// If the lookup of the row sees a deletion, this query must see the raised watermark. At read
 	// committed it sees everything committed so far. At higher levels it uses the first statement's
 	// snapshot, so the probe insert fails with a serialization failure if row (0, 0) has changed since.
 	q.ReadForgotten = `WITH probe AS (INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (0, 0, '') ON CONFLICT DO NOTHING)
-		SELECT max(w.forgotten) FROM ` + SetTimeouts(work) + ` LEFT JOIN assent_watermark w ON `
+		SELECT max(w.forgotten) FROM ` + setTimeouts(work) + ` LEFT JOIN assent_watermark w ON `
 	q.ReadForgottenAction = q.ReadForgotten + store.OfAction
 	q.ReadForgotten += `w.shards = ? AND w.shard IN (?, ?)`
 	q.RaiseForgotten = `UPDATE assent_watermark SET forgotten = ?
 		WHERE (shards = ? AND shard = ? AND forgotten < ?) OR (shards = 0 AND shard = 0)`
 	for _, query := range q.All() {
-		*query = Numbered(*query)
+		*query = numbered(*query)
 	}
 	return q
 }
@@ -128,8 +132,8 @@ func setLockTimeout(wait time.Duration) string {
 	return fmt.Sprintf("set_config('lock_timeout', '%dms', true)", max(wait.Milliseconds(), 1)) // 0 would disable the timeout
 }
 
-// SetTimeouts returns FROM items that set both timeouts, like setLockTimeout.
-func SetTimeouts(b store.Timeouts) string {
+// setTimeouts returns FROM items that set both timeouts, like setLockTimeout.
+func setTimeouts(b store.Timeouts) string {
 	set := setLockTimeout(b.Lock)
 	if b.Statement > 0 {
 		set += fmt.Sprintf(" CROSS JOIN set_config('statement_timeout', '%dms', true) assent_statement", max(b.Statement.Milliseconds(), 1))
@@ -137,8 +141,8 @@ func SetTimeouts(b store.Timeouts) string {
 	return set
 }
 
-// Numbered replaces each ? with $1, $2 and so on.
-func Numbered(query string) string {
+// numbered replaces each ? with $1, $2 and so on.
+func numbered(query string) string {
 	parts := strings.Split(query, "?")
 	var b strings.Builder
 	for i, part := range parts {
@@ -173,7 +177,9 @@ var inbox = store.InboxQueries{
 		);
 		CREATE INDEX IF NOT EXISTS assent_inbox_age ON assent_inbox (consumer, handled_ms);
 	END $$`},
-	Insert: Numbered(store.InboxInsert) + ` ON CONFLICT DO NOTHING`,
+	Before: declareCommitGuard, // it also keeps the handler from committing
+	After:  closeCommitGuard,
+	Insert: numbered(store.InboxInsert) + ` ON CONFLICT DO NOTHING`,
 	Expire: `DELETE FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 AND id_hash = ANY (ARRAY(
 		SELECT id_hash FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 ORDER BY handled_ms LIMIT $3))`,
 }

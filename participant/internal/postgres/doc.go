@@ -1,4 +1,5 @@
-// Package postgres has the statements and error codes that a participant needs on PostgreSQL. It imports no driver.
+// Package postgres has the backend drivers for PostgreSQL (driver.go), and their fast path, groups and own branches
+// (agent.go). It imports no database/sql driver.
 //
 //	insert the row ──► forbid commits ──► (the work) ──► PREPARE TRANSACTION ──► wait for standbys
 //	dialect.go         guard.go                          conclude.go             replication.go

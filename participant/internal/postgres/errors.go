@@ -18,8 +18,8 @@ const (
 	idleTimeout          = "25P03"
 	ReadOnlyTransaction  = "25006"
 	outOfSlots           = "53200"
-	ObjectInUse          = "55000"
-	UndefinedObject      = "42704"
+	objectInUse          = "55000"
+	undefinedObject      = "42704"
 	invalidCursorName    = "34000"
 	integrityClass       = "23"
 )
@@ -70,11 +70,13 @@ func Retryable(err error) bool {
 	return state == serializationFailure || state == deadlockDetected
 }
 
-// IsConflict reports whether other transactions have caused the error, so that the same work may succeed later.
-func IsConflict(err error) bool {
+func (driver) Conflict(err error) (prefix string, retryable bool) {
 	var preparing *prepareError
 	state := SQLState(err)
-	return Retryable(err) || state == lockNotAvailable || state == outOfSlots && errors.As(err, &preparing)
+	if Retryable(err) || state == lockNotAvailable || state == outOfSlots && errors.As(err, &preparing) {
+		return state + ", retryable: ", true // clients of older coordinators recognize this form
+	}
+	return "", false
 }
 
 // refusalReason returns why a prepare's error is a no vote, or "" if it is not.

@@ -20,10 +20,10 @@ import (
 const (
 	commitGuard = "assent_commit_guard"
 	// The setting does not exist. Its name is the only part of the error that can explain the cause.
-	DeclareCommitGuard = `DECLARE ` + commitGuard + ` NO SCROLL CURSOR WITH HOLD FOR
+	declareCommitGuard = `DECLARE ` + commitGuard + ` NO SCROLL CURSOR WITH HOLD FOR
 		SELECT pg_catalog.current_setting('` + commitGuard + `.only_assent_may_commit_this_transaction')`
 	checkCommitGuard = `MOVE 0 IN ` + commitGuard // does not run the query
-	CloseCommitGuard = `CLOSE ` + commitGuard
+	closeCommitGuard = `CLOSE ` + commitGuard
 )
 
 // CheckGuard fails if the transaction that declared the commit guard has ended.
@@ -36,15 +36,15 @@ func CheckGuard(ctx context.Context, tx *sql.Tx) error {
 
 // txOpen closes the guard, so it must be called only once, after the work.
 func txOpen(ctx context.Context, tx *sql.Tx, _ string, _ protocol.BranchKey, _ string) (inside bool, err error) {
-	_, err = tx.ExecContext(ctx, CloseCommitGuard)
-	if IsCommitGuardError(err) {
+	_, err = tx.ExecContext(ctx, closeCommitGuard)
+	if isCommitGuardError(err) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// IsCommitGuardError reports whether err comes from a commit that the guard rejected, or from a guard that is gone.
-func IsCommitGuardError(err error) bool {
+// isCommitGuardError reports whether err comes from a commit that the guard rejected, or from a guard that is gone.
+func isCommitGuardError(err error) bool {
 	state := SQLState(err)
-	return (state == UndefinedObject || state == invalidCursorName) && strings.Contains(ServerMessage(err), commitGuard)
+	return (state == undefinedObject || state == invalidCursorName) && strings.Contains(ServerMessage(err), commitGuard)
 }

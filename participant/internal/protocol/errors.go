@@ -1,10 +1,14 @@
 package protocol
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/assent-tx/assent/internal/outcome"
+)
 
 // Package participant exports these errors, and documents them.
 var (
-	ErrStale       = errors.New("stale call")
+	ErrStale       = outcome.ErrStale
 	ErrOverloaded  = errors.New("overloaded")
 	ErrCluster     = errors.New("call of another coordinator cluster")
 	ErrIdentity    = errors.New("call for other data")

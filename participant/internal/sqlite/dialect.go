@@ -30,7 +30,6 @@ func Dialect() store.Dialect {
 		RefusalReason: refusalReason,
 		TxOpen:        txOpen,
 		Inbox:         inbox,
-		Check:         checkSQLite,
 		Schema: []string{
 			`CREATE TABLE IF NOT EXISTS assent_outcome (
 				txn        TEXT    NOT NULL,
@@ -79,7 +78,8 @@ func refusalReason(err error) string {
 	return ""
 }
 
-func checkSQLite(ctx context.Context, db *sql.DB) error {
+// Check rejects a configuration that could lose votes.
+func Check(ctx context.Context, db *sql.DB) error {
 	conn, err := db.Conn(ctx)
 	if err != nil {
 		return err

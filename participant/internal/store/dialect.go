@@ -9,30 +9,37 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// Dialect holds what differs between databases.
+// Dialect holds a database's statements, errors and limits. What differs in procedure is in its backend.Driver.
 type Dialect struct {
-	Name          string
-	Schema        []string
-	SingleWriter  bool // one write transaction at a time: queue in the process instead of polling for the lock
-	MayEndTxEarly bool // the database may end a local transaction in the middle of the work; see package sqlite
-	CommitGuard   bool // a cursor keeps the work from committing; see package postgres
-	Prepared      bool // branches are held by the database's own prepared transactions
-	MySQL         bool // local transactions need a mysql.Server
-	Inbox         InboxQueries
+	Name            string
+	Schema          []string
+	SingleWriter    bool // one write transaction at a time: queue in the process instead of polling for the lock
+	MayEndTxEarly   bool // the database may end a local transaction in the middle of the work; see package sqlite
+	Prepared        bool // branches are held by the database's own prepared transactions
+	ShortInsertWait bool // Queries.Insert shortens the lock timeout, and Queries.ReadForgotten resets it
+	ReservedConns   int  // connections that the driver keeps for itself
+	Inbox           InboxQueries
 
 	Queries       func(Timeouts) Queries
 	Options       func(level sql.IsolationLevel) *sql.TxOptions
-	List          func(encoded []byte) any                     // converts a JSON list to a query argument; nil is NULL
-	Retryable     func(err error) bool                         // the transaction had no effect and may succeed if retried
-	LockTimeout   func(err error) bool                         // a lock wait timed out
-	RefusalReason func(err error) (reason string)              // why a prepare's error is a no vote; empty if it is not
-	LimitIdle     func(limit time.Duration) string             // has the server end the transaction once it is idle for that long; optional
-	Probe         string                                       // run last before a commit; fails if that would roll back; optional
-	Standby       string                                       // queries whether the server is a standby; optional
-	Replicated    string                                       // waits until committed work is durable on the standbys; optional
-	Check         func(ctx context.Context, db *sql.DB) error  // rejects a configuration that could lose votes; optional
-	Advise        func(ctx context.Context, db *sql.DB) string // warns of a setting that works but is harmful; optional
-	CheckTables   func(ctx context.Context, db *sql.DB) error  // rejects a database because of its contents; optional
+	List          func(encoded []byte) any                    // converts a JSON list to a query argument; nil is NULL
+	Retryable     func(err error) bool                        // the transaction had no effect and may succeed if retried
+	LockTimeout   func(err error) bool                        // a lock wait timed out
+	RefusalReason func(err error) (reason string)             // why a prepare's error is a no vote; empty if it is not
+	LimitIdle     func(limit time.Duration) string            // has the server end the transaction once it is idle for that long; optional
+	Probe         string                                      // run last before a commit; fails if that would roll back; optional
+	Replicated    string                                      // waits until committed work is durable on the standbys; optional
+	CheckTables   func(ctx context.Context, db *sql.DB) error // rejects a database because of its contents; optional
+
+	// These are set if the server may be a standby.
+	Standby    string           // queries whether it is
+	IsStandby  func(error) bool // the error shows that it is
+	ErrStandby error
+
+	// These are set if a cursor keeps the work from committing; see package postgres.
+	CommitGuard  string // declares it
+	CheckGuard   func(context.Context, *sql.Tx) error
+	IsGuardError func(error) bool
 
 	// TxOpen reports whether tx is still the transaction that wrote state to the branch's row in table.
 	TxOpen func(ctx context.Context, tx *sql.Tx, table string, key protocol.BranchKey, state string) (bool, error)

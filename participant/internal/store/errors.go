@@ -10,6 +10,8 @@ import (
 var (
 	// ErrBranchBusy means that another call or a prepared transaction holds the branch's row.
 	ErrBranchBusy = fmt.Errorf("%w: another call is working on this branch", protocol.ErrOverloaded)
+	// ErrOwnBranchOpen means that an application holds the row.
+	ErrOwnBranchOpen = fmt.Errorf("%w: the application's local transaction is still open", protocol.ErrOverloaded)
 	// ErrRaced means that another call changed the branch between two statements. The local
 	// transaction had no effect and is retried.
 	ErrRaced = errors.New("the branch changed concurrently")

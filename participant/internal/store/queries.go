@@ -6,6 +6,32 @@ const (
 	ActionTable  = "assent_action"
 )
 
+// These values of the column shards mark the rows of assent_watermark that are not watermarks. sdk/sql and older
+// versions depend on them, and docs/internals/formats.md describes them. Store nothing new this way.
+const (
+	IncarnationRows = -2 // the highest incarnation of each cluster
+	IdentityRow     = -3 // the identity of the data
+	ServiceRows     = -4 // the services that use the database
+	ProgressRows    = -5 // how far deletion has progressed in each scope
+	RoleRows        = -6 // PostgreSQL: the role that ends each service's own branches
+	ServerRow       = -6 // MySQL: the server on which the data was last used
+	ReservationsRow = -7 // the database may have reservations
+	QualifierRows   = -8 // MySQL: the bqual prefix of each service's own branches, and the database's name
+)
+
+// Every insert of an outcome row consists of these lists. They are left open, because MySQL has more columns.
+const (
+	InsertInto = `INSERT INTO assent_outcome
+		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms`
+	InsertValues = `?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?`
+)
+
+// Parts of the statements that close a group of reservations.
+const (
+	UpdateResults    = `UPDATE assent_outcome SET results = ? WHERE txn = ? AND branch = ?`
+	IsBelowWatermark = `EXISTS (SELECT 1 FROM assent_watermark WHERE shards = ? AND shard IN (?, ?) AND forgotten > ?)`
+)
+
 const legacyScopeEnd = "4096" // the scopes of older versions are below this
 
 // Queries are a participant's statements, in its database's SQL dialect.
@@ -26,11 +52,9 @@ func (q *Queries) All() []*string {
 // transaction at a time.
 func PlainQueries() Queries {
 	return Queries{
-		Insert: `INSERT INTO assent_outcome
-			(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms)
-			VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING RETURNING '', TRUE`,
-		Read: ReadQuery,
-		Lock: ReadQuery,
+		Insert: InsertInto + `) VALUES (` + InsertValues + `) ON CONFLICT DO NOTHING RETURNING '', TRUE`,
+		Read:   ReadQuery,
+		Lock:   ReadQuery,
 		// One statement both locks the row and moves it out of prepared.
 		Finish: FinishQuery("", "TRUE"),
 		Touch:  `UPDATE assent_outcome SET state = ?, term = ?, token = ?, updated_ms = ? WHERE txn = ? AND branch = ?`,
@@ -73,8 +97,10 @@ const ReadQuery = `SELECT state, digest, op_count, one_phase, token, term, opera
 
 // InboxQueries are an inbox's statements, in its database's SQL dialect.
 type InboxQueries struct {
-	Schema         []string
-	Insert, Expire string
+	Schema           []string
+	Insert, Expire   string
+	Before, After    string // surround the handler in place of a savepoint; optional
+	WritesDuplicates bool   // a duplicate changes the row, and must commit
 }
 
 const InboxInsert = `INSERT INTO assent_inbox (consumer, id_hash, handled_ms) VALUES (?, ?, ?)`

@@ -6,17 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/protocol"
-)
-
-// The states of an outcome row; package participant draws their transitions.
-const (
-	Prepared   = "prepared"
-	Committed  = "committed"
-	RolledBack = "rolled_back"
-	ReadOnly   = "read_only"
-	Refused    = "refused"
 )
 
 // Row is an outcome row.
@@ -25,46 +18,46 @@ const (
 // alter it. So two fields are stored in columns that older versions ignore in that state: the cluster
 // of a prepared row in reason, and retryable of a refused row in results.
 type Row struct {
-	State, Digest, Token string
-	OpCount              int
-	OnePhase             bool
-	Term                 uint64
-	Operations           []json.RawMessage
-	Results              []json.RawMessage
-	Reason               string
-	Cluster              string // the cluster that prepared the branch; not read back
-	Retryable            bool   // a refusal was caused by a conflict
+	outcome.Row
+	Operations []json.RawMessage
+	Results    []json.RawMessage
+	Cluster    string // the cluster that prepared the branch; not read back
 }
 
 // ReasonColumn returns the value of the reason column.
 func (r *Row) ReasonColumn() string {
-	if r.State == Prepared {
+	if r.State == outcome.Prepared {
 		return r.Cluster
 	}
 	return r.Reason
 }
 
-// Stale rejects a call with a lower term or an older fencing token than the row has seen.
-func (r *Row) Stale(term uint64, token string) error {
-	switch {
-	case term < r.Term:
-		return fmt.Errorf("%w: term %d, but %d was seen", protocol.ErrStale, term, r.Term)
-	case token != "" && token < r.Token: // a call without a token claims no locks
-		return fmt.Errorf("%w: the fencing token is older than the one seen", protocol.ErrStale)
-	}
-	return nil
-}
+// retryableMark is the only element of results in the row of a retryable refusal.
+const retryableMark = `"retryable"`
 
-// RetryableMark is the only element of results in the row of a retryable refusal.
-const RetryableMark = `"retryable"`
+// Columns returns the values that Queries.Settle assigns. list is Dialect.List.
+func (r *Row) Columns(list func([]byte) any) ([]any, error) {
+	operations, err := EncodeList(r.Operations)
+	if err != nil {
+		return nil, err
+	}
+	results, err := EncodeList(r.Results)
+	if r.Retryable {
+		results = []byte("[" + retryableMark + "]")
+	}
+	return []any{
+		r.State, r.Digest, int64(r.OpCount), r.OnePhase, r.Token, int64(r.Term),
+		list(operations), list(results), r.ReasonColumn(), time.Now().UnixMilli(),
+	}, err
+}
 
 // Querier is a pool, a connection or a transaction.
 type Querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// ReadRow returns the branch's row, or nil if there is none. query is Queries.Read, or Queries.Lock in
-// a transaction that may write the row.
+// ReadRow returns the branch's row, whose state is None if there is none. query is Queries.Read, or
+// Queries.Lock in a transaction that may write the row.
 func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKey) (*Row, error) {
 	var r Row
 	var operations, results []byte
@@ -74,13 +67,11 @@ func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKe
 		Scan(&r.State, &r.Digest, &r.OpCount, &r.OnePhase, &r.Token, &term, &operations, &results, &reason)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
-		return nil, nil //nolint:nilnil // a missing row is not an error
+		return &r, nil
 	case err != nil:
 		return nil, fmt.Errorf("read outcome row: %w", err)
 	}
-	switch r.State {
-	case Prepared, Committed, RolledBack, ReadOnly, Refused:
-	default: // written by a newer version or another program, so draw no conclusion
+	if !outcome.IsState(r.State) {
 		return nil, fmt.Errorf("outcome row of %s/%d: unknown state %q", key.Transaction, key.Branch, protocol.Clip(r.State, 32))
 	}
 	r.Term, r.Reason = uint64(term), reason.String
@@ -90,7 +81,7 @@ func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKe
 	if r.Results, err = DecodeList(results); err != nil {
 		return nil, err
 	}
-	r.Retryable = r.State == Refused && len(r.Results) == 1 && string(r.Results[0]) == RetryableMark
+	r.Retryable = r.State == outcome.Refused && len(r.Results) == 1 && string(r.Results[0]) == retryableMark
 	return &r, nil
 }
 

@@ -1,4 +1,4 @@
-package participant
+package mysql
 
 import (
 	"context"
@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/localtx"
-	"github.com/assent-tx/assent/participant/internal/mysql"
+	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
@@ -31,50 +33,45 @@ const maxXAFinishAttempts = 2
 var errDecisionLost = errors.New("the branch holds its locks, but the server no longer lists it in XA RECOVER: " +
 	"restart the server, after which the branch is prepared again and ends as decided")
 
-// finish implements preparedBranches.
-func (x *xaBranches) finish(ctx context.Context, c *Call) (Outcome, error) {
-	statement := "XA COMMIT " + x.xid(c)
-	if c.Phase == PhaseRollback {
-		statement = "XA ROLLBACK " + x.xid(c)
+func (d *XADriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFunc) (string, error) {
+	statement := "XA COMMIT " + d.txs.XID(c)
+	if c.Kind == outcome.Rollback {
+		statement = "XA ROLLBACK " + d.txs.XID(c)
 	}
-	ended, err := x.txs.Attached.End(ctx, keyOf(c), statement)
+	ended, err := d.txs.Attached.End(ctx, c.BranchKey, statement)
 	if err != nil {
 		return "", err
 	}
-	if ended && c.Phase == PhaseCommit {
-		return OutcomeCommitted, nil
+	if ended && c.Kind == outcome.Commit {
+		return outcome.Committed, nil
 	}
 	for attempt := 1; ; attempt++ {
 		if !ended {
-			if committed, err := x.endDetached(ctx, c, statement); err != nil {
+			if committed, err := d.endDetached(ctx, c, statement); err != nil {
 				return "", err
 			} else if committed {
-				return OutcomeCommitted, nil
+				return outcome.Committed, nil
 			}
-			if err := x.checkOwnNotOpen(ctx, c); err != nil {
+			if err := d.checkOwnNotOpen(ctx, c); err != nil {
 				return "", err
 			}
 		}
 		// The row records how the branch ended. A rollback leaves a tombstone, whose commit also makes
 		// the XA ROLLBACK durable: MariaDB does not sync that.
-		var outcome Outcome
-		err := x.p.db.Transact(ctx, x.p.bookkeeping, func(tx *sql.Tx) (write bool, err error) {
-			outcome, write, err = x.p.finishOther(ctx, tx, c)
-			return write, err
-		})
+		result, err := d.B.FinishRow(ctx, c, "")
 		switch {
-		case err == nil && outcome == OutcomeUnknown:
-			return outcome, x.p.checkSameServer(ctx) // a failover is the likely cause
+		case err == nil && result == outcome.Unknown:
+			return result, d.checkSameServer(ctx) // a failover is the likely cause
 		case err == nil:
-			return outcome, nil
-		case !mysql.IsLockTimeout(err):
+			return result, nil
+		case !IsLockTimeout(err):
 			return "", err
 		case attempt == maxXAFinishAttempts:
-			return "", x.explainLock(ctx, c)
+			return "", d.explainLock(ctx, c)
 		}
 		ended = false // another session has the row, and may have prepared the branch by now
-		if c.Phase == PhaseRollback {
-			if err := x.interrupt(ctx, c); err != nil {
+		if c.Kind == outcome.Rollback {
+			if err := d.interrupt(ctx, c); err != nil {
 				return "", err
 			}
 		}
@@ -83,64 +80,65 @@ func (x *xaBranches) finish(ctx context.Context, c *Call) (Outcome, error) {
 
 // interrupt kills the session that is working on a branch that c rolls back. If its client has vanished,
 // the server would keep it and its locks until wait_timeout, which is eight hours by default.
-func (x *xaBranches) interrupt(ctx context.Context, c *Call) error {
-	owner, err := x.owner(ctx, c)
+func (d *XADriver) interrupt(ctx context.Context, c *backend.Call) error {
+	owner, err := d.owner(ctx, c)
 	if err != nil || !owner.Alive {
 		return err
 	}
-	if err := owner.Seen.Stale(c.Term, c.Token); err != nil {
+	if err := owner.Seen.Stale(c.Stamp); err != nil {
 		return err
 	}
-	return x.p.db.OnServer(ctx, func(conn *sql.Conn) error {
-		_, err := mysql.Kill(ctx, conn, owner.Lock)
+	return d.B.DB.OnServer(ctx, func(conn *sql.Conn) error {
+		_, err := Kill(ctx, conn, owner.Lock)
 		return err
 	})
 }
 
 // endDetached runs statement for a prepared branch that is not attached to a connection of this process.
 // It reports whether the branch is then known to be committed.
-func (x *xaBranches) endDetached(ctx context.Context, c *Call, statement string) (committed bool, err error) {
+func (d *XADriver) endDetached(ctx context.Context, c *backend.Call, statement string) (committed bool, err error) {
 	ended := false
 	end := func(conn *sql.Conn) error {
 		switch _, err := conn.ExecContext(ctx, statement); {
-		case mysql.IsError(err, mysql.XAUnknown, mysql.XARolledBack):
+		case IsError(err, xaUnknown, xaRolledBack):
 			return nil
-		case mysql.IsLockTimeout(err): // a backup blocks commits
-			return fmt.Errorf("%w: the server did not end the branch in time: %w", ErrOverloaded, err)
+		case IsLockTimeout(err): // a backup blocks commits
+			return fmt.Errorf("%w: the server did not end the branch in time: %w", protocol.ErrOverloaded, err)
 		case err != nil:
-			return fmt.Errorf("%s prepared transaction: %w", c.Phase, err)
+			return fmt.Errorf("%s prepared transaction: %w", c.Kind, err)
 		}
-		if ended = true; c.Phase != PhaseCommit {
+		ended = true
+		if c.Kind != outcome.Commit {
 			return nil
 		}
-		r, err := store.ReadRow(ctx, conn, x.p.queries.Read, keyOf(c))
-		committed = r != nil && r.State == store.Committed
+		r, err := store.ReadRow(ctx, conn, d.B.Queries.Read, c.BranchKey)
+		committed = err == nil && r.State == outcome.Committed
 		return err
 	}
-	if !x.p.mysql.MariaDB { // MySQL detaches the transaction in XA PREPARE, unless xa_detach_on_prepare is off
-		if err := x.p.db.OnPrimary(ctx, end); err != nil || ended {
+	if !d.server.MariaDB { // MySQL detaches the transaction in XA PREPARE, unless xa_detach_on_prepare is off
+		if err := d.B.DB.OnPrimary(ctx, end); err != nil || ended {
 			return committed, err
 		}
 	}
-	if listed, err := x.isListed(ctx, c); err != nil || !listed {
+	if listed, err := d.isListed(ctx, c); err != nil || !listed {
 		return false, err
 	}
-	if err := x.detach(ctx, c); err != nil {
+	if err := d.detach(ctx, c); err != nil {
 		return false, err
 	}
-	err = x.p.db.OnPrimary(ctx, end)
+	err = d.B.DB.OnPrimary(ctx, end)
 	return committed, err
 }
 
 // detach ends the session that prepared a branch, and waits until the server has let go of it. That
 // session may belong to another process, or to a client whose disappearance the server has not noticed.
-func (x *xaBranches) detach(ctx context.Context, c *Call) error {
-	owner, err := x.owner(ctx, c)
+func (d *XADriver) detach(ctx context.Context, c *backend.Call) error {
+	owner, err := d.owner(ctx, c)
 	if err != nil {
 		return err
 	}
 	for backoff, present := localtx.InitialBackoff, owner.Lock != ""; present; {
-		err := x.p.db.OnServer(ctx, func(conn *sql.Conn) (err error) {
+		err := d.B.DB.OnServer(ctx, func(conn *sql.Conn) (err error) {
 			present, err = owner.Evict(ctx, conn)
 			return err
 		})
@@ -159,9 +157,9 @@ func (x *xaBranches) detach(ctx context.Context, c *Call) error {
 	}
 }
 
-func (x *xaBranches) owner(ctx context.Context, c *Call) (o mysql.RowOwner, err error) {
-	err = x.readUncommitted(ctx, func(tx *sql.Tx) (err error) {
-		o, err = mysql.ReadOwner(ctx, tx, keyOf(c))
+func (d *XADriver) owner(ctx context.Context, c *backend.Call) (o rowOwner, err error) {
+	err = d.readUncommitted(ctx, func(tx *sql.Tx) (err error) {
+		o, err = readOwner(ctx, tx, c.BranchKey)
 		return err
 	})
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
@@ -172,18 +170,18 @@ func (x *xaBranches) owner(ctx context.Context, c *Call) (o mysql.RowOwner, err 
 
 // explainLock returns the error for a branch whose row stays locked. It raises the alarm if neither a
 // session nor a listed transaction accounts for the lock.
-func (x *xaBranches) explainLock(ctx context.Context, c *Call) error {
-	owner, err := x.owner(ctx, c)
+func (d *XADriver) explainLock(ctx context.Context, c *backend.Call) error {
+	owner, err := d.owner(ctx, c)
 	if err != nil || !owner.Orphaned() {
 		return errors.Join(store.ErrBranchBusy, err)
 	}
-	if listed, err := x.isListed(ctx, c); err != nil || listed {
+	if listed, err := d.isListed(ctx, c); err != nil || listed {
 		return errors.Join(store.ErrBranchBusy, err)
 	}
-	if r, err := store.ReadRow(ctx, x.p.cfg.DB, x.p.queries.Read, keyOf(c)); err != nil || r != nil { // committed meanwhile
+	if r, err := store.ReadRow(ctx, d.B.Pool, d.B.Queries.Read, c.BranchKey); err != nil || r.State != outcome.None { // committed meanwhile
 		return errors.Join(store.ErrBranchBusy, err)
 	}
-	x.lost.Add(1)
-	x.p.mysql.Log.Error(errDecisionLost.Error(), "transaction", c.Transaction, "branch", c.Branch)
-	return fmt.Errorf("%w: %w", ErrOverloaded, errDecisionLost)
+	d.lost.Add(1)
+	d.server.Log.Error(errDecisionLost.Error(), "transaction", c.Transaction, "branch", c.Branch)
+	return fmt.Errorf("%w: %w", protocol.ErrOverloaded, errDecisionLost)
 }

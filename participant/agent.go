@@ -1,0 +1,199 @@
+package participant
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync/atomic"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/postgres"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// agentSDK implements agentlink.SDK. It decides which calls may take a shortcut, and the driver has the statements.
+type agentSDK struct {
+	*backend.Backend
+	p          *Participant
+	driver     backend.AgentDriver      // nil without prepared transactions
+	scripts    *postgres.PreparedDriver // nil without a fast path
+	firstCheck sharedRun                // see CanGroup
+}
+
+func newAgentSDK(p *Participant) *agentSDK {
+	a := &agentSDK{Backend: p.branches.Backend, p: p}
+	a.driver, _ = a.Driver.(backend.AgentDriver)
+	a.scripts, _ = a.Driver.(*postgres.PreparedDriver)
+	return a
+}
+
+// admits reports, without querying the database, whether checkCall would accept the call. If so, it notes its watermark.
+func (a *agentSDK) admits(c *Call) bool {
+	known := a.p.checkIdentity(c) == nil && a.Serves(c.Cluster, c.Transaction) && a.p.incarnations.Known(c.Cluster, c.Token)
+	if known {
+		a.Forget.Observe(c.home(), c.ForgottenBelow)
+	}
+	return known
+}
+
+// isCurrent reports whether the call is admitted, and names a shard that is not known to have forgotten it.
+func (a *agentSDK) isCurrent(c *Call) bool {
+	return a.admits(c) && c.Shards > 0 && !a.Forget.Covers(c.home(), c.Transaction)
+}
+
+// Script returns the statements for a prepare with PostgreSQLPrepared. It returns false if the call must
+// go through Prepare instead: it is the first call of its cluster or incarnation, it is one-phase, its
+// operations do not match or were executed earlier, or its branch is already prepared or forgotten.
+func (a *agentSDK) Script(c *Call) (agentlink.Script, bool) {
+	if a.scripts == nil || c.OnePhase || c.Executed > 0 || c.Mismatch() != "" || !a.isCurrent(c) || a.Holds(keyOf(c)) {
+		return agentlink.Script{}, false
+	}
+	return a.scripts.Script(c.as(outcome.Prepare)), true
+}
+
+// Prepared records that a Script has prepared the branch.
+func (a *agentSDK) Prepared(c *Call) { a.scripts.Prepared(c.as(outcome.Prepare)) }
+
+// CommitScript returns the single statement that performs the commit c of a branch that this process
+// prepared. It returns false if the call must go through Finish instead. If the statement succeeds, the
+// outcome is OutcomeCommitted. Otherwise call Finish.
+func (a *agentSDK) CommitScript(c *Call) (string, bool) {
+	if a.scripts == nil || c.Phase != PhaseCommit || !a.admits(c) {
+		return "", false
+	}
+	return a.scripts.CommitScript(keyOf(c))
+}
+
+// reservation is the work of a prepare that reserves.
+type reservation struct {
+	record  json.RawMessage
+	reserve agentlink.Work
+}
+
+// AsReservation returns a copy of a prepare for which Participant.Prepare runs reserve instead of the Preparer, commits
+// that, and stores record for Reservations.End. In a one-phase branch, reserve must also confirm.
+func (*agentSDK) AsReservation(c *Call, record json.RawMessage, reserve agentlink.Work) *Call {
+	reserving := *c
+	reserving.reservation = &reservation{json.RawMessage(" " + store.RecordPrefix + string(record) + "}"), reserve}
+	return &reserving
+}
+
+// CanGroup reports whether a call may be part of a group. Call it within Carry.
+func (a *agentSDK) CanGroup(ctx context.Context, c *Call) bool {
+	if !a.admits(c) {
+		// The first calls share one check. Otherwise an agent that starts under load would open a connection for each.
+		a.firstCheck.do(ctx, func() { _ = a.p.checkCall(ctx, c) }) // Prepare and Finish report the error
+	}
+	return a.isCurrent(c) && !a.p.open.has(c) && (c.Phase != PhasePrepare || c.Mismatch() == "")
+}
+
+// sharedRun lets concurrent callers wait for one run of a function.
+type sharedRun struct{ done atomic.Pointer[chan struct{}] }
+
+func (s *sharedRun) do(ctx context.Context, f func()) {
+	if done := make(chan struct{}); s.done.CompareAndSwap(nil, &done) {
+		defer close(done)
+		defer s.done.Store(nil)
+		f()
+	} else if running := s.done.Load(); running != nil {
+		select {
+		case <-*running:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// NewGroup returns the script of one local transaction.
+func (a *agentSDK) NewGroup() agentlink.Group[Call, Vote] {
+	return &group{driver: a.driver, lowest: map[protocol.Home]string{}}
+}
+
+type group struct {
+	driver  backend.AgentDriver
+	closing []agentlink.Statement
+	lowest  map[protocol.Home]string // the lowest transaction id that has voted, of each shard
+}
+
+// Rows returns the statements that record a yes vote for each prepare, and the outcome of each decision.
+func (g *group) Rows(calls []agentlink.Member[Call]) []agentlink.Statement {
+	members := make([]backend.Member, len(calls))
+	for i, m := range calls {
+		members[i] = backend.Member{Call: m.Call.as(outcome.Kind(m.Call.Phase)), WasRefused: m.WasRefused}
+	}
+	return g.driver.GroupRows(members)
+}
+
+// Accept returns the vote of a prepare whose work has succeeded. It is valid once the transaction has committed.
+func (g *group) Accept(c *Call, results []json.RawMessage) Vote {
+	g.voted(c)
+	encoded, err := store.EncodeList(results)
+	if err != nil || encoded == nil || len(encoded) > maxResultsBytes { // results are best effort; see handle
+		return Vote{Vote: "yes"}
+	}
+	g.closing = append(g.closing, g.driver.GroupResults(keyOf(c), encoded))
+	return Vote{Vote: "yes", Results: results}
+}
+
+// Refuse is like Accept for a prepare whose statement and work have been undone. no is an error from No.
+func (g *group) Refuse(c *Call, no error) Vote {
+	g.voted(c)
+	call := c.as(outcome.Prepare).WithVerdict(noVote(no.Error(), false))
+	g.closing = append(g.closing, g.driver.GroupRows([]backend.Member{{Call: call}})...)
+	return Vote(call.FirstStep().Vote())
+}
+
+func (g *group) voted(c *Call) {
+	if h := c.home(); g.lowest[h] == "" || c.Transaction < g.lowest[h] {
+		g.lowest[h] = c.Transaction
+	}
+}
+
+// Closing returns the statements that must succeed before the commit. They fail if a branch that has voted is
+// forgotten, or if the commit would not be durable.
+func (g *group) Closing() []agentlink.Statement {
+	return append(g.closing, g.driver.GroupClosing(g.lowest)...)
+}
+
+// An own branch is a local transaction that an application runs and prepares itself, with the functions of
+// sdk/sql. It has the same row and name as any other branch, so commit, rollback and the sweep need nothing new.
+// Only the vote differs: instead of executing operations, it looks for the prepared transaction.
+
+var errNoOwnBranches = errors.New("own branches require PostgreSQLPrepared or MySQLPrepared")
+
+// AllowOwnBranches lets applications prepare own branches of this service. On MariaDB the error wraps errors.ErrUnsupported.
+func (a *agentSDK) AllowOwnBranches(ctx context.Context) error {
+	if a.driver == nil {
+		return errNoOwnBranches
+	}
+	return a.driver.AllowOwn(ctx)
+}
+
+const notPreparedReason = "the application did not prepare its own branch: it failed or stopped after the step"
+
+// VoteOnOwnBranch votes yes if the application has prepared the branch. Otherwise it stores a refusal, after
+// which the application can no longer begin it. While the application's local transaction is open, neither is
+// possible, and the error wraps ErrOverloaded.
+func (a *agentSDK) VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error) {
+	if a.driver == nil {
+		return Vote{}, errNoOwnBranches
+	}
+	own := *c.as(outcome.Prepare)
+	own.Content = outcome.Content{} // as its row describes it
+	v, err := carryChecked(ctx, a.p, c, func(ctx context.Context) (backend.Vote, error) {
+		if v, found, err := a.driver.VoteOnOwn(ctx, own); err != nil || found {
+			return v, err
+		}
+		v, err := a.Record(ctx, own.WithVerdict(noVote(notPreparedReason, false)))
+		if !errors.Is(err, store.ErrBranchBusy) {
+			return v, err
+		}
+		if v, found, err := a.driver.VoteOnOwn(ctx, own); err != nil || found {
+			return v, err
+		}
+		return v, store.ErrOwnBranchOpen
+	})
+	return Vote(v), err
+}

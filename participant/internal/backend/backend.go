@@ -1,0 +1,141 @@
+// Package backend applies the transitions of package outcome to an SQL database. A Backend runs the statements that
+// all databases share, and its Driver does what depends on the database and on how it holds a prepared branch.
+//
+//	Enter ──► BeginWork ──► (the service's work) ──► Conclude ──► … ──► Finish
+//
+// Packages postgres and mysql have two drivers each. They build on Plain, which is the driver for SQLite.
+package backend
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/participant/internal/fence"
+	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// Config is the part of participant.Config that concerns the database.
+type Config struct {
+	Service        string
+	Pool           *sql.DB
+	Dialect        store.Dialect
+	Log            *slog.Logger
+	Isolation      sql.IsolationLevel
+	Timeouts       store.Timeouts
+	CallTimeout    time.Duration
+	MinIdle        time.Duration // see localtx.New
+	Reservations   agentlink.Reservations
+	RejectsCommits bool // the work cannot end its transaction, so it needs no guard
+}
+
+// Backend keeps one service's rows in one table. It is safe for concurrent use.
+type Backend struct {
+	Driver
+	Config
+	DB         *localtx.DB
+	Queries    store.Queries
+	Table      string
+	Actions    bool   // Table is that of actions
+	FirstScope int64  // see scope.go
+	Identity   string // of the data
+	Forget     fence.Forgetter
+
+	Working     localtx.Policy // local transactions that run the service's work
+	Bookkeeping localtx.Policy // those that do not run it
+
+	binding   fence.ClusterBinding
+	noStandby atomic.Bool // commits involve no standby, as of the last local transaction
+}
+
+// maxPrepareAttempts bounds the attempts within one call if the conflict may be with a prepared transaction.
+const maxPrepareAttempts = 5
+
+// New returns a backend without a driver. A Connector adds that.
+func New(cfg Config) *Backend {
+	b := &Backend{
+		Config: cfg, DB: localtx.New(cfg.Pool, cfg.Dialect, cfg.MinIdle),
+		Queries: cfg.Dialect.Queries(cfg.Timeouts), Table: store.OutcomeTable, FirstScope: firstScope(cfg.Service),
+		Working:     localtx.Policy{Options: cfg.Dialect.Options(cfg.Isolation), MaxAttempts: localtx.MaxAttempts},
+		Bookkeeping: localtx.Policy{Options: cfg.Dialect.Options(sql.LevelReadCommitted), MaxAttempts: localtx.MaxAttempts},
+	}
+	if cfg.Dialect.Prepared {
+		b.Working.MaxAttempts = maxPrepareAttempts
+	}
+	return b
+}
+
+// Open checks the server, creates the missing tables and starts the driver. Unless it fails, call Close.
+func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
+	if err := b.CheckServer(ctx); err != nil {
+		return err
+	}
+	schema := b.Dialect.Schema
+	if withActions { // only if needed, because the role may lack the right to create tables
+		schema = append(slices.Clip(schema), b.Dialect.ActionSchema()...)
+	}
+	if err := b.CreateTables(ctx, schema); err != nil {
+		return fmt.Errorf("create tables: %w", err)
+	}
+	if b.Identity, err = fence.InitIdentity(ctx, b.storeIdentity); err != nil {
+		return err
+	}
+	if err := b.Write(ctx, "record the service in its database", b.Queries.InsertForgotten, store.ServiceRows, b.FirstScope, b.Service); err != nil {
+		return err
+	}
+	if b.Dialect.CheckTables != nil {
+		if err := b.Dialect.CheckTables(ctx, b.Pool); err != nil {
+			return err
+		}
+	}
+	return b.Start(ctx)
+}
+
+// ActionTable returns a backend for the service's actions, without a driver. They have a table of their own. A
+// prepared branch is forgotten before the actions of its transaction are, and older versions without actions would
+// delete all rows by the earlier watermark.
+func (b *Backend) ActionTable(dialect store.Dialect) *Backend {
+	cfg := b.Config
+	cfg.Dialect, cfg.RejectsCommits = dialect, false
+	a := New(cfg)
+	a.DB = b.DB.WithDialect(dialect)
+	a.Table, a.Actions = store.ActionTable, true
+	a.FirstScope += actionScopeOffset
+	for _, query := range a.Queries.All() {
+		*query = strings.ReplaceAll(*query, store.OutcomeTable, store.ActionTable)
+	}
+	return a
+}
+
+// Write commits one statement. purpose is the prefix of its error.
+func (b *Backend) Write(ctx context.Context, purpose, statement string, args ...any) error {
+	return b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		return true, exec(ctx, tx, purpose, statement, args...)
+	})
+}
+
+// exec runs a statement, unless the dialect leaves it empty. purpose is the prefix of its error.
+func exec(ctx context.Context, tx *sql.Tx, purpose, statement string, args ...any) error {
+	if statement == "" {
+		return nil
+	}
+	if _, err := tx.ExecContext(ctx, statement, args...); err != nil {
+		return fmt.Errorf("%s: %w", purpose, err)
+	}
+	return nil
+}
+
+// AwaitDurable waits until the standbys, if there are any, have what was just committed or prepared.
+func (b *Backend) AwaitDurable(ctx context.Context) error {
+	if b.noStandby.Load() {
+		return nil
+	}
+	return b.DB.AwaitReplication(ctx)
+}

@@ -1,0 +1,143 @@
+package backend
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// Connector sets the Driver of a new backend. It changes nothing in the database.
+type Connector func(context.Context, *Backend) error
+
+// Driver is one database in one mode.
+type Driver interface {
+	rowDriver
+	workDriver
+	preparedDriver
+
+	// CheckServer rejects a configuration that could lose votes, and warns of one that is harmful.
+	CheckServer(ctx context.Context) error
+	CreateTables(ctx context.Context, schema []string) error
+	// Start runs once the tables exist. Close releases what it has acquired.
+	Start(ctx context.Context) error
+	Close()
+	// ForActions returns the backend of the service's actions, which never use prepared transactions.
+	ForActions() *Backend
+}
+
+type rowDriver interface {
+	// Insert inserts the branch's row unless it exists. It must be the first statement of its transaction: the primary
+	// key then makes one of several concurrent duplicates the owner, and the others wait for it to finish.
+	Insert(ctx context.Context, tx *sql.Tx, args []any) (Claim, error)
+	// Claim inserts the call's FirstRow. If that is new, it then reads the watermark.
+	Claim(ctx context.Context, tx *sql.Tx, c *Call) (Claim, error)
+	// ReadWatermark runs a query that must see the watermark of every deletion that tx has seen.
+	ReadWatermark(ctx context.Context, tx *sql.Tx, query string, args []any) (sql.NullString, error)
+	// Remove deletes the rows that match store.ForgottenCondition.
+	Remove(ctx context.Context, tx *sql.Tx, args []any) error
+}
+
+type workDriver interface {
+	// Beginner returns the function that begins the branch's local transaction, or nil for an ordinary one.
+	Beginner(c *Call) localtx.BeginFunc
+	// BeginWork precedes the service's work. It may make a commit of tx fail until CheckTxOpen or Conclude has run.
+	BeginWork(ctx context.Context, tx *sql.Tx, c *Call) error
+	// CheckWork returns a reason to refuse work that has succeeded, or "".
+	CheckWork(ctx context.Context, tx *sql.Tx) (refusal string, err error)
+	// Conclude runs the final statements of a branch's local transaction. It either prepares tx, or reports that
+	// tx must be committed.
+	Conclude(ctx context.Context, tx *sql.Tx, c *Call, end Conclusion) (commit bool, err error)
+	// Conflict reports whether other transactions have caused an error, and returns a prefix for the vote's reason.
+	Conflict(err error) (prefix string, retryable bool)
+	// Postpone returns an error if a prepare whose work has failed should be retried later instead of voting no.
+	Postpone(ctx context.Context, c *Call, failure error) error
+}
+
+type preparedDriver interface {
+	// Holds reports, without a query, whether this process made the branch a prepared transaction and has not seen it end.
+	Holds(key protocol.BranchKey) bool
+	// IsPrepared reports whether the branch is a prepared transaction. If not, its row is visible or absent.
+	IsPrepared(ctx context.Context, c *Call) (bool, error)
+	// Repeat returns the vote of such a branch. If it has made the row visible instead, it calls prepare.
+	Repeat(ctx context.Context, c *Call, prepare func() (Vote, error)) (v Vote, found bool, err error)
+	// Finish commits or rolls back the branch, and returns its durable outcome. handler ends a Handler's branch.
+	Finish(ctx context.Context, c *Call, handler EndFunc) (string, error)
+	// InDoubt lists the prepared branches that follow after, in order.
+	InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]InDoubt, error)
+}
+
+// AgentDriver is what the drivers with prepared transactions add for agents; see package agentlink.
+type AgentDriver interface {
+	AllowOwn(ctx context.Context) error
+	// VoteOnOwn returns the vote of an own branch that is prepared.
+	VoteOnOwn(ctx context.Context, c Call) (v Vote, found bool, err error)
+	GroupRows(calls []Member) []agentlink.Statement
+	GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement
+	// GroupClosing takes the lowest transaction id that has voted, of each shard.
+	GroupClosing(lowest map[protocol.Home]string) []agentlink.Statement
+}
+
+// Call is a call as the backend needs it.
+type Call struct {
+	outcome.Call
+	protocol.BranchKey
+	Cluster    string
+	Home       protocol.Home
+	MayWait    bool              // see participant.Call
+	Reserves   bool              // the branch is a reservation
+	Operations []json.RawMessage // what a prepared row stores
+	Results    []json.RawMessage // of the work that gave the Verdict
+}
+
+// WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.
+func (c Call) WithVerdict(v Vote) *Call {
+	c.Verdict = outcome.Response{Value: v.Vote, Reason: v.Reason, Retryable: v.Retryable}
+	c.Results = v.Results
+	return &c
+}
+
+// MustYield reports whether the prepare c must vote no rather than wait for a branch of the prepared transaction
+// holder. The same id is another branch of c's transaction, in the same database.
+func (c *Call) MustYield(holder string) bool {
+	return c.Kind == outcome.Prepare && !c.MayWait && !c.OnePhase && holder >= c.Transaction
+}
+
+// Vote converts to participant.Vote.
+type Vote struct {
+	Vote, Reason string
+	Results      []json.RawMessage
+	Retryable    bool
+}
+
+// InDoubt converts to participant.InDoubt.
+type InDoubt struct {
+	Transaction    string
+	Branch         uint32
+	SinceMs, AgeMs int64
+	Cluster        string
+}
+
+// Claim is the result of inserting a branch's row.
+type Claim struct {
+	Inserted, Forgotten bool
+	LocalID             string // the database's id of the local transaction, if it has one
+}
+
+// Conclusion is the state of a local transaction whose work has voted.
+type Conclusion struct {
+	Row      store.Row // the row to store
+	LocalID  string
+	Inserted string // the state that was inserted before the work
+	Open     bool   // the transaction was open between calls
+	Changed  bool   // Row differs from the inserted one
+	Prepares bool   // the branch is not a reservation, and awaits a decision
+}
+
+// EndFunc confirms or cancels the operations of a prepared row.
+type EndFunc func(tx *sql.Tx, operations []json.RawMessage) error

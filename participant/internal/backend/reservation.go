@@ -1,0 +1,135 @@
+package backend
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// With PostgreSQLPrepared and MySQLPrepared, an agent can hold a branch as a reservation instead of a prepared
+// transaction. Its row then goes through the states of a Handler's branch, in ordinary local transactions at read
+// committed. In place of the payloads, the row has a record from which any agent can end the branch.
+
+// FinishRow is Driver.Finish for a branch that is not a prepared transaction: a reservation, or one that has ended
+// or never began. The statement configure, if any, precedes the work of a reservation.
+func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (result string, err error) {
+	end := func(tx *sql.Tx, operations []json.RawMessage) error {
+		if b.Reservations.End == nil {
+			return store.ErrRaced // the branch was prepared concurrently
+		}
+		if len(operations) != 1 || !bytes.HasPrefix(operations[0], []byte(store.RecordPrefix)) {
+			return protocol.Known(errors.New("the branch belongs to a service with a Handler, which must end it"))
+		}
+		if err := exec(ctx, tx, "configure the local transaction", configure); err != nil {
+			return err
+		}
+		record := operations[0]
+		err := b.Reservations.End(ctx, tx, c.Kind, record[len(store.RecordPrefix):len(record)-1])
+		if err != nil && !b.Dialect.Retryable(err) {
+			// Not wrapped: a lock timeout in the work must not be taken for one on the branch's row, nor a refusal for a vote.
+			err = protocol.Known(errors.New(err.Error()))
+		}
+		return err
+	}
+	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (write bool, err error) {
+		result, write, err = b.endRow(ctx, tx, c, end)
+		return write, err
+	})
+	return result, err
+}
+
+// Member is a call in a group.
+type Member agentlink.Member[Call]
+
+// Transition is what a decision does to its row.
+type Transition struct {
+	From, To string
+	Term     int64
+}
+
+// Transition returns what a decision expects of its row and does to it, for a statement that does not read it first.
+func (m Member) Transition() Transition {
+	from := outcome.Prepared
+	if m.WasRefused && m.Call.Kind == outcome.Rollback {
+		from = outcome.Refused
+	}
+	step, _ := outcome.Next(outcome.Row{State: from}, m.Call.Call) // the statement checks the stamp
+	return Transition{from, step.Row.State, int64(m.Call.Term)}
+}
+
+// WithReservations adds the reservations to a page of prepared transactions. Both lists cover the whole database.
+func (b *Backend) WithReservations(ctx context.Context, page []InDoubt, after protocol.BranchKey, limit int) ([]InDoubt, error) {
+	if b.Reservations.End == nil {
+		return page, nil
+	}
+	var marked bool // spares a database without reservations a scan of the outcome table
+	err := b.DB.OnServer(ctx, func(conn *sql.Conn) error {
+		return conn.QueryRowContext(ctx, fmt.Sprintf(`SELECT count(*) > 0 FROM assent_watermark WHERE shards = %d`, store.ReservationsRow)).Scan(&marked)
+	})
+	if err != nil || !marked {
+		return page, err
+	}
+	query := strings.Replace(b.Queries.InDoubt, "WHERE", "WHERE "+store.IsReservation+" AND", 1)
+	reserved, err := b.preparedRows(ctx, query, after.Transaction, after.Transaction, after.Branch, 0, int64(math.MaxInt64), limit)
+	return PageAfter(append(page, reserved...), after, limit), err
+}
+
+// A definition is stored in the outcome table, so that it needs no other table or privilege. Its key sorts after every
+// transaction id, so no version deletes it.
+func definitionKey(version string) *Call {
+	return &Call{BranchKey: protocol.BranchKey{Transaction: "op:" + version}, Home: protocol.Home{Shards: 1}}
+}
+
+// StoreDefinition stores what the records of many reservations refer to, unless that version is stored already. A
+// version has at most 32 bytes. Call it before the first reservation, or InDoubt does not list them.
+func (b *Backend) StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error {
+	err := b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		r := store.Row{Row: outcome.Row{State: outcome.ReadOnly}, Operations: []json.RawMessage{definition}}
+		_, err := b.insertRow(ctx, tx, definitionKey(version), r)
+		if err == nil {
+			_, err = tx.ExecContext(ctx, b.Queries.InsertForgotten, store.ReservationsRow, 0, "")
+		}
+		return true, err
+	})
+	if err != nil {
+		return fmt.Errorf("store the definition of an operation: %w", err)
+	}
+	return nil
+}
+
+// Definition returns what StoreDefinition has stored.
+func (b *Backend) Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error) {
+	key := definitionKey(version)
+	switch r, err := store.ReadRow(ctx, tx, b.Queries.Read, key.BranchKey); {
+	case err != nil:
+		return nil, err
+	case len(r.Operations) != 1:
+		return nil, fmt.Errorf("the row %s of assent_outcome, which has the statements, is missing: restore it", key.Transaction)
+	default:
+		return r.Operations[0], nil
+	}
+}
+
+// PageAfter returns the first branches of list that follow the given one, in order. It modifies list.
+func PageAfter(list []InDoubt, after protocol.BranchKey, limit int) []InDoubt {
+	compare := func(a, b InDoubt) int {
+		return cmp.Or(cmp.Compare(a.Transaction, b.Transaction), cmp.Compare(a.Branch, b.Branch))
+	}
+	list = slices.DeleteFunc(list, func(b InDoubt) bool {
+		return compare(b, InDoubt{Transaction: after.Transaction, Branch: after.Branch}) <= 0
+	})
+	slices.SortFunc(list, compare)
+	return list[:min(limit, len(list))]
+}

@@ -1,0 +1,239 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// Step is a transition that a local transaction has applied.
+type Step struct {
+	outcome.Step
+	LocalID string            // see Claim
+	Results []json.RawMessage // those in the row
+}
+
+// HasRow reports whether the branch has a row after the step. If not, the local transaction must roll back.
+func (s Step) HasRow() bool { return s.Row.State != outcome.None }
+
+// Vote returns the response to a prepare.
+func (s Step) Vote() Vote {
+	if r := s.Response; r.Value == outcome.No {
+		return Vote{Vote: r.Value, Reason: r.Reason, Retryable: r.Retryable}
+	}
+	return Vote{Vote: s.Response.Value, Results: s.Results}
+}
+
+// FirstStep returns the transition of a branch that has no row, and is not forgotten.
+func (c *Call) FirstStep() Step {
+	step, _ := outcome.Next(outcome.Row{}, c.Call) // such a call cannot be stale
+	return Step{Step: step, Results: c.Results}
+}
+
+// FirstRow returns the row of FirstStep, as this backend stores it.
+func (b *Backend) FirstRow(c *Call) store.Row {
+	r := store.Row{Row: c.FirstStep().Row, Results: c.Results, Cluster: c.Cluster}
+	switch {
+	case r.State != outcome.Prepared: // no handler needs the operations again, and they may be too large for one statement
+	case b.Dialect.Prepared && !c.Reserves: // a prepared transaction's row is invisible until it commits
+		r.State = outcome.Committed
+	default:
+		r.Operations = c.Operations
+	}
+	return r
+}
+
+// InsertArgs returns the arguments for store.InsertValues.
+func (b *Backend) InsertArgs(c *Call, r store.Row) ([]any, error) {
+	columns, err := r.Columns(b.Dialect.List)
+	if err != nil {
+		return nil, err
+	}
+	const beforeHome = 6 // the columns from state to term
+	return slices.Concat([]any{c.Transaction, int64(c.Branch)}, columns[:beforeHome], []any{b.Scope(c)}, columns[beforeHome:]), nil
+}
+
+func (b *Backend) insertRow(ctx context.Context, tx *sql.Tx, c *Call, r store.Row) (Claim, error) {
+	args, err := b.InsertArgs(c, r)
+	if err != nil {
+		return Claim{}, err
+	}
+	return b.Insert(ctx, tx, args)
+}
+
+// InsertResult interprets the error of Queries.Insert, and reports whether the row was inserted.
+func (b *Backend) InsertResult(err error, duplicate bool) (bool, error) {
+	switch {
+	case err == nil:
+		return true, nil
+	case duplicate:
+		return false, nil
+	case b.Dialect.LockTimeout(err):
+		return false, fmt.Errorf("%w: %w", store.ErrBranchBusy, err)
+	}
+	return false, fmt.Errorf("insert outcome row: %w", err)
+}
+
+// Enter applies a call that may be the branch's first, as the first write of tx.
+func (b *Backend) Enter(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) {
+	claim, err := b.Claim(ctx, tx, c)
+	if err == nil && !claim.Inserted && c.Kind.AlwaysNeedsWatermark() {
+		claim.Forgotten, err = b.IsForgotten(ctx, tx, c)
+	}
+	if err != nil {
+		return Step{}, err
+	}
+	if !claim.Inserted && !claim.Forgotten {
+		return b.revisit(ctx, tx, c)
+	}
+	call := c.Call
+	call.Forgotten = claim.Forgotten
+	step, err := outcome.Next(outcome.Row{}, call)
+	return Step{Step: step, LocalID: claim.LocalID}, err
+}
+
+// revisit applies a call to the row that its insert has found.
+func (b *Backend) revisit(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) {
+	r, err := store.ReadRow(ctx, tx, b.Queries.Lock, c.BranchKey)
+	if err != nil || r.State == outcome.None { // the transaction that wrote it rolled back
+		return Step{}, cmp.Or(err, store.ErrRaced)
+	}
+	return b.update(ctx, tx, c, r)
+}
+
+// update applies a call to a row that tx has locked.
+func (b *Backend) update(ctx context.Context, tx *sql.Tx, c *Call, r *store.Row) (Step, error) {
+	const purpose = "update outcome row"
+	step, err := outcome.Next(r.Row, c.Call)
+	switch next := step.Row; {
+	case err != nil:
+	case next != r.Row:
+		err = exec(ctx, tx, purpose, b.Queries.Touch, next.State, int64(next.Term), next.Token, time.Now().UnixMilli(), c.Transaction, c.Branch)
+	case c.Kind != outcome.Mark:
+		// A response to the coordinator must wait until the row is durable. InnoDB shows a commit to other
+		// transactions before it has synced it, and only a transaction that writes waits for the log.
+		err = exec(ctx, tx, purpose, b.Queries.Sync, c.Transaction, c.Branch)
+	}
+	return Step{Step: step, Results: r.Results}, err
+}
+
+// Record stores the call's Verdict. It uses a new transaction, so that none of the work's writes persist.
+func (b *Backend) Record(ctx context.Context, c *Call) (Vote, error) {
+	step := c.FirstStep()
+	if !step.HasRow() {
+		return step.Vote(), nil
+	}
+	err := b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		step = c.FirstStep()
+		claim, err := b.insertRow(ctx, tx, c, b.FirstRow(c))
+		if err == nil && !claim.Inserted { // another call won the race, and its vote stands
+			step, err = b.revisit(ctx, tx, c)
+		}
+		return true, err
+	})
+	return step.Vote(), err
+}
+
+// Visit applies a call to the branch's row, if it has one.
+func (b *Backend) Visit(ctx context.Context, c *Call) (step Step, err error) {
+	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
+		step, err = b.revisit(ctx, tx, c)
+		if errors.Is(err, store.ErrRaced) { // there is no row
+			return false, nil
+		}
+		return true, err
+	})
+	if b.Dialect.Prepared && b.Dialect.LockTimeout(err) { // InnoDB waits for a row that is not committed
+		err = store.ErrBranchBusy
+	}
+	return step, err
+}
+
+// endRow applies a commit or rollback to the branch's row, and reports whether tx must commit.
+func (b *Backend) endRow(ctx context.Context, tx *sql.Tx, c *Call, work EndFunc) (result string, write bool, err error) {
+	r, err := store.ReadRow(ctx, tx, b.Queries.Lock, c.BranchKey)
+	if err != nil {
+		return "", false, err
+	}
+	call := *c
+	if r.State == outcome.Prepared && b.Reservations.End != nil {
+		call.Term = cmp.Or(c.Term, r.Term) // the calls of an agent's sweep and commands have no term
+	}
+	if r.State != outcome.None {
+		step, err := b.update(ctx, tx, &call, r)
+		if err == nil && step.Work {
+			err = work(tx, r.Operations)
+		}
+		return step.Response.Value, true, err
+	}
+	if c.FirstStep().HasRow() {
+		if call.Forgotten, err = b.IsForgotten(ctx, tx, c); err != nil {
+			return "", false, err
+		}
+	}
+	step, err := outcome.Next(r.Row, call.Call)
+	if err != nil || step.Row.State == outcome.None {
+		return step.Response.Value, false, err
+	}
+	claim, err := b.insertRow(ctx, tx, c, store.Row{Row: step.Row})
+	if err == nil && !claim.Inserted {
+		err = store.ErrRaced // the branch began after the read above
+	}
+	return step.Response.Value, true, err
+}
+
+// Status returns the branch's durable outcome, and writes no row.
+func (b *Backend) Status(ctx context.Context, c *Call) (string, error) {
+	if err := b.Bind(ctx, c.Cluster, c.Transaction); err != nil {
+		return "", err
+	}
+	if prepared, err := b.IsPrepared(ctx, c); err != nil || prepared {
+		return outcome.Prepared, err
+	}
+	// Read the row second. A branch moves from the prepared transactions to its row, never back.
+	var r *store.Row
+	err := b.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
+		r, err = store.ReadRow(ctx, conn, b.Queries.Read, c.BranchKey)
+		return err
+	})
+	if err == nil && r.State != outcome.None {
+		err = b.DB.AwaitReplication(ctx) // if its wait was canceled, a commit is visible before the standbys have it
+	}
+	if err != nil {
+		return "", err
+	}
+	step, err := outcome.Next(r.Row, c.Call)
+	return step.Response.Value, err
+}
+
+// RepeatPrepared returns the vote of a prepared transaction with the given operations. Its row is invisible, so
+// terms and tokens are not checked.
+func (c *Call) RepeatPrepared(digest string, count int, results []json.RawMessage) (Vote, error) {
+	step, err := outcome.Next(outcome.Row{State: outcome.Prepared, Content: outcome.Content{Digest: digest, OpCount: count}}, c.Call)
+	return Step{Step: step, Results: results}.Vote(), err
+}
+
+// CheckUnheld returns store.ErrBranchBusy if another process holds the branch, without waiting for LockTimeout.
+// The coordinator then tries the next instance. The call must not be refused instead: the holder may
+// still prepare or commit the branch, so only a stored refusal is safe, and that has to wait for the row.
+func (b *Backend) CheckUnheld(ctx context.Context, c *Call) error {
+	if b.Queries.Claim == "" {
+		return nil
+	}
+	err := b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		_, err := tx.ExecContext(ctx, b.Queries.Claim, c.Transaction, c.Branch)
+		return false, err
+	})
+	if b.Dialect.LockTimeout(err) {
+		return store.ErrBranchBusy
+	}
+	return err
+}

@@ -1,0 +1,114 @@
+package backend
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// WorkPolicy returns the policy of the local transaction that runs the work of a prepare, do or execute.
+func (b *Backend) WorkPolicy(c *Call) localtx.Policy {
+	policy := b.Working
+	if c.Reserves || c.Kind == outcome.Execute {
+		policy.Options = b.Bookkeeping.Options
+	}
+	if !c.Reserves {
+		policy.Begin = b.Beginner(c)
+	}
+	return policy
+}
+
+// Guarded reports whether the service's work runs with the commit guard open.
+func (b *Backend) Guarded() bool { return b.Dialect.CommitGuard != "" && !b.RejectsCommits }
+
+// CheckStillGuarded fails if the work has ended tx. Call it between two functions of the service, because the second
+// would then autocommit.
+func (b *Backend) CheckStillGuarded(ctx context.Context, tx *sql.Tx) error {
+	if !b.Guarded() {
+		return nil
+	}
+	return b.Dialect.CheckGuard(ctx, tx)
+}
+
+// CheckTxOpen returns store.ErrTxEndedEarly unless tx is still the transaction in which the package wrote
+// state to the branch's row before calling the service. On PostgreSQL it also undoes BeginWork.
+func (b *Backend) CheckTxOpen(ctx context.Context, tx *sql.Tx, c *Call, state string) error {
+	inside, err := b.Dialect.TxOpen(ctx, tx, b.Table, c.BranchKey, state)
+	switch {
+	case errors.Is(err, sql.ErrTxDone), err == nil && !inside:
+		return store.ErrTxEndedEarly
+	case err != nil:
+		return fmt.Errorf("check the local transaction: %w", err)
+	}
+	return nil
+}
+
+// CheckExecuted fails if the operations of an open branch have ended tx. It leaves the commit guard open.
+func (b *Backend) CheckExecuted(ctx context.Context, tx *sql.Tx, c *Call) error {
+	if !b.Dialect.MayEndTxEarly { // on PostgreSQL, CheckStillGuarded notices
+		return nil
+	}
+	return b.CheckTxOpen(ctx, tx, c, outcome.Refused)
+}
+
+// RunGuarded runs the work of a commit, rollback or undo, for which tx has written state to the branch's row.
+func (b *Backend) RunGuarded(ctx context.Context, tx *sql.Tx, c *Call, state string, work func() error) error {
+	if err := b.BeginWork(ctx, tx, c); err != nil {
+		return err
+	}
+	if err := work(); err != nil {
+		return fmt.Errorf("%s handler: %w", c.Kind, err)
+	}
+	return b.CheckTxOpen(ctx, tx, c, state)
+}
+
+// Conclusion describes a local transaction whose work is kept, with a vote of yes or read_only.
+func (b *Backend) Conclusion(c *Call, v Vote, localID string, open bool) Conclusion {
+	r := b.FirstRow(c)
+	inserted := r.State
+	if open {
+		inserted = outcome.Refused
+	}
+	r.Results = v.Results
+	if v.Vote == outcome.ReadOnly {
+		r.State = outcome.ReadOnly
+	}
+	return Conclusion{
+		Row: r, LocalID: localID, Inserted: inserted, Open: open,
+		Changed:  r.State != inserted || len(r.Results) > 0,
+		Prepares: v.Vote == outcome.Yes && !c.OnePhase && !c.Reserves,
+	}
+}
+
+// Settle overwrites the row that tx has inserted with r.
+func (b *Backend) Settle(ctx context.Context, tx *sql.Tx, c *Call, r *store.Row) error {
+	columns, err := r.Columns(b.Dialect.List)
+	if err != nil {
+		return err
+	}
+	done, err := tx.ExecContext(ctx, b.Queries.Settle, append(columns, c.Transaction, c.Branch)...)
+	if err != nil {
+		return fmt.Errorf("record the vote: %w", err)
+	}
+	switch n, err := done.RowsAffected(); {
+	case err != nil:
+		return err
+	case n != 1:
+		return errors.New("the outcome row of the open transaction is gone: it was ended")
+	}
+	return nil
+}
+
+// RefusalReason returns why a prepare's error is a no vote, or "" if it is not. A local transaction that
+// ended prematurely counts as a no, because it would most likely do so on every attempt.
+func (b *Backend) RefusalReason(err error) string {
+	if errors.Is(err, store.ErrTxEndedEarly) {
+		return store.ErrTxEndedEarly.Error()
+	}
+	return b.Dialect.RefusalReason(err)
+}

@@ -1,0 +1,113 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// groupValues names a session whose lock no one holds, so a rollback never kills a whole group.
+const groupValues = `,(` + store.InsertValues + `, 'assent:group', 0)`
+
+// GroupRows uses as few statements as possible, because the server parses each one and responds to it separately.
+func (d *XADriver) GroupRows(calls []backend.Member) (statements []agentlink.Statement) {
+	var values []byte
+	var transitions []backend.Transition
+	decisions := make(map[backend.Transition][]*backend.Call)
+	for _, m := range calls {
+		if m.Call.Kind == outcome.Prepare {
+			args, _ := d.B.InsertArgs(m.Call, d.B.FirstRow(m.Call)) // a record is valid JSON
+			values = appendQuery(values, groupValues, args...)
+			continue
+		}
+		t := m.Transition()
+		if decisions[t] == nil {
+			transitions = append(transitions, t)
+		}
+		decisions[t] = append(decisions[t], m.Call)
+	}
+	if values != nil {
+		statements = append(statements, agentlink.Statement{SQL: insertInto + string(values[1:])})
+	}
+	for _, t := range transitions {
+		statements = append(statements, groupEnd(t, decisions[t]))
+	}
+	return statements
+}
+
+// groupEnd returns the statement for decisions with the same transition. It skips a row that has seen a newer call.
+func groupEnd(t backend.Transition, decisions []*backend.Call) agentlink.Statement {
+	text := appendQuery(nil, `UPDATE assent_outcome FORCE INDEX (PRIMARY) SET state = ?, term = ?, updated_ms = ?, token = greatest(token, CASE txn`,
+		t.To, t.Term, time.Now().UnixMilli())
+	for _, c := range decisions {
+		text = appendQuery(text, ` WHEN ? THEN ?`, c.Transaction, c.Token)
+	}
+	text = appendQuery(text, ` END) WHERE state = ? AND term <= ? AND (FALSE`, t.From, t.Term)
+	for _, c := range decisions {
+		text = appendQuery(text, ` OR txn = ? AND branch = ?`, c.Transaction, int64(c.Branch))
+		if c.Token != "" {
+			text = appendQuery(text, ` AND token <= ?`, c.Token)
+		}
+	}
+	return agentlink.Statement{SQL: string(append(text, ')'))}
+}
+
+func (*XADriver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {
+	return agentlink.Statement{SQL: string(appendQuery(nil, store.UpdateResults, results, key.Transaction, key.Branch))}
+}
+
+func (d *XADriver) GroupClosing(lowest map[protocol.Home]string) (statements []agentlink.Statement) {
+	for h, id := range lowest { // in any order: all must succeed
+		guard := appendQuery(nil, failIf(store.IsBelowWatermark), h.Shards, h.Shard, d.B.ShardScope(h), id)
+		statements = append(statements, agentlink.Statement{SQL: string(guard)})
+	}
+	return append(statements, agentlink.Statement{SQL: failIf(readOnlyCondition + ` OR ` + notSyncingCondition)})
+}
+
+var errOwnOnMariaDB = fmt.Errorf("own branches on MariaDB, which can confirm a commit from another session without making it: %w", errors.ErrUnsupported)
+
+func (d *XADriver) AllowOwn(ctx context.Context) error {
+	if d.server.MariaDB {
+		return errOwnOnMariaDB
+	}
+	// A service that has only reservations starts without this privilege.
+	if _, err := d.B.Pool.ExecContext(ctx, `XA RECOVER`); err != nil {
+		return fmt.Errorf("list prepared transactions, which needs XA_RECOVER_ADMIN: %w", err)
+	}
+	value := d.txs.Qualifier + d.server.Variables["database"]
+	return d.B.Write(ctx, "record the XID qualifier of own branches",
+		`INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE forgotten = ?`,
+		store.QualifierRows, d.B.FirstScope, value, value)
+}
+
+// VoteOnOwn implements backend.AgentDriver. A yes also requires the outcome row, which is the
+// branch's first write, so work that the server has rolled back in part never gets one.
+func (d *XADriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
+	if v, found, err = d.Repeat(ctx, &c, nil); err != nil || found {
+		return v, found, err
+	}
+	return backend.Vote{}, false, d.checkOwnNotOpen(ctx, &c)
+}
+
+// checkOwnNotOpen returns store.ErrOwnBranchOpen if an application holds the branch's row. The shortest lock wait is a
+// second, so calls that waited for applications could take all connections.
+func (d *XADriver) checkOwnNotOpen(ctx context.Context, c *backend.Call) error {
+	if d.server.MariaDB {
+		return nil
+	}
+	owner, err := d.owner(ctx, c)
+	if err != nil || owner.Lock != ownSession {
+		return err
+	}
+	if err = d.B.CheckUnheld(ctx, c); errors.Is(err, store.ErrBranchBusy) {
+		return store.ErrOwnBranchOpen
+	}
+	return err
+}

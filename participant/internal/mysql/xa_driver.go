@@ -1,0 +1,207 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// XADriver holds branches as XA transactions.
+//
+//	XA START; INSERT row "committed"; work; XA END; XA PREPARE ──► in XA RECOVER
+//	                     │                                          │         │
+//	            XA COMMIT ONE PHASE                            XA COMMIT   XA ROLLBACK
+//	                     ▼                                          ▼         ▼
+//	            row committed ◄─────────────────────────────────────┘    row rolled_back, inserted
+//
+// The responses of XA statements prove little: "unknown XID" is also the response for a transaction that
+// is active, committed or attached to another session. The outcome row decides.
+type XADriver struct {
+	driver
+	txs  *XA
+	lost atomic.Uint64
+}
+
+func (d *XADriver) Start(ctx context.Context) error {
+	d.txs = newXA(d.server, d.B.Identity)
+	return d.driver.Start(ctx)
+}
+
+func (d *XADriver) Close() {
+	d.txs.Attached.Close()
+	d.driver.Close()
+}
+
+// Stats returns the figures of participant.XAStats.
+func (d *XADriver) Stats() (held int, lost, changes uint64) {
+	return d.txs.Attached.Count(), d.lost.Load(), d.server.Changes.Load()
+}
+
+func (d *XADriver) Beginner(c *backend.Call) localtx.BeginFunc {
+	return func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*localtx.Tx, error) {
+		t, err := d.txs.Begin(ctx, level, idle, c)
+		if err != nil {
+			return nil, err
+		}
+		return t.local(ctx, c.Kind == outcome.Execute)
+	}
+}
+
+// Claim joins its statements to the start of the transaction, if that is pending.
+func (d *XADriver) Claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (claim backend.Claim, err error) {
+	t := d.txs.Unstarted(tx)
+	if t == nil {
+		return d.driver.Claim(ctx, tx, c)
+	}
+	args, err := d.B.InsertArgs(c, d.B.FirstRow(c))
+	if err != nil {
+		return claim, err
+	}
+	query := d.B.Queries.Insert
+	readsWatermark := d.B.Isolation == sql.LevelReadCommitted && c.Home.Shards > 0 // see ReadWatermark
+	var watermark sql.NullString
+	var results []any
+	if readsWatermark {
+		results = []any{&watermark}
+		query, args = query+"; "+d.B.Queries.ReadForgotten, append(args, c.Home.Shards, c.Home.Shard, d.B.Scope(c))
+	}
+	reached, err := t.StartWith(ctx, query, args, results)
+	if !reached {
+		return claim, err
+	}
+	claim.Inserted, err = d.B.InsertResult(err, IsError(err, duplicateKey))
+	if claim.Inserted && readsWatermark {
+		claim.Forgotten = d.B.Forget.Covers(c.Home, c.Transaction) || c.Transaction < watermark.String
+	} else if claim.Inserted {
+		claim.Forgotten, err = d.B.IsForgotten(ctx, tx, c)
+	}
+	return claim, err
+}
+
+func (d *XADriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
+	if end.Changed {
+		err = d.B.Settle(ctx, tx, c, &end.Row)
+	}
+	if err != nil || !end.Prepares {
+		return err == nil, err
+	}
+	return false, d.txs.Prepare(ctx, tx)
+}
+
+func (d *XADriver) Holds(key protocol.BranchKey) bool { return d.txs.Attached.Has(key) }
+
+// Repeat returns the vote of a branch that is already prepared. A one-phase branch is prepared only if its
+// commit was interrupted, and Repeat then completes that.
+func (d *XADriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
+	if listed, err := d.isListed(ctx, c); err != nil || !listed {
+		return backend.Vote{}, false, err
+	}
+	var r *store.Row
+	err = d.readUncommitted(ctx, func(tx *sql.Tx) (err error) {
+		r, err = store.ReadRow(ctx, tx, d.B.Queries.Read, c.BranchKey)
+		return err
+	})
+	switch {
+	case err == nil && r.OnePhase && c.OnePhase:
+		commit := *c
+		commit.Kind = outcome.Commit
+		if _, err := d.endDetached(ctx, &commit, "XA COMMIT "+d.txs.XID(c)); err != nil {
+			return backend.Vote{}, false, err
+		}
+		v, err = prepare() // votes according to the row, and only once that is committed
+		return v, true, err
+	case err != nil || r.State != outcome.Committed: // rolled back since it was listed
+		return backend.Vote{}, false, err
+	}
+	v, err = c.RepeatPrepared(r.Digest, r.OpCount, r.Results)
+	return v, true, err
+}
+
+// readUncommitted runs f in a transaction that sees the rows of active and prepared branches.
+func (d *XADriver) readUncommitted(ctx context.Context, f func(*sql.Tx) error) error {
+	policy := localtx.Policy{Options: &sql.TxOptions{Isolation: sql.LevelReadUncommitted}, MaxAttempts: 1}
+	return d.B.DB.Transact(ctx, policy, func(tx *sql.Tx) (bool, error) { return true, f(tx) })
+}
+
+// list returns this database's prepared branches, without their ages.
+func (d *XADriver) list(ctx context.Context) (list []backend.InDoubt, err error) {
+	err = d.B.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
+		list, err = d.txs.Recover(ctx, conn)
+		return err
+	})
+	switch {
+	case IsError(err, xaFatal) && d.B.Reservations.Only:
+		return nil, nil // this account cannot have prepared any
+	case IsError(err, xaFatal):
+		return nil, protocol.Known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err))
+	case err != nil:
+		return nil, fmt.Errorf("look for prepared transactions: %w", err)
+	}
+	return list, nil
+}
+
+func (d *XADriver) isListed(ctx context.Context, c *backend.Call) (bool, error) {
+	list, err := d.list(ctx)
+	return slices.Contains(list, backend.InDoubt{Cluster: c.Cluster, Transaction: c.Transaction, Branch: c.Branch}), err
+}
+
+// IsPrepared implements backend.Driver. XA RECOVER omits a branch whose decision the server has lost.
+// For such a branch it returns an error, because the caller would otherwise report it as unknown.
+func (d *XADriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error) {
+	if listed, err := d.isListed(ctx, c); err != nil || listed {
+		return listed, err
+	}
+	if owner, err := d.owner(ctx, c); err != nil || !owner.Orphaned() {
+		return false, err
+	}
+	// The row is visible unless it stays locked.
+	err := d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		_, err := store.ReadRow(ctx, tx, d.B.Queries.Lock, c.BranchKey)
+		return true, err
+	})
+	return false, err
+}
+
+func (d *XADriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]backend.InDoubt, error) {
+	cluster, err := d.B.BoundTo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	list, err := d.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.checkSameServer(ctx); err != nil { // here, because the sweep calls this regularly
+		return nil, err
+	}
+	list = backend.PageAfter(slices.DeleteFunc(list, func(b backend.InDoubt) bool { return b.Cluster != cluster }), after, limit)
+	if len(list) == 0 {
+		return d.B.WithReservations(ctx, nil, after, limit)
+	}
+	err = d.readUncommitted(ctx, func(tx *sql.Tx) error {
+		for i := range list {
+			b := &list[i]
+			switch err := tx.QueryRowContext(ctx, `SELECT updated_ms FROM assent_outcome WHERE txn = ? AND branch = ?`, b.Transaction, b.Branch).Scan(&b.SinceMs); {
+			case err == nil:
+				b.AgeMs = backend.AgeMs(b.SinceMs)
+			case !errors.Is(err, sql.ErrNoRows): // no row: rolled back since it was listed
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list in-doubt branches: %w", err)
+	}
+	return d.B.WithReservations(ctx, list, after, limit)
+}

@@ -1,0 +1,224 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/localtx"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// driver is the backend.Driver that holds branches as rows.
+type driver struct{ backend.Plain }
+
+// Connect is the backend.Connector for both dialects.
+func Connect(_ context.Context, b *backend.Backend) error {
+	plain := driver{backend.Plain{B: b}}
+	b.Driver = plain
+	if b.Dialect.Prepared {
+		b.Driver = &PreparedDriver{driver: plain, script: newScript(b)}
+	}
+	return nil
+}
+
+func (d driver) ForActions() *backend.Backend {
+	a := d.B.ActionTable(Dialect())
+	a.Driver = driver{backend.Plain{B: a}}
+	return a
+}
+
+// PreparedDriver holds branches as PostgreSQL prepared transactions.
+//
+//	prepare: INSERT row "committed"; work; PREPARE TRANSACTION ──► in pg_prepared_xacts
+//	                     │                                             │          │
+//	             COMMIT (one-phase)                          COMMIT PREPARED   ROLLBACK PREPARED
+//	                     ▼                                             ▼          ▼
+//	            row committed ◄────────────────────────────────────────┘     row rolled_back, inserted
+//
+// A transaction leaves pg_prepared_xacts only after its row has become visible, so a reader that checks
+// pg_prepared_xacts first and the row second cannot miss both.
+type PreparedDriver struct {
+	driver
+	settle string           // Queries.Settle with the table's qualified name
+	script agentlink.Script // the parts that are the same for every branch
+	held   preparedCache
+}
+
+// Start resolves the outcome table's qualified name, so that it is found under any search path.
+func (d *PreparedDriver) Start(ctx context.Context) error {
+	var table string
+	err := d.B.Pool.QueryRowContext(ctx, `SELECT quote_ident(s.nspname) || '.assent_outcome' FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
+		WHERE t.oid = to_regclass('assent_outcome')`).Scan(&table)
+	if err != nil {
+		return fmt.Errorf("look up the schema of assent_outcome: %w", err)
+	}
+	d.settle = strings.Replace(store.PlainQueries().Settle, store.OutcomeTable, table, 1)
+	return nil
+}
+
+func (d *PreparedDriver) Holds(key protocol.BranchKey) bool { return d.held.Has(key) }
+
+func (d *PreparedDriver) Repeat(ctx context.Context, c *backend.Call, _ func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
+	gid, err := d.find(ctx, c)
+	if err != nil || gid == "" {
+		return v, false, err
+	}
+	digest := gid[len(gid)-gidDigestBytes:]
+	if gid == gidOf(c) { // the gid has only the beginning of the digest
+		digest = c.Digest
+	}
+	v, err = c.RepeatPrepared(digest, c.OpCount, d.held.Results(c.BranchKey))
+	if err == nil && v.Vote == outcome.Yes {
+		err = d.B.DB.AwaitReplication(ctx) // a branch appears in pg_prepared_xacts before its PREPARE has reached the standbys
+	}
+	return v, true, err
+}
+
+const maxFinishAttempts = 10 // attempts while another session is preparing or ending the branch
+
+func (d *PreparedDriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFunc) (string, error) {
+	backoff := localtx.InitialBackoff
+	for attempt := 1; ; attempt++ {
+		result, err := d.finishOnce(ctx, c)
+		switch {
+		case err == nil:
+			return result, nil
+		case SQLState(err) == objectInUse: // another session is preparing or ending it
+			err = fmt.Errorf("%w: %w", store.ErrBranchBusy, err)
+		case !errors.Is(err, store.ErrBranchBusy):
+			return "", err
+		}
+		if attempt == maxFinishAttempts {
+			return "", err
+		}
+		if ended := localtx.SleepBackoff(ctx, &backoff); ended != nil {
+			return "", fmt.Errorf("%w; last: %w", ended, err)
+		}
+	}
+}
+
+func (d *PreparedDriver) finishOnce(ctx context.Context, c *backend.Call) (string, error) {
+	ended, err := d.end(ctx, c.Kind, d.held.Take(c.BranchKey))
+	if err == nil && !ended {
+		var gid string
+		if gid, err = d.find(ctx, c); err == nil {
+			ended, err = d.end(ctx, c.Kind, gid)
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	if ended && c.Kind == outcome.Commit {
+		return outcome.Committed, d.B.DB.AwaitReplication(ctx)
+	}
+	// The row records how the branch ended. A rollback leaves a tombstone.
+	result, err := d.B.FinishRow(ctx, c, `SELECT `+keepDurable+` FROM `+setTimeouts(d.B.Timeouts))
+	if err == nil && result == outcome.Committed {
+		err = d.B.DB.AwaitReplication(ctx)
+	}
+	return result, err
+}
+
+// end commits or rolls back a prepared transaction, and reports false if it does not exist.
+func (d *PreparedDriver) end(ctx context.Context, phase outcome.Kind, gid string) (bool, error) {
+	if gid == "" {
+		return false, nil
+	}
+	err := d.B.DB.Execute(ctx, endStatement(phase, gid))
+	switch {
+	case err == nil:
+		return true, nil
+	case SQLState(err) == undefinedObject:
+		return false, nil
+	}
+	return false, fmt.Errorf("%s prepared transaction: %w", phase, err)
+}
+
+func endStatement(phase outcome.Kind, gid string) string {
+	if phase == outcome.Rollback {
+		return "ROLLBACK PREPARED '" + gid + "'"
+	}
+	return "COMMIT PREPARED '" + gid + "'"
+}
+
+func (d *PreparedDriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error) {
+	gid, err := d.find(ctx, c)
+	return gid != "", err
+}
+
+// find returns the gid of the branch's prepared transaction, or "" if there is none.
+func (d *PreparedDriver) find(ctx context.Context, c *backend.Call) (string, error) {
+	list, err := d.list(ctx, branchPrefix(c.Cluster, c.BranchKey))
+	if err != nil || len(list) == 0 {
+		return "", err
+	}
+	return list[0].GID, nil
+}
+
+func (d *PreparedDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]backend.InDoubt, error) {
+	cluster, err := d.B.BoundTo(ctx)
+	var all []preparedBranch
+	if cluster != "" {
+		all, err = d.list(ctx, clusterPrefix(cluster))
+	}
+	if err != nil {
+		return nil, err
+	}
+	var list []backend.InDoubt
+	for _, held := range all {
+		held.Cluster = cluster
+		list = append(list, held.InDoubt)
+	}
+	return d.B.WithReservations(ctx, backend.PageAfter(list, after, limit), after, limit)
+}
+
+// list returns this database's prepared transactions whose gid is ours and begins
+// with prefix. There are at most max_prepared_transactions.
+func (d *PreparedDriver) list(ctx context.Context, prefix string) ([]preparedBranch, error) {
+	var list []preparedBranch
+	err := d.B.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
+		list, err = listPrepared(ctx, conn, prefix)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("look for prepared transactions: %w", err)
+	}
+	return list, nil
+}
+
+// Postpone handles work that keeps failing with a serialization failure or a deadlock.
+//
+// At SERIALIZABLE, PostgreSQL cannot cancel a prepared transaction, so work that conflicts with one
+// fails until that one ends. After a few quick attempts such a prepare gives no vote. The coordinator
+// retries it with backoff until the transaction's timeout, and in between the branch holds no
+// connection, no call slot and no state.
+//
+// Waiting can deadlock across databases: each of two transactions is prepared in one, and conflicts
+// with the other transaction in the other one. No database sees that cycle. Every cycle contains a
+// transaction that waits for a younger one, so that transaction gives up with a retryable no. It does
+// so right after its quick attempts: while it waits, its other prepared branches block others.
+func (d *PreparedDriver) Postpone(ctx context.Context, c *backend.Call, conflict error) error {
+	if !Retryable(conflict) {
+		return nil
+	}
+	if !c.MayWait && !c.OnePhase {
+		// PostgreSQL does not say which transaction conflicts, so any prepared one might.
+		prepared, err := d.list(ctx, clusterPrefix(c.Cluster))
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(prepared, func(b preparedBranch) bool { return c.MustYield(b.Transaction) }) {
+			return nil
+		}
+	}
+	// Only the server's message: what the service wrapped around it may contain data.
+	return fmt.Errorf("%w: the work conflicts with other transactions in the database and is retried: %w", protocol.ErrOverloaded, ServerError(conflict))
+}
