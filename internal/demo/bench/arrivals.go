@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"time"
 )
@@ -73,12 +74,23 @@ func RunArrivals(ctx context.Context, cfg ArrivalsConfig, progress io.Writer) (*
 }
 
 // with is withCoordinator for this workload.
-func (c *ArrivalsConfig) with(ctx context.Context, measure func(*run) error) error {
+func (c ArrivalsConfig) with(ctx context.Context, measure func(*run) error) error {
+	if c.Dir != "" { // each coordinator starts empty
+		if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+			return err
+		}
+		dir, err := os.MkdirTemp(c.Dir, "rate-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		c.Dir = dir
+	}
 	measureAndDrain := func(b *run) error {
 		if err := measure(b); err != nil {
 			return err
 		}
-		if c.URL == "" && c.Dir == "" && len(c.DSNs) == 0 { // no state outlives the run
+		if c.URL == "" && len(c.DSNs) == 0 { // no state outlives the run
 			return nil
 		}
 		return eventually(ctx, func() error { return b.checkDrained(ctx) })

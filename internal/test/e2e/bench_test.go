@@ -126,7 +126,7 @@ func TestBenchViewersMeasuresConsoleLoad(t *testing.T) {
 
 // Each bottleneck allows at most 50 commits a second. A slow machine only lowers that.
 func TestBenchOffersMoreThanTheBottleneckCommits(t *testing.T) {
-	for _, flags := range []string{"--service-time 10ms --hot", "--service-time 20ms --workers 1 --actions"} {
+	for _, flags := range []string{"--service-time 10ms --hot", "--service-time 20ms --workers 1 --actions --dir " + t.TempDir() + "/new"} {
 		r := benchReport[bench.ArrivalsReport](t, strings.Fields("--rate 3x --concurrency 4 --duration 1s --warmup 0s "+flags)...)
 		if row := r.Rows[0]; r.Capacity > 50 || row.Committed == 0 || row.Committed >= row.Offered || !row.Audited {
 			t.Errorf("%s: %+v", flags, r)
