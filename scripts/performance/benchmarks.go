@@ -94,9 +94,12 @@ func selectBenchmarks(names []string) (selected []benchmark, err error) {
 		known = append(known, b.name)
 	}
 	for _, name := range names {
+		if name == overloadName { // it has no row in the table
+			continue
+		}
 		i := slices.Index(known, name)
 		if i < 0 {
-			return nil, fmt.Errorf("unknown benchmark %q: choose from %s", name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("unknown benchmark %q: choose from %s, %s", name, strings.Join(known, ", "), overloadName)
 		}
 		selected = append(selected, benchmarks[i])
 	}

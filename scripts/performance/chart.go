@@ -2,10 +2,8 @@ package main
 
 import (
 	"fmt"
-	"html"
 	"math"
 	"slices"
-	"strings"
 )
 
 // The chart's layout, in pixels.
@@ -47,40 +45,29 @@ func chart(r *results) string {
 	}
 	bottom := plotTop + len(rows)*rowHeight
 
-	var b strings.Builder
-	text := func(class string, x, y int, s string) {
-		fmt.Fprintf(&b, `<text class=%q x="%d" y="%d">%s</text>`+"\n", class, x, y, html.EscapeString(s))
-	}
-	rect := func(class string, x, y, width, height int) {
-		fmt.Fprintf(&b, `<rect class=%q x="%d" y="%d" width="%d" height="%d"/>`+"\n", class, x, y, width, height)
-	}
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" role="img" aria-labelledby="title" aria-describedby="desc">
-<title id="title">%s</title>
-<desc id="desc">%s</desc>
-%s`, chartWidth, bottom+margin, title, html.EscapeString(description), chartStyle)
-	rect("paper", 0, 0, chartWidth, bottom+margin)
+	s := newSVG(bottom+margin, title, description)
 	for i := 0; i < len(rows); i += 2 {
-		rect("stripe", 0, plotTop+i*rowHeight, chartWidth, rowHeight)
+		s.rect("stripe", 0, plotTop+i*rowHeight, chartWidth, rowHeight)
 	}
-	text("head", margin, 26, title)
-	text("start", margin, 46, r.caption())
-	text("head", margin, plotTop-8, "workload")
-	text("head", baselineColumn, plotTop-8, "baseline")
+	s.text("head", margin, 26, title)
+	s.text("start", margin, 46, r.caption())
+	s.text("head", margin, plotTop-8, "workload")
+	s.text("head", baselineColumn, plotTop-8, "baseline")
 	for _, tick := range []float64{0.1, 1, 10} {
-		text("head middle", x(tick), plotTop-8, fmt.Sprint(tick, "×"))
+		s.text("head middle", x(tick), plotTop-8, fmt.Sprint(tick, "×"))
 	}
-	fmt.Fprintf(&b, `<line x1="%d" x2="%[1]d" y1="%d" y2="%d"/>`+"\n", x(1), plotTop, bottom)
+	s.line(x(1), plotTop, x(1), bottom)
 	for i, m := range rows {
 		y := plotTop + i*rowHeight + 15
 		left, right := x(min(m.Ratio, 1)), x(max(m.Ratio, 1))
-		text("start", margin, y, m.workload)
-		text("start", baselineColumn, y, m.baseline)
-		rect("bar", left, y-11, max(right-left, 1), 14)
+		s.text("start", margin, y, m.workload)
+		s.text("start", baselineColumn, y, m.baseline)
+		s.rect("bar", left, y-11, max(right-left, 1), 14)
 		if label := significant(m.Ratio, 2); m.Ratio < 1 {
-			text("end", left-5, y, label)
+			s.text("end", left-5, y, label)
 		} else {
-			text("start", right+5, y, label)
+			s.text("start", right+5, y, label)
 		}
 	}
-	return b.String() + "</svg>\n"
+	return s.end()
 }

@@ -2,12 +2,14 @@
 // repository's root.
 //
 //	benchmarks.go --run.go--> output --figures.go--> performance.json (results.go) --> table.go, chart.go
+//	overload.go --> overload.json --> overload_chart.go
 //
 // Usage:
 //
 //	performance                    replace all results
 //	performance NAME...            repeat some benchmarks, on the same machine and day
-//	performance -render            only write the table and the chart
+//	performance overload           measure only the chart of commits against offered load, on any machine
+//	performance -render            only write the table and the charts
 //	performance -trial [NAME...]   check that benchmarks work, with short rounds and without saving
 package main
 
@@ -18,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 )
 
 const (
@@ -27,7 +30,7 @@ const (
 )
 
 func main() {
-	renderOnly := flag.Bool("render", false, "only write the table and the chart, from "+dataFile)
+	renderOnly := flag.Bool("render", false, "only write the table and the charts, from the saved results")
 	trial := flag.Bool("trial", false, "use short rounds, and save nothing")
 	flag.Parse()
 	var err error
@@ -51,13 +54,13 @@ func run(ctx context.Context, names []string, trial bool) error {
 		return err
 	}
 	r, err := newResults()
-	if err == nil && len(names) > 0 && !trial {
+	if err == nil && len(names) > 0 && len(selected) > 0 && !trial {
 		err = r.resume(dataFile)
 	}
 	if err != nil {
 		return err
 	}
-	programs, err := build(ctx)
+	programs, err := build(ctx, len(selected) > 0)
 	if err != nil {
 		return err
 	}
@@ -69,7 +72,12 @@ func run(ctx context.Context, names []string, trial bool) error {
 		return r.save(dataFile)
 	}
 	err = measure(selected, r, execute, save, os.Stderr)
-	fmt.Fprint(os.Stdout, "\n", table(r))
+	if len(selected) > 0 {
+		fmt.Fprint(os.Stdout, "\n", table(r))
+	}
+	if len(names) == 0 || slices.Contains(names, overloadName) {
+		err = errors.Join(err, measureOverload(ctx, programs, r.origin, trial))
+	}
 	if trial {
 		return err
 	}
@@ -101,7 +109,7 @@ func measure(selected []benchmark, r *results, execute func(benchmark) (string, 
 	return errors.Join(failures...)
 }
 
-// render writes the table and the chart from the data file.
+// render writes the table and the charts from the data files.
 func render() error {
 	r, err := load(dataFile)
 	if err != nil {
@@ -115,7 +123,12 @@ func render() error {
 	if err != nil {
 		return err
 	}
+	overload, err := loadOverload()
+	if err != nil {
+		return err
+	}
 	return errors.Join(
+		os.WriteFile(overloadChartFile, []byte(overloadChart(overload)), 0o644),
 		os.WriteFile(pageFile, []byte(page), 0o644),
 		os.WriteFile(chartFile, []byte(chart(r)), 0o644))
 }

@@ -27,9 +27,13 @@ func TestPageAndChartMatchData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for file, want := range map[string]string{pageFile: page, chartFile: chart(r)} {
+	overload, err := loadOverload()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, want := range map[string]string{pageFile: page, chartFile: chart(r), overloadChartFile: overloadChart(overload)} {
 		if read(file) != want {
-			t.Errorf("%s does not match %s: run `make performance ARGS=-render`", file, dataFile)
+			t.Errorf("%s does not match its data: run `make performance ARGS=-render`", file)
 		}
 	}
 }

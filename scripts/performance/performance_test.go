@@ -11,7 +11,7 @@ import (
 )
 
 func sample() *results {
-	return &results{Machine: "2 cores (A & B)", Date: "2026-01-02", Figures: map[string][]figure{
+	return &results{origin: origin{"2 cores (A & B)", "2026-01-02"}, Figures: map[string][]figure{
 		"nats":        {{1234, 12345, 0.0999}, {6.04, 50, 0.12}},
 		"hot-account": {{999.7, 99.7, 10}},
 	}}
@@ -51,7 +51,7 @@ func TestResumeRejectsOtherDaysAndMachines(t *testing.T) {
 		machine, date string
 		want          int
 	}{{old.Machine, old.Date, 2}, {"other", old.Date, 0}, {old.Machine, "2026-01-03", 0}} {
-		r := &results{tc.machine, tc.date, map[string][]figure{}}
+		r := &results{origin{tc.machine, tc.date}, map[string][]figure{}}
 		if err := r.resume(file); len(r.Figures) != tc.want || (err != nil) != (tc.want == 0) {
 			t.Errorf("%s, %s: resumed %d results with error %v, want %d", tc.machine, tc.date, len(r.Figures), err, tc.want)
 		}

@@ -15,9 +15,14 @@ import (
 
 // results is the content of the data file. All figures come from one machine and one day.
 type results struct {
-	Machine string              `json:"machine"`
-	Date    string              `json:"date"`    // on which the run began, in UTC
+	origin
 	Figures map[string][]figure `json:"figures"` // by benchmark
+}
+
+// origin says where and when something was measured.
+type origin struct {
+	Machine string `json:"machine"`
+	Date    string `json:"date"` // on which the run began, in UTC
 }
 
 // newResults returns empty results for this machine and today.
@@ -31,8 +36,10 @@ func newResults() (*results, error) {
 		model = strings.NewReplacer("(R)", "", "(TM)", "", " Processor", "").Replace(string(m[1]))
 	}
 	return &results{
-		Machine: fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model),
-		Date:    time.Now().UTC().Format(time.DateOnly), //nolint:forbidigo // the date is part of the measurement
+		origin: origin{
+			Machine: fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model),
+			Date:    time.Now().UTC().Format(time.DateOnly), //nolint:forbidigo // the date is part of the measurement
+		},
 		Figures: map[string][]figure{},
 	}, nil
 }
@@ -71,8 +78,10 @@ func (r *results) resume(file string) error {
 	return nil
 }
 
-func (r *results) save(file string) error {
-	data, err := json.MarshalIndent(r, "", "  ")
+func (r *results) save(file string) error { return saveJSON(file, r) }
+
+func saveJSON(file string, v any) error {
+	data, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -94,6 +103,6 @@ func (r *results) rows() (rows []measuredRow) {
 	return rows
 }
 
-func (r *results) caption() string {
-	return fmt.Sprintf("Measured on %s. All processes shared %s.", r.Date, r.Machine)
+func (o origin) caption() string {
+	return fmt.Sprintf("Measured on %s. All processes shared %s.", o.Date, o.Machine)
 }

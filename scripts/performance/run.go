@@ -18,16 +18,17 @@ const (
 // programs holds absolute paths, because the tests run in their package's directory.
 type programs struct{ root, assent, tests string }
 
-func build(ctx context.Context) (programs, error) {
+func build(ctx context.Context, withTests bool) (programs, error) {
 	root, err := os.Getwd()
 	if err != nil {
 		return programs{}, err
 	}
 	p := programs{root, filepath.Join(root, workDir, "assent"), filepath.Join(root, workDir, "e2e.test")}
-	for _, args := range [][]string{
-		{"build", "-o", p.assent, "./cmd/assent"},
-		{"test", "-c", "-vet=off", "-tags", "integration,deep", "-o", p.tests, "./" + e2eDir},
-	} {
+	builds := [][]string{{"build", "-o", p.assent, "./cmd/assent"}}
+	if withTests {
+		builds = append(builds, []string{"test", "-c", "-vet=off", "-tags", "integration,deep", "-o", p.tests, "./" + e2eDir})
+	}
+	for _, args := range builds {
 		if output, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 			return p, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, output)
 		}
