@@ -121,6 +121,7 @@ func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
 		return nil
 	}
 	s.entryTime(term, timeMs)
+	firstEffect := len(*eff)
 	r := &reader{b: entry[HeaderBytes:]}
 	for len(r.b) > 0 {
 		k := r.kind()
@@ -132,6 +133,7 @@ func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
 			return fmt.Errorf("entry %d, command %d: %w", index, k, r.err)
 		}
 	}
+	s.chargeAffected((*eff)[firstEffect:])
 	return nil
 }
 
@@ -715,6 +717,7 @@ func (s *State) retain(t *Txn) {
 		oldest := s.hazards[0]
 		s.hazards = append([]txnid.ID(nil), s.hazards[1:]...)
 		s.keep(s.dropResolvedOps(s.txns[oldest]))
+		s.chargeTxn(s.txns[oldest]) // no effect names it
 	}
 }
 

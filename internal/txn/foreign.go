@@ -269,6 +269,9 @@ type Claim struct {
 	AskedToGiveWay bool
 	// Releasing is true once part of the claim has been released permanently. It then accepts no more requests.
 	Releasing bool
+
+	// chargedBytes is the claim's part of State.memory. It is local to this replica.
+	chargedBytes int64
 }
 
 // ForeignClaim returns the claim of a transaction of another home, or nil.
@@ -345,6 +348,7 @@ func (s *State) applyRelease(c Release) {
 	case f == nil:
 	case c.Service == "" && !c.Waiting:
 		delete(s.claims, c.ID)
+		s.memory.use.Open -= f.chargedBytes
 		s.wake(s.locks.Drop(c.ID, s.woken[:0]))
 	default:
 		f.Releasing = true

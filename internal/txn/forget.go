@@ -23,7 +23,7 @@ const (
 	// settleMs is how long the clock must have been past a wider gap before it is closed.
 	settleMs = 20 * 60 * 1000
 	// sagaMs is how long the outcome of a saga is retained, since its client may return that late. At most
-	// maxSagas are retained.
+	// maxSagas are retained, and fewer if the leader needs their memory.
 	sagaMs   = 24 * 60 * 60 * 1000
 	maxSagas = 100_000
 	// maxSpans limits the number of spans above W. Beyond it, the lowest spans are merged into W.
@@ -109,7 +109,11 @@ func (s *State) forget(c Forget) (n uint32) {
 			s.drop(q.pop())
 		}
 	}
-	for ; n < ForgetStep && s.sagaDue(s.nowMs); n++ {
+	for taken := uint32(0); n < ForgetStep && s.sagas.len() > 0; n++ {
+		if taken >= c.Sagas && !s.sagaDue(s.nowMs) {
+			break
+		}
+		taken++
 		s.released(s.sagas.pop())
 	}
 	for taken := uint32(0); n < ForgetStep; n++ {
@@ -141,6 +145,7 @@ func (s *State) drop(t *Txn) {
 		s.expire(t.ID.UnixMs())
 	}
 	delete(s.txns, t.ID)
+	s.memory.add(t, -1)
 	s.unindexKey(t)
 	delete(s.withSettledBranch, t.ID)
 	s.owedBytes -= t.owedBytes()
@@ -187,6 +192,25 @@ func (s *State) CanForget(wallMs uint64) bool {
 	return mayExpire(ms, wallMs, s.LogMsAt(wallMs)) || ms > min(t.EndedMs, wallMs)
 }
 
+// ForgetToFree returns a FORGET for the oldest outcomes that together need the given memory, or for as many as one
+// FORGET can process. It spares those that ended within WatermarkLagMs of the given wall time.
+func (s *State) ForgetToFree(bytes int64, wallMs uint64) (c Forget) {
+	logMs := s.LogMsAt(wallMs)
+	for bytes > 0 && c.Count+c.Sagas < ForgetStep {
+		oldest, count := s.done.at(int(c.Count)), &c.Count
+		saga := s.sagas.at(int(c.Sagas))
+		if saga != nil && s.level >= LevelTags && (oldest == nil || saga.endedLogMs < oldest.endedLogMs) {
+			oldest, count = saga, &c.Sagas
+		}
+		if oldest == nil || oldest.endedLogMs+WatermarkLagMs > logMs {
+			break
+		}
+		*count++
+		bytes -= oldest.charge.bytes
+	}
+	return c
+}
+
 // Due reports whether a saga, or a transaction that was set aside, can be forgotten at the given wall time.
 func (s *State) Due(wallMs uint64) bool {
 	for _, q := range s.deferred {
@@ -229,11 +253,14 @@ func (q *doneQueue) len() int { return len(q.items) - q.head }
 
 func (q *doneQueue) push(t *Txn) { q.items = append(q.items, t) }
 
-func (q *doneQueue) front() *Txn {
-	if q.len() == 0 {
+func (q *doneQueue) front() *Txn { return q.at(0) }
+
+// at returns the transaction that has i others before it, or nil.
+func (q *doneQueue) at(i int) *Txn {
+	if i >= q.len() {
 		return nil
 	}
-	return q.items[q.head]
+	return q.items[q.head+i]
 }
 
 func (q *doneQueue) pop() *Txn {

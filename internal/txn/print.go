@@ -145,7 +145,7 @@ func (s *State) Check() error {
 			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.outboxOnly()), s.Aside())
 	}
 	live, claims, owed, settled, posted, open, messages := 0, 0, 0, 0, 0, map[string]int{}, map[string]int{}
-	errs := []error{s.checkMembers(), s.checkUndoBytes(), s.checkQueues(), s.checkKeyHolders()}
+	errs := []error{s.checkMembers(), s.checkUndoBytes(), s.checkQueues(), s.checkKeyHolders(), s.checkMemory()}
 	for id, t := range s.txns { // order does not matter: every record is checked
 		if err := s.checkTxn(t); err != nil {
 			errs = append(errs, fmt.Errorf("transaction %s: %w", id, err))

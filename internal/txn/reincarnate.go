@@ -94,6 +94,7 @@ func (s *State) Reincarnate(c Reincarnation) error {
 		s.members, s.placement = map[string]*Member{}, map[uint32][]string{}
 		s.membersChangedAt = s.applied
 	}
+	s.chargeAll()
 	return s.Check()
 }
 

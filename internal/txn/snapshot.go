@@ -574,6 +574,7 @@ func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
+	s.chargeAll()
 	if err := s.Check(); err != nil {
 		return nil, fmt.Errorf("%w: snapshot contradicts itself: %w", ErrFormat, err)
 	}

@@ -249,6 +249,9 @@ type Txn struct {
 	// stepBytes is the total size of the payloads of all steps, at most MaxStepBytes. It is recomputed when a
 	// snapshot is restored.
 	stepBytes int
+
+	// charge is the transaction's part of State.memory. It is local to this replica.
+	charge charge
 }
 
 // Hazard reports whether a branch's outcome contradicts the decision, or might because of a restore.
@@ -480,6 +483,8 @@ type State struct {
 	owedBytes int
 	// actionCache is a cache that only saves memory.
 	actionCache actionCache
+	// memory is current between entries; see memory.go.
+	memory memoryAccount
 
 	// points are the latest log positions at which replicas compare their states. diverged is set once this
 	// replica is found to differ from the leader, and from then on it applies nothing. See verify.go.
