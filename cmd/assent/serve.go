@@ -65,6 +65,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err := c.protectAgents(&cfg); err != nil {
 		return err
 	}
+	cfg.MemoryBytes = c.limitMemory(log)
 	agents := c.nodeAgents()
 	cfg.Cluster.AgentsDown = agents.down
 	cfg.Node.Tracer = newTracer(ctx, "assent", c.Node, log)

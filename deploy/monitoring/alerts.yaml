@@ -234,6 +234,25 @@ groups:
           summary: "{{ $labels.instance }} is rejecting new transactions because its disk is almost full"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
 
+      - alert: AssentMemoryLow
+        expr: sum without (kind) (assent_memory_used_bytes{kind!="retained"}) / assent_memory_budget_bytes >= 0.5
+        for: 1m
+        labels: {severity: warning, finding: memory_low}
+        annotations:
+          summary: "Unfinished work holds {{ $value | humanizePercentage }} of the memory budget of {{ $labels.instance }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+
+      - alert: AssentMemoryLow
+        expr: >-
+          sum without (kind) (assent_memory_used_bytes{kind!="retained"}) / assent_memory_budget_bytes >= 0.7
+          or sum without (kind) (assent_memory_used_bytes) / assent_memory_budget_bytes >= 0.95
+          or process_resident_memory_bytes / assent_memory_limit_bytes >= 0.95
+        for: 1m
+        labels: {severity: critical, finding: memory_low}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of memory"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+
       - alert: AssentCertificateExpires
         expr: assent_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning, finding: certificate_expires}

@@ -321,6 +321,45 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
       - {alertname: AssentDiskLow, eval_time: 3m, exp_alerts: []}
 
+  - name: memory fills with a backlog, with outcomes, and outside the budget
+    interval: 1m
+    input_series:
+      - {series: 'assent_memory_used_bytes{cluster="a", instance="a1", kind="outbox"}', values: 50 50 65 65 0}
+      - {series: 'assent_memory_used_bytes{cluster="a", instance="a1", kind="open"}', values: 10x4}
+      - {series: 'assent_memory_budget_bytes{cluster="a", instance="a1"}', values: 100x4}
+      - {series: 'assent_memory_used_bytes{cluster="b", instance="b1", kind="retained"}', values: 75 75 99 99 75}
+      - {series: 'assent_memory_budget_bytes{cluster="b", instance="b1"}', values: 100x4}
+      - {series: 'process_resident_memory_bytes{cluster="c", instance="c1"}', values: 80 80 97 97 80}
+      - {series: 'assent_memory_limit_bytes{cluster="c", instance="c1"}', values: 100x4}
+    alert_rule_test:
+      - alertname: AssentMemoryLow
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: memory_low, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "Unfinished work holds 60% of the memory budget of a1"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+      - alertname: AssentMemoryLow
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: memory_low, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "Unfinished work holds 75% of the memory budget of a1"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+          - exp_labels: {cluster: a, finding: memory_low, severity: critical, instance: a1}
+            exp_annotations:
+              summary: "a1 is running out of memory"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+          - exp_labels: {cluster: b, finding: memory_low, severity: critical, instance: b1}
+            exp_annotations:
+              summary: "b1 is running out of memory"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+          - exp_labels: {cluster: c, finding: memory_low, severity: critical, instance: c1}
+            exp_annotations:
+              summary: "c1 is running out of memory"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
+      - {alertname: AssentMemoryLow, eval_time: 4m, exp_alerts: []}
+
   - name: a history is short, fails and is refilled
     interval: 1m
     input_series:

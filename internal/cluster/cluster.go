@@ -94,6 +94,9 @@ type Config struct {
 	// AgentsDown, if not nil, returns the agents inside this node that are not serving.
 	AgentsDown func() []wire.AgentDown
 
+	// MemoryBudgetBytes is the part of the node's MemoryLimitBytes that transactions may use; 0 means no limit.
+	MemoryLimitBytes, MemoryBudgetBytes int64
+
 	Logger *slog.Logger
 }
 
@@ -206,6 +209,7 @@ func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
 	r := &running{driver: d, log: log, identity: id, begun: time.Now()}
 	c.openNotes(r)
 	c.running.Store(r)
+	c.wg.Go(c.watchMemory)
 	if c.cfg.Port != nil {
 		c.wg.Go(c.testify)
 		c.wg.Go(c.broadcastStatus)

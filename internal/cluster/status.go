@@ -31,6 +31,7 @@ func (c *Cluster) ownStatus(r *running) status {
 	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.driver.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
 	s.Reaches, s.Led = c.relayInfo()
 	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
+	s.MemoryBudget, s.NoHistory = c.cfg.MemoryBudgetBytes, r.driver.History() == nil
 	s.Probes, s.Faults = true, c.foundFaults()
 	impaired := c.impaired(c.self.Member)
 	for i := range r.driver.Shards() {
@@ -42,6 +43,7 @@ func (c *Cluster) ownStatus(r *running) status {
 		stats := g.Stats()
 		own := shardStatus{Shard: i, Leading: h.Leading, Term: h.Term, Applied: stats.AppliedIndex, Last: stats.LastIndex, Members: members, Held: h.Held}
 		own.Unfit = impaired || r.driver.BlocksKeys(i)
+		own.Memory = r.driver.MemoryUse(i)
 		s.Shards = append(s.Shards, own)
 	}
 	return s

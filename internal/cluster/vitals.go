@@ -56,6 +56,7 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	v := c.vitalsFromStatus(r, c.self.Member)
 	v.Answered = true
 	r.driver.AddVitals(&v)
+	v.Memory = c.ownMemory(r)
 	v.Disk.Size, v.Disk.Free, v.Disk.MinFree = r.log.Space()
 	for _, use := range slices.Sorted(maps.Keys(c.cfg.Certificates)) {
 		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})

@@ -79,6 +79,9 @@ type status struct {
 	Protection string `json:"protection,omitempty"`
 	Notes      notes  `json:"notes,omitzero"`
 
+	MemoryBudget int64 `json:"memory_budget,omitempty"` // in bytes; see memory.go
+	NoHistory    bool  `json:"no_history,omitempty"`
+
 	Probes bool    `json:"probes,omitempty"` // its version can probe services
 	Faults []fault `json:"faults,omitempty"` // those that it has confirmed, in any member
 }
@@ -110,6 +113,8 @@ type shardStatus struct {
 	// Unfit means that the replica should lead only as a last resort: it would reject idempotency keys, or its node
 	// is impaired. Both use one field, so that the balancer of 0.5.0 avoids impaired nodes too.
 	Unfit bool `json:"blocks_keys,omitempty"`
+
+	Memory wire.MemoryUse `json:"memory,omitzero"`
 }
 
 // leaderReport names a shard's leader. The reporting node learned it directly from that leader.

@@ -57,6 +57,8 @@ type Serve struct {
 	HTTP   string `name:"http" default:"127.0.0.1:7070" placeholder:"ADDR" help:"Address of the REST API, /healthz, /readyz and /metrics (default ${default})."`
 	GRPC   string `name:"grpc" default:"127.0.0.1:7071" placeholder:"ADDR" help:"Address of the gRPC API (default ${default}); empty disables it."`
 
+	MemoryLimit Bytes `placeholder:"SIZE" help:"Memory that this process may use, such as 2GiB. Near it, outcomes move to the history early, and then new work is rejected (default: the lowest of the container's limit, the machine's memory and 1.25 times GOMEMLIMIT)."`
+
 	AllowHost []string `placeholder:"NAME" help:"Host name by which a local proxy or /etc/hosts reaches the APIs on loopback; repeatable. Other names except localhost are rejected there, because they may belong to web pages. *.NAME matches all subdomains; * matches any name."`
 	NoConsole bool     `help:"Do not serve the web console at /console/."`
 
@@ -304,6 +306,9 @@ func (s *Serve) Validate() error {
 		if v.value < v.lo || v.value > v.hi {
 			return fmt.Errorf("--%s is %v: use %v to %v", v.name, v.value, v.lo, v.hi)
 		}
+	}
+	if s.MemoryLimit != 0 && s.MemoryLimit < 256<<20 {
+		return fmt.Errorf("--memory-limit is %v: use at least 256MiB, or omit it to use the container's limit", s.MemoryLimit)
 	}
 	if s.History != 0 && s.History < time.Minute {
 		return fmt.Errorf("--history is %v: use at least 1m, or 0 to keep no history", s.History)

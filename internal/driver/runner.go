@@ -42,6 +42,7 @@ type runner struct {
 	reminders checkReminders                   // see check_reminder.go
 
 	unhashed latestCapture
+	memory   memoryExchange
 	// encoding is read-locked while a capture is hashed or persisted, which keeps its transactions in memory.
 	// Restore waits for that. Readers must not wait for the loop or the log.
 	encoding sync.RWMutex
@@ -152,7 +153,10 @@ func (r *runner) gather() {
 	}
 }
 
-func (r *runner) step(ev shard.Event) { r.sh.Step(r.d.now(), ev) }
+func (r *runner) step(ev shard.Event) {
+	r.takeMemoryReport()
+	r.sh.Step(r.d.now(), ev)
+}
 
 func (r *runner) take(q request) {
 	if q.reply != nil {
@@ -274,6 +278,7 @@ func (r *runner) post(ev shard.Event) {
 }
 
 func (r *runner) report() {
+	r.publishMemoryUse()
 	st := r.sh.State()
 	leading := r.sh.Leading()
 	r.newLog.Store(st.Booted() && st.Level() <= txn.LevelSpread)

@@ -248,6 +248,14 @@ var cases = []struct {
 		w.vitals[1].Impairment = &wire.Impairment{Services: []string{"a"}}
 	}},
 	{"slow log", "warning log_slow n1", "300 ms", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 500, 300*time.Millisecond }},
+	{"backlogs fill the memory", "critical memory_low n2, warning memory_low n1", "Outboxes hold 300 MiB", func(w *world) {
+		w.vitals[0].Memory = wire.Memory{Budget: 500 << 20, Use: wire.MemoryUse{Outbox: 300 << 20}}
+		w.vitals[1].Memory = wire.Memory{Budget: 400 << 20, Use: wire.MemoryUse{Outbox: 300 << 20}}
+	}},
+	{"outcomes fill the memory", "critical memory_low n2", "all new work", func(w *world) {
+		w.vitals[0].Memory = wire.Memory{Budget: 400 << 20, Use: wire.MemoryUse{Retained: 300 << 20}}
+		w.vitals[1].Memory = wire.Memory{Budget: 300 << 20, Use: wire.MemoryUse{Retained: 300 << 20}}
+	}},
 	{"disks", "critical disk_low n2, warning disk_low n1", "600 MiB", func(w *world) { w.vitals[0].Disk.Free, w.vitals[1].DiskLow = 600<<20, true }},
 	{"valid", "", "", func(w *world) { w.expires(expiryWarning) }},
 	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},

@@ -44,6 +44,7 @@ const (
 	NodeDiverged       Kind = "node_diverged"
 	LogSlow            Kind = "log_slow"
 	DiskLow            Kind = "disk_low"
+	MemoryLow          Kind = "memory_low"
 	CertificateExpires Kind = "certificate_expires"
 	FileUnusable       Kind = "file_unusable"
 	FileExposed        Kind = "file_exposed"
@@ -87,6 +88,7 @@ var Alerts = map[Kind]string{
 	NodeDiverged:       "AssentReplicaDiverged",
 	LogSlow:            "AssentLogSlow",
 	DiskLow:            "AssentDiskLow",
+	MemoryLow:          "AssentMemoryLow",
 	CertificateExpires: "AssentCertificateExpires",
 	FileUnusable:       "AssentFileUnusable",
 	FileExposed:        "AssentFileExposed",

@@ -21,7 +21,7 @@ const (
 func (s *Snapshot) nodeFindings() (all []Finding) {
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
-		all = slices.Concat(all, s.logSlow(v), diskLow(v), s.certificates(v), unusableFiles(v), exposedFiles(v), s.historyFindings(v))
+		all = slices.Concat(all, s.logSlow(v), diskLow(v), memoryLow(v), s.certificates(v), unusableFiles(v), exposedFiles(v), s.historyFindings(v))
 	}
 	return slices.Concat(all, s.backupOld(), s.overload())
 }

@@ -83,6 +83,12 @@ func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
 		}
 	case "node":
 		return "Node " + node + " is overloaded", Way{Case: "A node is overloaded", Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes."}
+	case "memory":
+		what = "A node's memory budget is used up"
+		if o.Service != "" {
+			what = "The backlog of " + o.Service + " holds too much memory"
+		}
+		return what, Way{Case: "Memory is low", Advice: "Repair the services with a backlog, or give the nodes more memory."}
 	case "share":
 		what = "Too many transactions"
 		if o.Identity != "" {

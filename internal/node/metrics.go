@@ -44,6 +44,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit} {
 		ch <- d
 	}
+	describeMemory(ch)
 	for _, d := range historyDescs {
 		ch <- d
 	}
@@ -86,6 +87,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for service, d := range down { // order does not matter: the registry sorts the series
 		gauge(descAgentDown, d.Seconds(), service)
 	}
+	collectMemory(ch, v.Memory)
 	collectKeys(ch, v.History)
 	if c.m.history != nil {
 		collectHistory(ch, v.History, c.m.history.Counts())

@@ -49,6 +49,8 @@ type Config struct {
 	AdvertiseHTTP, AdvertiseGRPC, AdvertisePeer string
 	// Protection describes how the listeners are secured, as shown in the cluster's status.
 	Protection string
+	// MemoryBytes is the memory that the node may use; 0 means no limit. See memory.go.
+	MemoryBytes int64
 
 	Registry *prometheus.Registry // for the node's metrics, served by the API; nil creates a new one
 	Logger   *slog.Logger         // nil disables logging
@@ -103,6 +105,7 @@ func New(ctx context.Context, cfg Config) (*Node, error) {
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()
 	}
+	cfg.divideMemory()
 	l, err := listenOn(ctx, &cfg)
 	if err != nil {
 		return nil, err

@@ -105,6 +105,7 @@ func (m *Node) nodeConfig(shards uint32) driver.Config {
 	c := m.cfg.Node
 	c.Name, c.Shards, c.Logger = m.cfg.Name, shards, m.cfg.Logger
 	c.Halting, c.History = m.Halting, m.history
+	c.Shard.MaxResultBytes = m.cfg.resultBytes(shards)
 	if c.LowSpace == nil {
 		c.LowSpace = func() bool { return m.Log.LowSpace() }
 	}

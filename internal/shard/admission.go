@@ -34,7 +34,8 @@ const (
 	CauseService = "service"
 	CauseKey     = "key"
 	CauseNode    = "node"
-	CauseShare   = "share" // see shares.go
+	CauseShare   = "share"  // see shares.go
+	CauseMemory  = "memory" // see memory.go
 )
 
 const (

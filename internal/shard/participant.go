@@ -349,5 +349,8 @@ func (s *Shard) checkCapacity(command []byte) *reason.Error {
 	if err := s.undoStorageFull(command); err != nil {
 		return err
 	}
-	return s.fullOutbox(command)
+	if err := s.fullOutbox(command); err != nil {
+		return err
+	}
+	return s.memoryFull(command)
 }

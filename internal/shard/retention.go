@@ -7,7 +7,8 @@ import (
 // This file limits how many ended transactions are kept, and for how long. For their results, see results.go.
 
 // forget proposes a FORGET if ended transactions exceed the retention limits. The count is checked whenever a
-// transaction ends, and the age on a timer. Only one FORGET is in flight at a time; forgetDone continues.
+// transaction ends, and the age and the memory on a timer. Only one FORGET is in flight at a time; forgetDone
+// continues.
 func (s *Shard) forget(byAge bool) {
 	if byAge {
 		s.markTime()
@@ -16,9 +17,12 @@ func (s *Shard) forget(byAge bool) {
 		return
 	}
 	var c txn.Forget
+	if byAge {
+		c = s.st.ForgetToFree(s.excessRetained(), s.now.WallMs)
+	}
 	can := s.st.CanForget(s.now.WallMs)
 	if over := s.st.Done() - s.cfg.RetainedTransactions; can && (over >= s.cfg.ForgetBatch || over > 0 && byAge) {
-		c.Count = uint32(over)
+		c.Count = max(c.Count, uint32(over))
 	}
 	if byAge && (can || s.st.Level() >= txn.LevelClocks) {
 		if before, oldest := s.outdatedMs(), s.st.OldestDoneMs(); oldest > 0 && oldest <= before {
@@ -26,7 +30,7 @@ func (s *Shard) forget(byAge bool) {
 		}
 	}
 	due := byAge && s.st.Due(s.now.WallMs)
-	if c.Count > 0 || c.EndedBeforeMs > 0 || due {
+	if c.Count > 0 || c.Sagas > 0 || c.EndedBeforeMs > 0 || due {
 		s.forgetProposed = true
 		s.command(txn.AppendForget(s.openEntry(), c))
 	}

@@ -27,7 +27,7 @@
 //	inputs and outputs    shard, events, entry (group commit), effect (applied records), timer, clock
 //	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
 //	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
-//	overload              admission, backlog (predicted waits), hot_key, shares (of the open transactions)
+//	overload              admission, backlog (predicted waits), hot_key, shares (of the open transactions), memory
 //	open transactions     run, retry, one_phase, revoke, client_branch (own branches)
 //	ended transactions    results, retention, list
 //	actions               action, action_delivery (whether an attempt may have arrived), undo
@@ -147,6 +147,7 @@ type Shard struct {
 
 	// The fields below outlive a leadership: they describe this process, not the log.
 	lowSpace  bool       // the disk is nearly full
+	memory    Memory     // the latest report
 	marks     timeMarks  // maps this process's monotonic clock to log time
 	deadlocks []Deadlock // the latest maxDeadlocks that this replica has seen as a leader, oldest first
 
@@ -272,6 +273,8 @@ func (s *Shard) take(ev Event) {
 		s.raiseLevel(ev.Level)
 	case *Space:
 		s.lowSpace = ev.Low
+	case *Memory:
+		s.setMemory(ev)
 	case *Follow:
 		s.follow()
 	case *Tick:

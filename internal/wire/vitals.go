@@ -47,6 +47,8 @@ type Vitals struct {
 
 	History *Archive `json:"History,omitzero"` // nil if the member runs a version without history
 
+	Memory Memory `json:"Memory,omitzero"`
+
 	MaxKeyWaiters    int `json:"MaxKeyWaiters"`
 	MaxOutboxActions int `json:"MaxOutboxActions"`
 }

@@ -37,7 +37,7 @@ resources:
   requests:
     cpu: 500m
   limits:
-    memory: 1Gi # in Mi or Gi; it is also the request, and GOMEMLIMIT is 80% of it
+    memory: 1Gi # in Mi or Gi; it is also the request, and determines the node's memory budget; GOMEMLIMIT is 80% of it
 
 # The volume of each node. Kubernetes does not let an upgrade change these.
 storage:
