@@ -34,7 +34,7 @@ func newAgentSDK(p *Participant) *agentSDK {
 func (a *agentSDK) admits(c *Call) bool {
 	known := a.p.checkIdentity(c) == nil && a.Serves(c.Cluster, c.Transaction) && a.p.incarnations.Known(c.Cluster, c.Token)
 	if known {
-		a.Forget.Observe(c.home(), c.ForgottenBelow)
+		a.Forget.Observe(c.home(), c.ForgottenBelow, c.VerifiedRun)
 	}
 	return known
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
@@ -41,6 +42,7 @@ type Call struct {
 	Attempt, Term  uint64
 	Token          string
 	ForgottenBelow string            // empty if not given
+	VerifiedRun    string            // if not empty, ForgottenBelow applies only on this run of the database server
 	Shard, Shards  uint32            // Shards is 0 when not given
 	Operations     []json.RawMessage // the operations in this call
 	Count          int               // the declared length of Operations
@@ -78,7 +80,8 @@ type Call struct {
 	action *Action         // the Participant's definition of Action
 	result json.RawMessage // undo: the result of the do, if the coordinator has seen it
 
-	reservation *reservation // see AsReservation
+	reservation *reservation      // see AsReservation
+	verify      *evidence.Request // in a status call; may be nil
 }
 
 // Mismatch returns why the call's operations do not match its count and digest, or "" if they do.

@@ -303,7 +303,7 @@ func carryChecked[T any](ctx context.Context, p *Participant, c *Call, work func
 		if err := p.checkCall(ctx, c); err != nil {
 			return none, err
 		}
-		p.tableOf(c).Forget.Observe(c.home(), c.ForgottenBelow) // only now: another cluster's watermark does not apply here
+		p.tableOf(c).Forget.Observe(c.home(), c.ForgottenBelow, c.VerifiedRun) // only now: another cluster's watermark does not apply here
 		response, err := work(ctx)
 		if err != nil {
 			return none, err

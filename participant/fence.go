@@ -33,6 +33,12 @@ type FenceStore interface {
 	Forget(ctx context.Context, shard Shard, below string) error
 }
 
+// runForgetter is the FenceStore of an evidence.Source. ForgetOnRun is like Forget, but returns
+// evidence.ErrUnverified unless run is empty or is the server's.
+type runForgetter interface {
+	ForgetOnRun(ctx context.Context, shard Shard, below, run string) error
+}
+
 // FenceConfig configures a Fence. Zero values select the defaults.
 type FenceConfig struct {
 	ForgetInterval time.Duration // minimum time between rounds of calls to Forget; default: 1s
@@ -62,6 +68,9 @@ func NewFence(ctx context.Context, store FenceStore, cfg FenceConfig) (*Fence, e
 	}
 	f := &Fence{store: store, identity: identity}
 	f.forget.Start(cmp.Or(cfg.Logger, slog.Default()), cfg.ForgetInterval, func(ctx context.Context, h protocol.Home, _, below string) error {
+		if store, ok := store.(runForgetter); ok {
+			return store.ForgetOnRun(ctx, Shard{Index: h.Shard, Count: h.Shards}, below, f.forget.VerifiedRun())
+		}
 		return store.Forget(ctx, Shard{Index: h.Shard, Count: h.Shards}, below)
 	})
 	return f, nil
@@ -91,7 +100,7 @@ func (f *Fence) Check(ctx context.Context, c *Call) error {
 	if err := f.incarnations.Check(ctx, c.Cluster, c.Token, f.store.RaiseIncarnation); err != nil {
 		return err
 	}
-	f.forget.Observe(c.home(), c.ForgottenBelow) // last, because the watermark of a rejected caller does not apply here
+	f.forget.Observe(c.home(), c.ForgottenBelow, c.VerifiedRun) // last, because the watermark of a rejected caller does not apply here
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/serve"
@@ -255,6 +256,10 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 	case PhaseExecute:
 		h.execute(ctx, w, c)
 	case PhaseStatus:
+		if source, can := h.resource.(evidence.Source[Call]); can && c.verify != nil {
+			h.serveEvidence(ctx, w, c, source)
+			return
+		}
 		o, err := h.resource.Status(ctx, c)
 		if err != nil {
 			h.writeError(w, string(c.Phase), c, err)
@@ -342,7 +347,9 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Next     string    `json:"next,omitempty"`
 
 		Disabled map[string]string `json:"disabled_operations,omitempty"`
+		Verify   bool              `json:"verify,omitempty"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
+	_, page.Verify = h.resource.(evidence.Source[Call])
 	if r, has := h.resource.(interface{ DisabledOperations() map[string]string }); has {
 		page.Disabled = r.DisabledOperations()
 	}

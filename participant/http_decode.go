@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
@@ -43,6 +44,9 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 		Executed  int    `json:"executed"`
 		Execution string `json:"execution"`
 		Opened    bool   `json:"opened"`
+
+		VerifiedRun string            `json:"verified_run"`
+		Verify      *evidence.Request `json:"verify"`
 	}
 	if err := json.Unmarshal(body, &w); err != nil {
 		return nil, fmt.Errorf("body: %w", err)
@@ -50,7 +54,7 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 	c := &Call{
 		Phase: w.Phase, Cluster: w.Cluster, Transaction: w.Transaction, Branch: w.Branch, Service: w.Service,
 		Attempt: w.Attempt, Term: w.Term, Token: w.Token, ForgottenBelow: w.ForgottenBelow,
-		Digest: w.Digest, OnePhase: w.OnePhase, Identity: w.Identity,
+		Digest: w.Digest, OnePhase: w.OnePhase, Identity: w.Identity, VerifiedRun: w.VerifiedRun,
 	}
 	if c.Service == "" {
 		return nil, errors.New("service: missing")
@@ -72,6 +76,9 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 			return nil, errors.New("first: missing")
 		}
 		c.First, c.Opened = *w.First, w.Opened
+	case PhaseStatus:
+		c.verify = w.Verify
+		return c, checkEvidenceRequest(w.Verify)
 	default:
 		return c, nil
 	}

@@ -14,6 +14,7 @@ const MaxListed = 1000
 type Listing struct {
 	Branches []Prepared
 	Next     string // Call.After for the next page; empty on the last page
+	Verify   bool   // the service supports Call.Verify
 
 	// Disabled has the cause for each operation that the service cannot run. Its text is not sanitized.
 	Disabled map[string]string

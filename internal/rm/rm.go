@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
@@ -60,6 +61,8 @@ type Call struct {
 	// Forgotten is sent as forgotten_below. This shard's transactions with lower ids have ended
 	// permanently. The zero id means none.
 	Forgotten txnid.ID
+	// VerifiedRun, if not empty, is the only run of the service's server on which Forgotten applies.
+	VerifiedRun string
 	// OnePhase, in a prepare, requests an immediate commit, so a yes vote means committed. In a rollback,
 	// it means that a one-phase commit was requested, so the response decides the transaction.
 	OnePhase bool
@@ -94,6 +97,8 @@ type Call struct {
 	MayWait bool
 
 	After string // list only: Listing.Next of the previous page
+
+	Verify *evidence.Request // status only: requests Result.Evidence in place of the outcome; may be nil
 
 	Timeouts uint32 // earlier attempts of this call that timed out; each extends the next timeout
 
@@ -187,6 +192,8 @@ type Result struct {
 	Listing   *Listing      // with Known, from a list
 	Took      time.Duration // from send to response; zero if Undelivered
 	Instance  string        // the instance that was called; empty if the service has only its nameless one
+
+	Evidence *evidence.Report // with Known, if the service supports Call.Verify; not validated
 
 	// Responded means that a response arrived, whatever it said. Identity is the one that it echoed, if any.
 	Responded bool

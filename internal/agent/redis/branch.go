@@ -87,11 +87,16 @@ func (d *database) Status(ctx context.Context, c *participant.Call) (participant
 	case len(reply) != 2:
 		return "", fmt.Errorf("the status script returned %d values", len(reply))
 	}
-	state, exists := reply[0].(string)
-	if exists && !outcome.IsState(state) {
+	state, _ := reply[0].(string)
+	return statusOf(state, reply[1] == "1")
+}
+
+// statusOf interprets a record's state, which is empty if there is no record.
+func statusOf(state string, onePhase bool) (participant.Outcome, error) {
+	if state != "" && !outcome.IsState(state) {
 		return "", fmt.Errorf("the branch's record has the unknown state %.32q", state)
 	}
-	row := outcome.Row{State: state, Content: outcome.Content{OnePhase: reply[1] == "1"}}
+	row := outcome.Row{State: state, Content: outcome.Content{OnePhase: onePhase}}
 	step, err := outcome.Next(row, outcome.Call{Kind: outcome.Status})
 	return participant.Outcome(step.Response.Value), err
 }

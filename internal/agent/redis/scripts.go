@@ -12,6 +12,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -69,7 +70,9 @@ return 1`)
 	incarnationScript = smallScript(`return raise('incarnation:' .. ARGV[2], ARGV[3])`)
 
 	// forgetScript raises the watermark to ARGV[2], deletes up to ARGV[3] records below it, and counts them.
-	forgetScript = smallScript(`
+	// ARGV[4] is the verified run, or empty.
+	forgetScript = smallScript(runLua + `
+if ARGV[4] ~= '' and ARGV[4] ~= serverRun() then return redis.error_reply('ASSENT_UNVERIFIED') end
 raise(watermarkField(call.scope), ARGV[2])
 local ids = redis.call('ZRANGE', endedKey(call.scope), '-', '(' .. ARGV[2], 'BYLEX', 'LIMIT', 0, ARGV[3])
 if #ids == 0 then return 0 end
@@ -142,6 +145,8 @@ func (d *database) explain(err error) error {
 		return nil
 	case code == "ASSENT_STALE":
 		return fmt.Errorf("%w: %s", participant.ErrStale, detail)
+	case code == "ASSENT_UNVERIFIED":
+		return evidence.ErrUnverified
 	case code == "ASSENT_CLUSTER":
 		return fmt.Errorf("%w: the database has been bound to another cluster", participant.ErrCluster)
 	case code == "ASSENT_IDENTITY":

@@ -35,9 +35,14 @@ func (d *database) RaiseIncarnation(ctx context.Context, cluster, incarnation st
 
 // Forget implements participant.FenceStore.
 func (d *database) Forget(ctx context.Context, shard participant.Shard, below string) error {
+	return d.ForgetOnRun(ctx, shard, below, "")
+}
+
+// ForgetOnRun is like Forget, but does nothing unless run is empty or is the server's.
+func (d *database) ForgetOnRun(ctx context.Context, shard participant.Shard, below, run string) error {
 	for {
 		batchCtx, cancel := context.WithTimeout(ctx, forgetTimeout)
-		deleted, err := d.run(batchCtx, forgetScript, scriptCall{Scope: d.scope(shard)}, below, forgetBatch).Int()
+		deleted, err := d.run(batchCtx, forgetScript, scriptCall{Scope: d.scope(shard)}, below, forgetBatch, run).Int()
 		cancel()
 		if err != nil || deleted < forgetBatch {
 			return err

@@ -45,6 +45,12 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 		dst = append(dst, `,"forgotten_below":"`...)
 		dst = c.Forgotten.Append(dst)
 		dst = append(dst, '"')
+		if c.VerifiedRun != "" {
+			dst = appendString(append(dst, `,"verified_run":`...), c.VerifiedRun)
+		}
+	}
+	if c.Verify != nil {
+		dst = appendVerify(dst, c.Verify)
 	}
 	dst = append(dst, `,"shard":`...)
 	dst = strconv.AppendUint(dst, uint64(c.Shard), 10)

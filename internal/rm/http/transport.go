@@ -202,6 +202,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		r.Reason = fmt.Sprintf("status %d, response over the limit of %d bytes", resp.status, rm.MaxAnswerBytes)
 	case c.Phase == rm.List:
 		r = decodeListing(c, resp.status, body)
+	case c.Verify != nil:
+		r = decodeEvidence(resp.status, body)
 	default:
 		read := Reading{Phase: c.Phase, Operations: len(c.Operations), ReadOnly: e.ReadOnly, NoStatus: e.StatusURL == ""}
 		r = read.Read(resp.status, hidden.mask(body))

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/participant"
 )
@@ -50,6 +51,9 @@ func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm
 	case rm.Rollback:
 		return p.outcome(ctx, c, participant.PhaseRollback, p.resource.Finish)
 	case rm.Status:
+		if source, can := p.resource.(evidence.Source[participant.Call]); can && c.Verify != nil {
+			return p.evidence(ctx, c, source)
+		}
 		return p.outcome(ctx, c, participant.PhaseStatus, p.resource.Status)
 	case rm.List:
 		return p.list(ctx, c.After)
@@ -134,6 +138,15 @@ func (p *Participant) outcome(ctx context.Context, c *rm.Call, phase participant
 	return rm.Finished(c.Phase, outcome)
 }
 
+func (p *Participant) evidence(ctx context.Context, c *rm.Call, source evidence.Source[participant.Call]) rm.Result {
+	call := translate(c, participant.PhaseStatus)
+	report, err := source.Evidence(ctx, call, c.Verify.Branches)
+	if err != nil {
+		return p.failed(call, err)
+	}
+	return rm.Result{Kind: rm.Known, Evidence: &report}
+}
+
 // list reads a page of the prepared branches. after is "TRANSACTION/BRANCH", or empty for the first page.
 func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	transaction, number, _ := strings.Cut(after, "/")
@@ -143,6 +156,7 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 		return p.failed(&participant.Call{Phase: participant.Phase(rm.List.String())}, err)
 	}
 	l := &rm.Listing{}
+	_, l.Verify = p.resource.(evidence.Source[participant.Call])
 	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
 		l.Disabled = r.DisabledOperations()
 	}
@@ -231,7 +245,7 @@ func translate(c *rm.Call, phase participant.Phase) *participant.Call {
 		Attempt: uint64(c.Attempt), Term: c.Term, Token: c.Token, Shard: c.Shard, Shards: c.Shards, Identity: c.Identity,
 	}
 	if !c.Forgotten.IsZero() {
-		call.ForgottenBelow = c.Forgotten.String()
+		call.ForgottenBelow, call.VerifiedRun = c.Forgotten.String(), c.VerifiedRun
 	}
 	return call
 }

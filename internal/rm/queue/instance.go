@@ -61,7 +61,9 @@ func (q *Queue) route(j *job) rm.Result {
 		q.mu.Unlock()
 		r := q.send(j, in.Name, &in.Endpoint)
 		r.Instance = in.Name
-		q.observe(j, in.Name, &r)
+		if j.call.Verify == nil { // these calls are periodic, and must not mask the failures of others
+			q.observe(j, in.Name, &r)
+		}
 		switch {
 		case r.Lost() && in.Name != j.call.Instance: // another instance may hold the branch
 			out = r
@@ -115,7 +117,7 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 		holder := list[at]
 		list = slices.Insert(slices.Delete(list, at, at+1), 0, holder)
 	}
-	if f := failures[list[0].Name]; f != nil && !f.avoidedBy(c, now) {
+	if f := failures[list[0].Name]; f != nil && c.Verify == nil && !f.avoidedBy(c, now) {
 		f.until = now.Add(f.avoidance) // this call finds out whether it is back, and others keep away meanwhile
 	}
 	return list

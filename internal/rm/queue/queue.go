@@ -340,7 +340,7 @@ func (q *Queue) InFlight(service string, shard uint32) int {
 			continue
 		}
 		for j := range s.active { // order does not matter: they are counted
-			if j.call.Shard == shard && j.call.Phase != rm.List {
+			if j.call.Shard == shard && j.call.Phase != rm.List && j.call.Verify == nil {
 				n++
 			}
 		}

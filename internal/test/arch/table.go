@@ -29,7 +29,7 @@ var Table = map[string]Package{
 	"api/assent/v1": {Ring: Public},
 
 	"participant": {Ring: Public, Imports: []string{
-		"discovery", "internal/agentlink", "internal/auth/signature", "internal/batch",
+		"internal/evidence", "discovery", "internal/agentlink", "internal/auth/signature", "internal/batch",
 		"internal/outcome", "internal/unanswered", "participant/internal/backend", "participant/internal/diagnose",
 		"participant/internal/fence", "participant/internal/localtx", "participant/internal/mysql", "participant/internal/pool",
 		"participant/internal/postgres", "participant/internal/protocol", "participant/internal/registry", "participant/internal/serve",
@@ -38,9 +38,9 @@ var Table = map[string]Package{
 	"participant/internal/protocol": {Ring: Public, Imports: []string{"internal/outcome"}},
 	"participant/internal/registry": {Ring: Public, Imports: []string{"discovery", "internal/typed", "participant/internal/protocol"}},
 	"participant/internal/serve":    {Ring: Public, Imports: []string{"internal/auth/signature", "internal/batch", "internal/typed", "participant/internal/protocol"}},
-	"participant/internal/fence":    {Ring: Public, Imports: []string{"participant/internal/protocol"}},
+	"participant/internal/fence":    {Ring: Public, Imports: []string{"internal/evidence", "participant/internal/protocol"}},
 	"participant/internal/pool":     {Ring: Public, Imports: []string{"participant/internal/protocol"}},
-	"participant/internal/store":    {Ring: Public, Imports: []string{"internal/outcome", "participant/internal/protocol"}},
+	"participant/internal/store":    {Ring: Public, Imports: []string{"internal/evidence", "internal/outcome", "participant/internal/protocol"}},
 	"participant/internal/sqlite":   {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/store"}},
 	"participant/internal/postgres": {Ring: Public, Imports: []string{
 		"internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
@@ -51,7 +51,7 @@ var Table = map[string]Package{
 		"participant/internal/pool", "participant/internal/protocol", "participant/internal/store",
 	}},
 	"participant/internal/backend": {Ring: Public, Imports: []string{
-		"internal/agentlink", "internal/outcome", "participant/internal/fence", "participant/internal/localtx",
+		"internal/evidence", "internal/agentlink", "internal/outcome", "participant/internal/fence", "participant/internal/localtx",
 		"participant/internal/protocol", "participant/internal/sqlite", "participant/internal/store",
 	}},
 	"participant/internal/diagnose": {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/postgres", "participant/internal/mysql"}},
@@ -69,6 +69,7 @@ var Table = map[string]Package{
 
 	"internal/outcome":   {Ring: Pure},                                          // for participant
 	"internal/agentlink": {Ring: Public, Imports: []string{"internal/outcome"}}, // shared by participant and the SQL agents
+	"internal/evidence":  {Ring: Public},                                        // shared by participants and the coordinator
 
 	"internal/txnid":  {Ring: Pure},
 	"internal/trace":  {Ring: Pure},
@@ -108,12 +109,12 @@ var Table = map[string]Package{
 	"internal/wire":        {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
 	"internal/server/rest": {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
 	"internal/replog":      {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
-	"internal/rm":          {Ring: Edge, Imports: []string{"internal/txnid"}},
+	"internal/rm":          {Ring: Edge, Imports: []string{"internal/evidence", "internal/txnid"}},
 	"internal/rm/queue":    {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
-	"internal/rm/http":     {Ring: Edge, Imports: []string{"discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed", "internal/batch"}},
+	"internal/rm/http":     {Ring: Edge, Imports: []string{"internal/evidence", "discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed", "internal/batch"}},
 	"rm/rmtest":            {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/auth/signature", "internal/conformance", "internal/conformance/contract"}}, // imported by participants' tests only
 	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
-	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
+	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/evidence", "internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
@@ -168,7 +169,7 @@ var Table = map[string]Package{
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
 	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/agentlink", "internal/declare", "internal/outcome", "internal/typed", "internal/wire", "internal/yamlfile", "participant"}},
 	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
-	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/agent", "internal/outcome", "internal/typed", "participant"}},
+	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/evidence", "internal/agent", "internal/outcome", "internal/typed", "participant"}},
 	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "internal/trace", "participant"}},
 	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/txnid", "participant"}},
 	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed", "participant"}},

@@ -90,6 +90,11 @@ func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 	if err := b.Write(ctx, "record the service in its database", b.Queries.InsertForgotten, store.ServiceRows, b.FirstScope, b.Service); err != nil {
 		return err
 	}
+	for _, statement := range b.Dialect.StartRun {
+		if err := b.Write(ctx, "record the start in the database", statement); err != nil {
+			return err
+		}
+	}
 	if b.Dialect.CheckTables != nil {
 		if err := b.Dialect.CheckTables(ctx, b.Pool); err != nil {
 			return err

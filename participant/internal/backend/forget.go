@@ -53,7 +53,12 @@ func (b *Backend) DeleteForgotten(ctx context.Context, h protocol.Home, from, be
 	step := func(f func(ctx context.Context, tx *sql.Tx) error) error {
 		ctx, cancel := context.WithTimeout(ctx, b.CallTimeout)
 		defer cancel()
-		return b.DB.Transact(ctx, background, func(tx *sql.Tx) (bool, error) { return true, f(ctx, tx) })
+		return b.DB.Transact(ctx, background, func(tx *sql.Tx) (bool, error) {
+			if err := b.checkRun(ctx, tx); err != nil { // in every step, since the server may change between two
+				return false, err
+			}
+			return true, f(ctx, tx)
+		})
 	}
 	place, old := b.ShardScope(h), int64(h.Shard)
 	err := step(func(ctx context.Context, tx *sql.Tx) error {

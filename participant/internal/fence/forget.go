@@ -2,10 +2,12 @@ package fence
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -22,9 +24,10 @@ type Forgetter struct {
 	// earlier round; from is UnknownProgress in the first.
 	remove func(ctx context.Context, h protocol.Home, from, below string) error
 
-	mu   sync.Mutex
-	seen map[protocol.Home]string // the highest forgotten_below received
-	done map[protocol.Home]string // the watermark up to which records have been deleted
+	mu       sync.Mutex
+	seen     map[protocol.Home]string // the highest forgotten_below received
+	done     map[protocol.Home]string // the watermark up to which records have been deleted
+	verified string                   // see VerifiedRun
 
 	wake chan struct{} // capacity 1
 	stop context.CancelFunc
@@ -46,8 +49,8 @@ func (f *Forgetter) Close() {
 	<-f.end
 }
 
-// Observe remembers a call's forgotten_below if it is the highest.
-func (f *Forgetter) Observe(h protocol.Home, below string) {
+// Observe remembers a call's forgotten_below if it is the highest, and its verified_run.
+func (f *Forgetter) Observe(h protocol.Home, below, verified string) {
 	if below == "" || h.Shards == 0 {
 		return
 	}
@@ -56,10 +59,23 @@ func (f *Forgetter) Observe(h protocol.Home, below string) {
 	if raised {
 		f.seen[h] = below
 	}
+	moved := verified != f.verified
+	if moved {
+		f.verified = verified
+		clear(f.done) // another server may still have those records
+	}
 	f.mu.Unlock()
-	if raised {
+	if raised || moved {
 		f.wakeUp()
 	}
+}
+
+// VerifiedRun returns the only run of the server on which records may be deleted. On any other, a higher watermark
+// would hide lost commits. It is empty if the coordinator sets no such condition.
+func (f *Forgetter) VerifiedRun() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.verified
 }
 
 // Covers reports whether the transaction is below the highest watermark received.
@@ -91,7 +107,11 @@ func (f *Forgetter) run(ctx context.Context) {
 			if !known {
 				from = UnknownProgress
 			}
-			if err := f.remove(ctx, h, from, below); err != nil {
+			err := f.remove(ctx, h, from, below)
+			if errors.Is(err, evidence.ErrUnverified) {
+				break // until a call names another run or watermark
+			}
+			if err != nil {
 				if ctx.Err() == nil {
 					f.log.Warn("deleting forgotten outcome rows failed; retrying", "error", err)
 				}

@@ -29,6 +29,7 @@ func Dialect() store.Dialect {
 		IsStandby:     func(err error) bool { return errors.Is(err, ErrReadOnly) },
 		ErrStandby:    ErrReadOnly,
 		Inbox:         inbox,
+		ReadRun:       readRun,
 	}
 }
 
@@ -226,3 +227,9 @@ var inbox = store.InboxQueries{
 	Insert:           store.InboxInsert + ` ON DUPLICATE KEY UPDATE handled_ms = handled_ms + 1`,
 	Expire:           `DELETE FROM assent_inbox WHERE consumer = ? AND handled_ms < ? ORDER BY handled_ms, id_hash LIMIT ?`,
 }
+
+// readRun takes the server's start time from the upper bits of UUID_SHORT, which needs no privilege. The table's
+// creation time differs in a dump that was loaded into the same server.
+const readRun = `SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id, UUID_SHORT() >> 24, DATABASE(),
+	(SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'assent_outcome')),
+	` + readOnlyCondition

@@ -32,6 +32,7 @@ func Dialect() store.Dialect {
 		ErrStandby:    ErrStandby,
 		Replicated:    replicated,
 		Inbox:         inbox,
+		ReadRun:       readRun,
 		CheckTables:   checkNothingPrepared,
 	}
 }
@@ -183,3 +184,7 @@ var inbox = store.InboxQueries{
 	Expire: `DELETE FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 AND id_hash = ANY (ARRAY(
 		SELECT id_hash FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 ORDER BY handled_ms LIMIT $3))`,
 }
+
+// readRun includes the table's file, which differs in a dump that was loaded into the same server.
+const readRun = `SELECT concat(extract(epoch FROM pg_postmaster_start_time())::numeric, ' ', pg_relation_filepath('assent_outcome')),
+	current_setting('transaction_read_only')::boolean`

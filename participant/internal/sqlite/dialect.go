@@ -18,7 +18,12 @@ func Dialect() store.Dialect {
 		SingleWriter:  true,
 		MayEndTxEarly: true,
 		Queries:       func(store.Timeouts) store.Queries { return store.PlainQueries() },
-		Options:       func(sql.IsolationLevel) *sql.TxOptions { return nil }, // SQLite has only one isolation level
+		ReadRun:       `SELECT run, FALSE FROM assent_run`,
+		StartRun: []string{
+			`CREATE TABLE IF NOT EXISTS assent_run (id INTEGER PRIMARY KEY, run TEXT NOT NULL)`,
+			`REPLACE INTO assent_run VALUES (1, hex(randomblob(16)))`,
+		},
+		Options: func(sql.IsolationLevel) *sql.TxOptions { return nil }, // SQLite has only one isolation level
 		List: func(encoded []byte) any {
 			if encoded == nil {
 				return nil

@@ -31,6 +31,11 @@ type Dialect struct {
 	Replicated    string                                      // waits until committed work is durable on the standbys; optional
 	CheckTables   func(ctx context.Context, db *sql.DB) error // rejects a database because of its contents; optional
 
+	// ReadRun selects a text that changes whenever the data may have gone back in time, and whether the server is a
+	// standby. If there is no server, the statements of StartRun change that text whenever a process starts.
+	ReadRun  string
+	StartRun []string
+
 	// These are set if the server may be a standby.
 	Standby    string           // queries whether it is
 	IsStandby  func(error) bool // the error shows that it is

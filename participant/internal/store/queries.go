@@ -1,5 +1,11 @@
 package store
 
+import (
+	"strings"
+
+	"github.com/assent-tx/assent/internal/evidence"
+)
+
 // The tables of outcome rows.
 const (
 	OutcomeTable = "assent_outcome"
@@ -37,7 +43,7 @@ const legacyScopeEnd = "4096" // the scopes of older versions are below this
 // Queries are a participant's statements, in its database's SQL dialect.
 type Queries struct {
 	Insert, Read, Lock, Finish, Touch, Sync, Vote, Settle, InDoubt, InsertCluster, Claim,
-	ReadForgotten, ReadForgottenAction, InsertForgotten, RaiseForgotten, Services, Page, Find, Remove string
+	ReadForgotten, ReadForgottenAction, InsertForgotten, RaiseForgotten, Services, Page, Find, Remove, ReadMany, Watermarks string
 }
 
 // All returns pointers to the statements, so that they can be rewritten.
@@ -45,6 +51,7 @@ func (q *Queries) All() []*string {
 	return []*string{
 		&q.Insert, &q.Read, &q.Lock, &q.Finish, &q.Touch, &q.Sync, &q.Vote, &q.Settle, &q.InDoubt, &q.InsertCluster, &q.Claim,
 		&q.ReadForgotten, &q.ReadForgottenAction, &q.InsertForgotten, &q.RaiseForgotten, &q.Services, &q.Page, &q.Find, &q.Remove,
+		&q.ReadMany, &q.Watermarks,
 	}
 }
 
@@ -73,6 +80,9 @@ func PlainQueries() Queries {
 		Page:                `SELECT txn FROM assent_outcome WHERE txn >= ? AND txn < ? ORDER BY txn LIMIT 1 OFFSET ?`,
 		Find:                `SELECT txn FROM assent_outcome WHERE ` + ForgottenCondition + ` ORDER BY txn LIMIT 1`,
 		Remove:              `DELETE FROM assent_outcome WHERE ` + ForgottenCondition,
+		ReadMany:            `SELECT txn, branch, state, one_phase FROM assent_outcome WHERE txn IN (?` + strings.Repeat(", ?", evidence.MaxBranches-1) + `)`,
+		Watermarks: `SELECT shards, shard, forgotten FROM assent_watermark
+			WHERE shards > 0 AND (shard < ` + legacyScopeEnd + ` OR shard BETWEEN ? AND ?)`,
 	}
 }
 

@@ -1,0 +1,58 @@
+// Package evidence defines the extension of the status call with which the coordinator finds lost commits. It rests
+// on one invariant: every committed branch at or above a database's own watermark has a record there.
+package evidence
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+)
+
+// Limits of one call.
+const (
+	MaxBranches = 500
+	MaxRunBytes = 64
+)
+
+// Request is the member "verify" of a status call. Without branches, it only requests the run and the watermarks.
+type Request struct {
+	Branches []Branch `json:"branches,omitempty"`
+}
+
+// Branch identifies a branch whose outcome is requested.
+type Branch struct {
+	Transaction string `json:"transaction"`
+	Branch      uint32 `json:"branch"`
+}
+
+// Report is the member "verify" of the response. All of it comes from one run of one server.
+type Report struct {
+	// Run is the same for all instances on one server. It changes whenever the data may have gone back in time.
+	Run string `json:"run"`
+	// Outcomes has the status of each requested branch.
+	Outcomes []string `json:"outcomes,omitempty"`
+	// Watermarks were read after the outcomes, so they cover every record that had been deleted.
+	Watermarks []Watermark `json:"watermarks,omitempty"`
+}
+
+// Watermark is a stored forgotten_below.
+type Watermark struct {
+	Shard  uint32 `json:"shard"`
+	Shards uint32 `json:"shards"`
+	Below  string `json:"below"`
+}
+
+// Source is a participant.Resource that responds to a Request. C is participant.Call.
+type Source[C any] interface {
+	Evidence(ctx context.Context, c *C, branches []Branch) (Report, error)
+}
+
+// ErrUnverified means that no record was deleted, because the coordinator has not verified the server's run.
+var ErrUnverified = errors.New("the coordinator has not verified this run of the server")
+
+// RunOf returns a short name for a server's description of its run. The name travels with every call.
+func RunOf(description string) string {
+	sum := sha256.Sum256([]byte(description))
+	return hex.EncodeToString(sum[:8])
+}

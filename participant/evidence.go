@@ -1,0 +1,47 @@
+package participant
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/serve"
+)
+
+// Evidence lets the coordinator find the commits that the database has lost in a failover or a restore. The
+// handler calls it; applications do not.
+func (p *Participant) Evidence(ctx context.Context, c *Call, branches []evidence.Branch) (evidence.Report, error) {
+	if err := p.checkIdentity(c); err != nil {
+		return evidence.Report{}, err
+	}
+	return p.branches.Evidence(p.mayOverflow(ctx, PhaseStatus), branches)
+}
+
+// checkEvidenceRequest accepts nil.
+func checkEvidenceRequest(r *evidence.Request) error {
+	if r == nil {
+		return nil
+	}
+	if len(r.Branches) > evidence.MaxBranches {
+		return fmt.Errorf("verify.branches: %d, more than the limit of %d", len(r.Branches), evidence.MaxBranches)
+	}
+	for i, b := range r.Branches {
+		if !protocol.ValidID(b.Transaction) {
+			return fmt.Errorf("verify.branches[%d].transaction: not a lowercase UUIDv7", i)
+		}
+	}
+	return nil
+}
+
+func (h *binding) serveEvidence(ctx context.Context, w http.ResponseWriter, c *Call, source evidence.Source[Call]) {
+	report, err := source.Evidence(ctx, c, c.verify.Branches)
+	if err != nil {
+		h.writeError(w, string(c.Phase), nil, err)
+		return
+	}
+	serve.Reply(w, http.StatusOK, struct {
+		Verify evidence.Report `json:"verify"`
+	}{report})
+}

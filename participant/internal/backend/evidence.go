@@ -1,0 +1,153 @@
+package backend
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// Evidence returns the outcomes of up to evidence.MaxBranches branches, with the server's run and watermarks.
+func (b *Backend) Evidence(ctx context.Context, branches []evidence.Branch) (evidence.Report, error) {
+	first, err := b.readEvidence(ctx, branches)
+	if err != nil || !slices.Contains(first.Outcomes, outcome.Unknown) {
+		return first, err
+	}
+	// A prepared transaction's row is invisible. Read the rows again after the listing, since it may commit meanwhile.
+	prepared, err := b.preparedBranches(ctx)
+	if err != nil {
+		return evidence.Report{}, err
+	}
+	report, err := b.readEvidence(ctx, branches)
+	if err != nil {
+		return evidence.Report{}, err
+	}
+	if report.Run != first.Run {
+		return evidence.Report{}, errors.New("the server changed while outcomes were being read")
+	}
+	for i, branch := range branches {
+		if prepared[branch] && report.Outcomes[i] == outcome.Unknown {
+			report.Outcomes[i] = outcome.Prepared
+		}
+	}
+	return report, nil
+}
+
+func (b *Backend) preparedBranches(ctx context.Context) (map[evidence.Branch]bool, error) {
+	const pageSize = 10_000
+	prepared := map[evidence.Branch]bool{}
+	var after protocol.BranchKey
+	for {
+		page, err := b.InDoubt(ctx, after, pageSize)
+		for _, held := range page {
+			after = protocol.BranchKey{Transaction: held.Transaction, Branch: held.Branch}
+			prepared[evidence.Branch(after)] = true
+		}
+		if err != nil || len(page) < pageSize {
+			return prepared, err
+		}
+	}
+}
+
+// session is a transaction or a connection.
+type session interface {
+	store.Querier
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) (report evidence.Report, err error) {
+	read := func(s session) (err error) {
+		report.Run, err = b.readRun(ctx, s)
+		if err == nil && len(branches) > 0 {
+			report.Outcomes, err = b.readOutcomes(ctx, s, branches)
+		}
+		if err == nil {
+			report.Watermarks, err = b.readWatermarks(ctx, s)
+		}
+		return err
+	}
+	if b.Dialect.SingleWriter { // a transaction would wait for the open branch
+		err = b.DB.OnServer(ctx, func(conn *sql.Conn) error { return read(conn) })
+	} else { // only in a transaction does a pooler send all queries to one server
+		err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) { return false, read(tx) })
+	}
+	return report, err
+}
+
+// readRun fails on a standby, where a missing row proves nothing.
+func (b *Backend) readRun(ctx context.Context, s session) (string, error) {
+	var description string
+	var standby bool
+	if err := s.QueryRowContext(ctx, b.Dialect.ReadRun).Scan(&description, &standby); err != nil {
+		return "", fmt.Errorf("identify the server's run: %w", err)
+	}
+	if standby {
+		return "", b.Dialect.ErrStandby
+	}
+	return evidence.RunOf(description), nil
+}
+
+// checkRun returns evidence.ErrUnverified if the coordinator has named a run, and tx is on another.
+func (b *Backend) checkRun(ctx context.Context, tx *sql.Tx) error {
+	verified := b.Forget.VerifiedRun()
+	if verified == "" {
+		return nil
+	}
+	run, err := b.readRun(ctx, tx)
+	if err == nil && run != verified {
+		return evidence.ErrUnverified
+	}
+	return err
+}
+
+func (b *Backend) readOutcomes(ctx context.Context, s session, branches []evidence.Branch) ([]string, error) {
+	ids := make([]any, evidence.MaxBranches) // padded, so that one statement serves all requests
+	for i := range ids {
+		ids[i] = branches[min(i, len(branches)-1)].Transaction
+	}
+	rows, err := s.QueryContext(ctx, b.Queries.ReadMany, ids...)
+	if err != nil {
+		return nil, fmt.Errorf("read outcome rows: %w", err)
+	}
+	defer rows.Close()
+	found := make(map[evidence.Branch]outcome.Row, len(branches))
+	for rows.Next() {
+		var branch evidence.Branch
+		var row outcome.Row
+		if err := rows.Scan(&branch.Transaction, &branch.Branch, &row.State, &row.OnePhase); err != nil {
+			return nil, fmt.Errorf("read outcome rows: %w", err)
+		}
+		found[branch] = row
+	}
+	outcomes := make([]string, len(branches))
+	for i, branch := range branches {
+		step, err := outcome.Next(found[branch], outcome.Call{Kind: outcome.Status})
+		if err != nil {
+			return nil, err
+		}
+		outcomes[i] = step.Response.Value
+	}
+	return outcomes, rows.Err()
+}
+
+func (b *Backend) readWatermarks(ctx context.Context, s session) (list []evidence.Watermark, err error) {
+	rows, err := s.QueryContext(ctx, b.Queries.Watermarks, b.FirstScope, b.FirstScope+protocol.MaxShards-1)
+	if err != nil {
+		return nil, fmt.Errorf("read watermarks: %w", err)
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var m mark
+		if err := rows.Scan(&m.shards, &m.shard, &m.below); err != nil {
+			return nil, fmt.Errorf("read watermarks: %w", err)
+		}
+		list = append(list, evidence.Watermark{Shard: uint32(m.shard % m.shards), Shards: uint32(m.shards), Below: m.below})
+	}
+	return list, rows.Err()
+}
