@@ -5,6 +5,7 @@ import (
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
+	"strings"
 )
 
 // This file audits the effects of each entry when it is first committed.
@@ -180,7 +181,9 @@ func (g *group) happened(e *rec, t *txn.Txn, why *txn.Abort, victims map[txnid.I
 		happened = since >= int64(t.TimeoutMs)*1000
 	case reason.LockTimeout:
 		wait := int64(t.TimeoutMs) * 1000
-		if g.c.opt.LockWaitUs > 0 {
+		if strings.Contains(why.Message, "most of its timeout") { // it had too little time left to use a hot key
+			wait /= 2
+		} else if g.c.opt.LockWaitUs > 0 {
 			wait = min(wait, g.c.opt.LockWaitUs)
 		}
 		happened = since >= wait
