@@ -123,8 +123,8 @@ func TestBackupIsStreamedAndAbortsOnLeaderLoss(t *testing.T) {
 		t.Errorf("header %+v", h)
 	}
 	for _, want := range []int{5, 3 << 20} {
-		if part, err := r.Next(); err != nil || len(part) != want {
-			t.Fatalf("a part of %d bytes: %v", len(part), err)
+		if part, err := r.Next(); err != nil || part.Size != int64(want) {
+			t.Fatalf("part %+v: %v", part, err)
 		}
 	}
 	if _, err := r.Next(); !errors.Is(err, io.EOF) {

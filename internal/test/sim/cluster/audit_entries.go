@@ -1,11 +1,12 @@
 package cluster
 
 import (
+	"strings"
+
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
-	"strings"
 )
 
 // This file audits the effects of each entry when it is first committed.
