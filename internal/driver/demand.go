@@ -25,8 +25,11 @@ func stepDemand(c *txn.Enlist) shard.Demand {
 
 // appendLane adds the lane of an operation. A message has none, since no timeout waits for it.
 func appendLane(lanes []shard.Lane, service string, act *txn.Action) []shard.Lane {
-	l := shard.Lane{Service: service, Acts: act != nil}
-	if l.Acts && act.Kind != txn.Undoable || slices.Contains(lanes, l) {
+	l := shard.Lane{Service: service}
+	if act != nil {
+		l.Action = act.Name
+	}
+	if act != nil && act.Kind != txn.Undoable || slices.Contains(lanes, l) {
 		return lanes
 	}
 	return append(lanes, l)

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"iter"
+	"math/bits"
 
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/mutant"
@@ -12,8 +13,8 @@ import (
 // This file rejects new work that would wait too long for its timeout, before the work is logged. Otherwise every
 // transaction under overload would reach the front of a queue just as it expires, and none would commit.
 //
-// The leader has a backlog for each queue that its transactions wait in. Only a transaction's first call to a
-// service counts, because later calls go ahead of those. Decisions, checks and messages are neither counted nor rejected.
+// The leader has a backlog for each queue that its transactions wait in. A service has several, since one of its
+// actions may be slow or failing while the others are not. Decisions, checks and messages are neither counted nor rejected.
 
 // Demand describes what a request will wait for, so that the shard need not decode its command. A request without
 // one is not judged by waiting time.
@@ -23,11 +24,8 @@ type Demand struct {
 	Foreign   []txn.LockPart // the locks at other shards
 }
 
-// Lane identifies the calls to a service that share a queue.
-type Lane struct {
-	Service string
-	Acts    bool // actions, rather than prepared branches
-}
+// Lane identifies the calls to one action of a service, or to its prepared branches if Action is empty.
+type Lane struct{ Service, Action string }
 
 // The values of the detail "cause" in a rejection say what is overloaded.
 const (
@@ -52,9 +50,24 @@ const (
 
 // queueID identifies a backlog.
 type queueID struct {
-	cause       string
-	name        string // of the service or the key
-	acts, batch bool
+	cause string
+	name  string // of the service or the key
+
+	// The fields below keep apart the calls to a service that may wait for different times.
+
+	action string
+	// timeouts is the order of magnitude of the timeouts. Slow operations tend to have longer ones.
+	timeouts int
+	// continues is true for the further calls of a transaction, which go ahead of first calls.
+	continues bool
+}
+
+func serviceQueue(l Lane, timeoutMs uint32, continues bool) queueID {
+	timeouts := bits.Len32(timeoutMs)
+	if timeoutMs > batchTimeoutMs {
+		timeouts++ // never shared with calls that are not part of a batch
+	}
+	return queueID{cause: CauseService, name: l.Service, action: l.Action, timeouts: timeouts, continues: continues}
 }
 
 // backlogs holds the leader's backlogs.
@@ -101,8 +114,15 @@ func (w *newWork) userOf(q queueID) user {
 // queues iterates over the queues in which the work would join the back.
 func (w *newWork) queues() iter.Seq[queueID] {
 	return func(yield func(queueID) bool) {
+		timeoutMs := w.TimeoutMs
+		if w.run != nil {
+			timeoutMs = w.run.t.TimeoutMs
+		}
 		for _, l := range w.Lanes {
-			if !w.run.uses(l.Service) && !yield(queueID{CauseService, l.Service, l.Acts, w.TimeoutMs > batchTimeoutMs}) {
+			if w.run.uses(l) {
+				continue
+			}
+			if !yield(serviceQueue(l, timeoutMs, false)) || !yield(serviceQueue(l, timeoutMs, true)) {
 				return
 			}
 		}
@@ -125,17 +145,25 @@ func (w *newWork) queues() iter.Seq[queueID] {
 	}
 }
 
-// uses reports whether a transaction has a branch at a service. r may be nil.
-func (r *run) uses(service string) bool {
+// uses reports whether a transaction has a branch in a lane. r may be nil.
+func (r *run) uses(l Lane) bool {
 	if r == nil {
 		return false
 	}
 	for i := range r.t.Branches {
-		if r.t.Branches[i].Service == service {
+		if r.lane(i) == l {
 			return true
 		}
 	}
 	return false
+}
+
+func (r *run) lane(i int) Lane {
+	b := &r.t.Branches[i]
+	if b.Act == nil {
+		return Lane{Service: b.Service}
+	}
+	return Lane{b.Service, b.Act.Name}
 }
 
 // budgetUs returns the time against which the wait of new work in a queue is judged.
@@ -149,7 +177,7 @@ func (s *Shard) budgetUs(w *newWork, q queueID) int64 {
 	case q.cause == CauseNode:
 		us /= nodeWaits
 	}
-	if q.acts && s.cfg.MaxPreparedUs > 0 && w.prepares() {
+	if q.action != "" && s.cfg.MaxPreparedUs > 0 && w.prepares() {
 		us = min(us, s.cfg.MaxPreparedUs)
 	}
 	return max(us, 0)
@@ -157,7 +185,7 @@ func (s *Shard) budgetUs(w *newWork, q queueID) int64 {
 
 func (w *newWork) prepares() bool {
 	for _, l := range w.Lanes {
-		if !l.Acts {
+		if l.Action == "" {
 			return true
 		}
 	}
@@ -243,8 +271,8 @@ func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 		c.TimeLeftUs = max(r.deadlineUs-s.now.MonoUs, 0)
 		c.Batch = r.isBatch()
 		c.Continues = c.Own || r.sentTo(c.Service)
-		if b.place.in == nil && !c.Continues {
-			b.place = s.backlog(queueID{CauseService, c.Service, c.Phase == PhaseDo, c.Batch}).enter(s.now.MonoUs)
+		if b.place.in == nil {
+			b.place = s.backlog(serviceQueue(r.lane(i), r.t.TimeoutMs, c.Continues)).enter(s.now.MonoUs)
 		}
 	case PhaseCommit, PhaseValidate:
 	}
@@ -261,7 +289,7 @@ func (r *run) sentTo(service string) bool {
 }
 
 // callEnded measures the wait of a branch's call. A call keeps its place through retries, because an overloaded service
-// may respond with errors or not in time. That of a batch does not after an error, since it may be retried for weeks.
+// may respond with errors or not in time.
 func (s *Shard) callEnded(r *run, ev *CallDone) {
 	b := &r.branches[ev.Branch]
 	switch {
@@ -269,8 +297,8 @@ func (s *Shard) callEnded(r *run, ev *CallDone) {
 		b.place.served(s.now.MonoUs, s.now.MonoUs-b.place.enteredUs)
 	case ev.Answer != Indefinite:
 		b.place.served(s.now.MonoUs, ev.TookUs)
-	case r.isBatch() && !ev.TimedOut && !ev.Unsent:
-		b.place.leave()
+	case !ev.TimedOut && !ev.Unsent:
+		b.place.fail()
 	}
 	b.sent = b.sent || !ev.Unsent
 }

@@ -31,18 +31,18 @@ const (
 // a queue absorbs a spike or a restart. Once a queue has overflowed, the second keeps it short: a longer one would
 // commit no more, and would take longer to drain.
 const (
-	usualWaitPercent      = 50
+	growingWaitPercent    = 50
 	overloadedWaitPercent = 10
-	// longestWaitPercent applies to the small users of a queue, and is the most for a service that is always slow.
+	// longestWaitPercent applies to a queue that does not grow, and to small users. It is also the most for a slow service.
 	longestWaitPercent = 80
 	// Unless it is overloaded, a queue rejects nothing until work has actually waited for observedWaitPercent.
 	observedWaitPercent = 2
 )
 
 type backlog struct {
-	// length is the number of places that point here.
-	length   int
-	requests recentRequests
+	// length is the number of places that point here, and failing how many of them have had an error.
+	length, failing int
+	requests        recentRequests
 
 	// baseUs is the average latency of the work that found the backlog short, or that of a later period if it is lower.
 	baseUs int64
@@ -68,6 +68,8 @@ type backlog struct {
 type period struct {
 	served, tookUs      int64
 	waitedUs, latencyUs int64 // sums
+	entered             int64
+	recovered           bool // one of them had had an error
 }
 
 // place is an entry of a backlog. The zero value is in none.
@@ -75,16 +77,18 @@ type place struct {
 	in        *backlog
 	enteredUs int64
 	short     bool // it found the backlog short
+	failing   bool
 }
 
 func (b *backlog) enter(nowUs int64) place {
 	if b.length == 0 { // time without work says nothing about the rate
 		b.sinceUs = nowUs
 		if !b.overloaded(nowUs) {
-			b.current, b.periods = period{}, b.periods[:0]
+			b.current, b.periods, b.useUs = period{}, b.periods[:0], 0
 		}
 	}
 	b.length++
+	b.current.entered++
 	if b.length <= shortBacklog { // the queue is running dry, so another entry may follow at once
 		b.pacedUntilUs -= b.paceUs
 	}
@@ -96,7 +100,18 @@ func (p *place) leave() {
 	if p.in != nil {
 		p.in.length--
 	}
+	if p.failing {
+		p.in.failing--
+	}
 	*p = place{}
+}
+
+// fail records that an entry's call got an error, and will be retried.
+func (p *place) fail() {
+	if p.in != nil && !p.failing {
+		p.failing = true
+		p.in.failing++
+	}
 }
 
 // served removes an entry whose work is done. latencyUs is its time here, less any that was certainly queueing.
@@ -109,6 +124,7 @@ func (p *place) served(nowUs, latencyUs int64) {
 		b.baseUs = movingAverage(b.baseUs, latencyUs)
 	}
 	b.current.served++
+	b.current.recovered = b.current.recovered || p.failing
 	b.current.latencyUs += latencyUs
 	b.measure(nowUs, nowUs-p.enteredUs)
 	p.leave()
@@ -165,14 +181,36 @@ func (b *backlog) costUs() int64 {
 	return (sum.tookUs - longest.tookUs) / max(sum.served-longest.served, 1)
 }
 
+// queued returns the number of entries that wait for their turn. Those that have had an error count only while such
+// entries are being served, as at a service that sheds load. Otherwise they are broken, and in no one's way.
+func (b *backlog) queued() int {
+	for _, p := range b.periods {
+		if p.recovered {
+			return b.length
+		}
+	}
+	return b.length - b.failing
+}
+
 // predictUs returns how long new work would wait, or 0 if there is no evidence of a wait that matters to a
 // transaction with that much time.
 func (b *backlog) predictUs(nowUs, budgetUs int64) int64 {
 	observed := b.queueing() && b.waitUs > budgetUs*observedWaitPercent/100
-	if b.length < shortBacklog || !observed && !b.overloadedFor(nowUs, budgetUs) {
+	if b.queued() < shortBacklog || !observed && !b.overloadedFor(nowUs, budgetUs) {
 		return 0
 	}
-	return int64(b.length) * b.costUs()
+	return int64(b.queued()) * b.costUs()
+}
+
+// growing reports whether clearly more work has entered than was served. Clients that wait for their responses keep
+// a queue at one length. The oldest period does not count, because it may include their start.
+func (b *backlog) growing() bool {
+	entered, served := b.current.entered, b.current.served
+	for _, p := range b.periods[min(1, len(b.periods)):] {
+		entered += p.entered
+		served += p.served
+	}
+	return entered > served*5/4+shortBacklog
 }
 
 // limitUs returns the longest predicted wait with which a transaction is accepted.
@@ -181,9 +219,12 @@ func (b *backlog) limitUs(nowUs, budgetUs int64, u user) int64 {
 	if b.requests.isSmallUser(u) {
 		return longestUs
 	}
-	percent := int64(usualWaitPercent)
-	if b.overloadedFor(nowUs, budgetUs) {
+	percent := int64(longestWaitPercent)
+	switch {
+	case b.overloadedFor(nowUs, budgetUs):
 		percent = overloadedWaitPercent
+	case b.growing():
+		percent = growingWaitPercent
 	}
 	return min(max(budgetUs*percent/100, b.baseUs*3/2), longestUs)
 }

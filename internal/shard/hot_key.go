@@ -114,7 +114,8 @@ func (s *Shard) checkTimeLeft(r *run) {
 	}
 	neededUs := int64(0)
 	for _, w := range r.allKeyWaits() {
-		if w.in != nil && w.in.useUs > 0 && max(w.in.length, s.st.LockQueue(w.key)) > 1 {
+		// A holder or two say little about the next, so the queue must have been seen to move.
+		if w.in != nil && len(w.in.periods) > 0 && max(w.in.length, s.st.LockQueue(w.key)) > 1 {
 			neededUs = max(neededUs, w.in.useUs*3/2+handOffUs)
 		}
 	}

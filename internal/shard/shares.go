@@ -37,7 +37,7 @@ type shares struct {
 // that is the empty one.
 func (w *newWork) newServices() (services []string) {
 	for _, l := range w.Lanes {
-		if !w.run.uses(l.Service) && !slices.Contains(services, l.Service) {
+		if !w.run.uses(l) && !slices.Contains(services, l.Service) {
 			services = append(services, l.Service)
 		}
 	}

@@ -76,7 +76,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 		s = &service{active: make(map[*job]struct{})}
 		q.services[laneOf(c)] = s
 	}
-	j.service = s
+	j.service, j.latency = s, s.latencyOf(j)
 	s.register(e)
 	switch {
 	case precedesDecision(c):
@@ -85,7 +85,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 		q.supersede(j)
 	}
 	switch {
-	case s.waiting() == 0 && s.mayStart(j.class):
+	case s.waiting() == 0 && s.hasRoomFor(j):
 		q.start(j)
 	case c.Phase.Works() && s.queues[j.class].len() >= q.cfg.MaxWaitingPrepares:
 		q.reject(j, "too many prepare calls of this service are waiting")

@@ -10,19 +10,21 @@ import (
 
 // job is one queued or in-flight call.
 type job struct {
-	call         *rm.Call
-	done         func(rm.Result)
-	class        class
-	service      *service
-	end          rm.Endpoint // the service's endpoint when the call started
-	url          string      // where the call is being sent; guarded by Queue.mu
-	queued       time.Time   // set if the call had to wait
-	why          string      // set if the call was rejected
-	void         bool        // its branch was decided while it was queued
-	started      bool        // it has had a slot
-	servedBefore int         // latency.served when it started
-	amongFew     bool        // it started with at most minWindow first attempts in flight
-	attempt      Attempt     // used while the call is in flight
+	call    *rm.Call
+	done    func(rm.Result)
+	class   class
+	service *service
+	end     rm.Endpoint // the service's endpoint when the call started
+	url     string      // where the call is being sent; guarded by Queue.mu
+	queued  time.Time   // set if the call had to wait
+	why     string      // set if the call was rejected
+	void    bool        // its branch was decided while it was queued
+	started bool        // it has had a slot
+	attempt Attempt     // used while the call is in flight
+
+	latency              *latency // of its kind of work; may be nil
+	number, servedBefore int      // latency.started and latency.served when it started
+	amongFew             bool     // few other calls were in flight then
 }
 
 // branch identifies a branch, which has at most one current prepare, execute or do queued or in flight.
@@ -82,6 +84,9 @@ const (
 	classes
 )
 
+// isFirstWork reports whether the class has the first attempts of calls that do work.
+func (k class) isFirstWork() bool { return k == continuing || k == beginning || k == batch }
+
 func classOf(c *rm.Call) class {
 	begins := c.Phase.Works() || c.Phase == rm.Do
 	retry := c.Failures > 0 || c.Inherited
@@ -120,7 +125,8 @@ type service struct {
 	earned   [classes]int
 	overtook [classes]bool // the latest call of the class did not come from the front of its queue
 	turn     int           // index in takingTurns of the class that is next
-	latency  latency
+
+	latencies map[workKind]*latency
 
 	end    rm.Endpoint       // the latest known endpoint
 	active map[*job]struct{} // calls in flight
@@ -139,7 +145,8 @@ func (s *service) share(divisor int) int { return max(s.maxInFlight/divisor, 1) 
 // Each class of retries has between an eighth and half of the slots. The minimum is small because a service has fewer
 // database connections than slots, and a retry that waits for a lock holds one.
 func (s *service) mayStart(k class) bool {
-	work := s.firstAttempts() + s.inFlight[beginningAgain] + s.inFlight[beginningHung]
+	work := s.inFlight[continuing] + s.inFlight[beginning] + s.inFlight[batch]
+	work += s.inFlight[beginningAgain] + s.inFlight[beginningHung]
 	others := work + s.inFlight[finishingAgain] + s.inFlight[finishingHung]
 	roomForWork := work == 0 || others < s.maxInFlight-s.share(4)
 	roomForRetry := s.inFlight[k] < s.share(8)+s.earned[k]
@@ -147,7 +154,8 @@ func (s *service) mayStart(k class) bool {
 	case len(s.active) >= s.maxInFlight:
 		return false
 	case k == beginning, k == batch:
-		return roomForWork && s.latency.allows(s.firstAttempts())
+		// Continuing calls that wait for their window need the service's capacity more.
+		return roomForWork && (s.queues[continuing].len() == 0 || s.inFlight[k] < minWindow)
 	case k == continuing:
 		return roomForWork || others < s.maxInFlight-s.share(8)
 	case k == tombstone:
@@ -163,23 +171,18 @@ func (s *service) mayStart(k class) bool {
 	return true
 }
 
-// firstAttempts returns how many calls in flight do work for the first time.
-func (s *service) firstAttempts() int {
-	return s.inFlight[continuing] + s.inFlight[beginning] + s.inFlight[batch]
-}
-
 func (s *service) start(j *job) {
 	j.end, j.url = s.end, s.end.URL(j.call)
 	s.active[j] = struct{}{}
 	s.inFlight[j.class]++
-	j.started, j.servedBefore = true, s.latency.served
-	j.amongFew = j.class != continuing && s.firstAttempts() <= minWindow && len(s.active) <= 2*minWindow
+	j.started = true
+	j.latency.start(j)
 }
 
 // finish frees the slot of a call.
 func (s *service) finish(j *job, r *rm.Result) {
 	k := j.class
-	s.latency.observe(j, r)
+	j.latency.finish(j, r)
 	delete(s.active, j)
 	s.inFlight[k]--
 	if r.Kind != rm.Indefinite {
@@ -200,11 +203,11 @@ func (s *service) register(e rm.Endpoint) {
 // tooLate reports whether a queued call's response would come after its transaction's timeout, while other calls
 // could use the slot.
 func (s *service) tooLate(j *job) bool {
-	if j.call.TimeLeft == 0 || s.waiting() == 0 {
+	if j.latency == nil || j.call.TimeLeft == 0 || s.waiting() == 0 {
 		return false
 	}
 	left := j.call.TimeLeft - time.Since(j.queued)
-	return left < s.latency.average*3/2
+	return left < j.latency.average*3/2
 }
 
 // stale reports whether a prepare or execute without a deadline has been queued for longer than an attempt's timeout.
@@ -235,7 +238,7 @@ func (s *service) pop() (*job, bool) {
 // popFrom returns the next call of a class. Every other retry is the one most likely to succeed, so that a commit that
 // has failed once does not keep its keys locked until all blocked calls have had their turn.
 func (s *service) popFrom(k class) *job {
-	retries := k != beginning && k != batch && k != tombstone
+	retries := !k.isFirstWork() && k != tombstone
 	s.overtook[k] = retries && !s.overtook[k]
 	if s.overtook[k] {
 		return s.queues[k].popLikeliest()
@@ -243,7 +246,12 @@ func (s *service) popFrom(k class) *job {
 	return s.queues[k].pop()
 }
 
-func (s *service) ready(k class) bool { return s.queues[k].len() > 0 && s.mayStart(k) }
+func (s *service) ready(k class) bool {
+	f := &s.queues[k]
+	return f.len() > 0 && s.hasRoomFor(f.jobs[f.head])
+}
+
+func (s *service) hasRoomFor(j *job) bool { return s.mayStart(j.class) && j.latency.allows() }
 
 func (s *service) waiting() (n int) {
 	for k := range classes {

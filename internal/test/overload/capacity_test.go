@@ -15,6 +15,14 @@ func transfer(n int) []wire.Operation { return []wire.Operation{op("bank", n), o
 
 func hotTransfer(n int) []wire.Operation { return []wire.Operation{op("stock", "hot"), op("bank", n)} }
 
+func bookAndCharge(int) []wire.Operation {
+	return []wire.Operation{taking(ms, action("stock", "book")), action("stock", "charge")}
+}
+
+func readAndWrite(n int) []wire.Operation {
+	return []wire.Operation{taking(ms, op("stock", n)), op("stock", n)}
+}
+
 func saga(services ...string) operations {
 	return func(int) (ops []wire.Operation) {
 		for _, name := range services {
@@ -42,10 +50,12 @@ var bottlenecks = []bottleneck{
 	{shedding, submits(transfer), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"steps", takesSteps(transfer), 8, 16, 100 * ms, 100 * ms, 8 / 0.3},
 	{"steps queue in the service", takesSteps(transfer), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
+	{"prepare after a cheap step", takesSteps(readAndWrite), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"sagas", submits(saga("bank", "stock", "bank")), 8, 16, 300 * ms, 300 * ms, 8 / 0.3},
 	{"sagas queue in the service", submits(saga("bank", "stock", "bank")), 8, 128, 300 * ms, 300 * ms, 8 / 0.3},
 	{"sagas return to the service", submits(saga("stock", "stock", "stock")), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
 	{"sagas after a slow action", submits(saga("slow", "stock")), 8, 16, 300 * ms, 300 * ms, 8 / 0.3},
+	{"sagas after a cheap action", submits(bookAndCharge), 8, 128, 300 * ms, 300 * ms, 8 / 0.3},
 	{"hot key", submits(hotTransfer), 0, 128, 40 * ms, 40 * ms, 1 / 0.084},
 	{"steps at a hot key", takesSteps(hotTransfer), 0, 128, 25 * ms, 25 * ms, 1 / 0.082},
 }

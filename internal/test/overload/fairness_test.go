@@ -59,6 +59,19 @@ func TestBatchDoesNotHoldBackOtherWorkAtItsService(t *testing.T) {
 	})
 }
 
+func TestBatchThatFloodsTheInsideOfAServiceDrains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("stock", &service{workers: 4, work: 400 * ms})
+		batch := w.offer(submitsWithin(time.Hour, saga("stock")), phase{0.1, 6000})
+		quiet := w.offer(submits(saga("stock")), phase{70, 2})
+		t.Logf("batch: %v\nquiet: %v", batch, quiet)
+		if batch.rate(30, 60) < 6 || len(quiet.failures(30)) > 0 {
+			t.Error("after 30 s, the service still works for callers that have left")
+		}
+	})
+}
+
 func TestWorkThatCanFinishIsNotRejected(t *testing.T) {
 	message := func(int) []wire.Operation { return []wire.Operation{action("stock", "send")} }
 	for _, c := range []struct {
@@ -101,16 +114,15 @@ func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
-		// This timeout is too short for any queue that the flood leaves.
-		byID := wire.Submission{ID: w.newID(), Timeout: time.Second, Operations: at("stock", "id")(0)}
-		byKey := wire.Submission{IdempotencyKey: "order-1", Timeout: time.Second, Operations: at("stock", "key")(0)}
+		byID := wire.Submission{ID: w.newID(), Operations: at("stock", "id")(0)}
+		byKey := wire.Submission{IdempotencyKey: "order-1", Operations: at("stock", "key")(0)}
 		for _, s := range []wire.Submission{byID, byKey} {
 			if got := outcome(w.driver.Submit(t.Context(), s)); got != committed {
 				t.Fatal(got)
 			}
 		}
 		w.offer(submits(at("stock", "")), phase{20, 80})
-		time.Sleep(10 * time.Second)
+		time.Sleep(4 * time.Second) // the queue has overflowed, and accepts nothing while it drains
 		for _, s := range []wire.Submission{byID, byKey} {
 			if got, err := w.driver.Submit(t.Context(), s); err != nil || !got.Replayed {
 				t.Errorf("retry: %+v, %v", got, err)

@@ -40,15 +40,17 @@ func submitsWithin(timeout time.Duration, ops operations) client {
 	}
 }
 
-// takesSteps executes each operation in a step of its own.
+// takesSteps executes each operation in a step of its own, but leaves a second one at a service to the prepare.
 func takesSteps(ops operations) client {
 	return func(ctx context.Context, w *world, n int) (wire.Transaction, error) {
 		begun, err := w.driver.Begin(ctx, wire.Beginning{ID: w.newID()})
 		if err != nil {
 			return begun, err
 		}
-		for i, o := range ops(n) {
-			step := wire.Step{Number: uint32(i + 1), Operations: []wire.StepOperation{{Operation: o, Now: true}}}
+		all := ops(n)
+		for i, o := range all {
+			now := i == 0 || all[i-1].Service != o.Service
+			step := wire.Step{Number: uint32(i + 1), Operations: []wire.StepOperation{{Operation: o, Now: now}}}
 			if t, err := w.driver.Enlist(ctx, begun.ID, step); err != nil || t.Abort != nil {
 				_, _ = w.driver.Rollback(ctx, begun.ID) // otherwise it ends when its client has been idle
 				return t, err

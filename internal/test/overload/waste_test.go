@@ -113,10 +113,10 @@ func TestLoneWaiterWaitsForItsWholeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", &service{work: 2 * time.Second})
-		for range 3 {
+		for range 6 {
 			w.begin(time.Minute, op("stock", "hot"))
 		}
-		id := w.begin(8200*ms, op("stock", "hot"))
+		id := w.begin(14200*ms, op("stock", "hot"))
 		time.Sleep(time.Minute)
 		if got := w.get(id); got.State != committed {
 			t.Errorf("%s: %+v", got.State, got.Abort)

@@ -3,6 +3,7 @@ package overload
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -124,7 +125,7 @@ func (w *world) register(name string, s *service) *service {
 	url := "http://" + name + ".invalid/"
 	_, err := w.driver.PutService(w.t.Context(), wire.ServiceSpec{
 		Name: name, PrepareURL: url, CommitURL: url, RollbackURL: url, ExecuteURL: url, MaxInFlight: s.maxInFlight,
-		Actions: []wire.Action{{Name: "charge", DoURL: url, UndoURL: url}, {Name: "send", DoURL: url}},
+		Actions: []wire.Action{{Name: "charge", DoURL: url, UndoURL: url}, {Name: "book", DoURL: url, UndoURL: url}, {Name: "send", DoURL: url}},
 	})
 	if err != nil {
 		w.t.Fatal(err)
@@ -146,6 +147,11 @@ func (s *service) accept(c *rm.Call) (time.Duration, bool) {
 		return 0, false
 	}
 	s.calls[c.Txn] = append(s.calls[c.Txn], c.Phase)
+	if len(c.Operations) > 0 {
+		if d, err := strconv.ParseInt(string(c.Operations[0]), 10, 64); err == nil { // see taking
+			return time.Duration(d), d >= 0
+		}
+	}
 	cost := s.finish
 	if c.Phase == rm.Do || c.Phase.Works() && len(c.Operations) > 0 {
 		cost = s.work
