@@ -26,6 +26,8 @@ type serviceCmd struct {
 	RemoveInstance serviceRemoveInstanceCmd `cmd:"" help:"Remove one instance of a service."`
 	AcceptBroker   serviceAcceptBrokerCmd   `cmd:"" help:"Move a service to another message broker, and keep its outbox."`
 	Expired        serviceExpiredCmd        `cmd:"" help:"Publish or drop all messages that fail after a restore because their records have expired."`
+	Verify         serviceVerifyCmd         `cmd:"" help:"List the commits that a service's database has lost in a failover or a restore."`
+	Resolve        serviceResolveCmd        `cmd:"" help:"Close a service's lost commits, after you have repaired the data."`
 }
 
 type servicePutCmd struct {

@@ -123,6 +123,20 @@ groups:
           summary: "The prepared branches of {{ $labels.service }} cannot be listed"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
 
+      - alert: AssentCommitsLost
+        expr: max by (job, cluster, service) (assent_service_lost_commits) > 0
+        labels: {severity: critical, finding: commits_lost}
+        annotations:
+          summary: "The database of {{ $labels.service }} has lost commits"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcommitslost
+
+      - alert: AssentServiceSplit
+        expr: max by (job, cluster, service) (assent_service_split_servers) > 0
+        labels: {severity: critical, finding: service_split}
+        annotations:
+          summary: "The instances of {{ $labels.service }} write to different database servers"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesplit
+
       - alert: AssentOperationDisabled
         expr: max by (job, cluster, service) (assent_service_disabled_operations) > 0
         for: 1m

@@ -631,6 +631,36 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
       - {alertname: AssentSweepFailing, eval_time: 17m, exp_alerts: []}
 
+  - name: a database has lost commits
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_lost_commits{cluster="a", instance="a1", service="bank"}', values: 0 2 0}
+    alert_rule_test:
+      - {alertname: AssentCommitsLost, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentCommitsLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: commits_lost, severity: critical, service: bank}
+            exp_annotations:
+              summary: "The database of bank has lost commits"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcommitslost
+      - {alertname: AssentCommitsLost, eval_time: 2m, exp_alerts: []}
+
+  - name: instances use different servers
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_split_servers{cluster="a", instance="a1", service="bank"}', values: 0 2 0}
+    alert_rule_test:
+      - {alertname: AssentServiceSplit, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentServiceSplit
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: service_split, severity: critical, service: bank}
+            exp_annotations:
+              summary: "The instances of bank write to different database servers"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesplit
+      - {alertname: AssentServiceSplit, eval_time: 2m, exp_alerts: []}
+
   - name: an operation is disabled
     interval: 1m
     input_series:

@@ -30,6 +30,8 @@ var auditLabels = map[string]string{
 	"replicas": "Set the number of replicas",
 	"release":  "Released the hold on",
 	"restore":  "Restored the cluster from a backup",
+
+	"resolve_lost": "Resolved the lost commits of",
 }
 
 func readAudit(ctx context.Context, v *pageRequest) (view, error) {

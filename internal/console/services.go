@@ -36,6 +36,8 @@ var serviceKinds = map[findings.Kind]string{
 	findings.CheckFailing:      "Checks failing",
 	findings.AgentDown:         "Agent down",
 	findings.Orphan:            "Has orphans",
+	findings.CommitsLost:       "Commits lost",
+	findings.ServiceSplit:      "Split across servers",
 	findings.SweepFailing:      "Sweep failing",
 	findings.InstanceFailing:   "Instance failing",
 	findings.OperationsPending: "Operations pending",

@@ -28,6 +28,7 @@ import (
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/telemetry"
 	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/verify"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -70,6 +71,7 @@ type Config struct {
 
 // Peers is the interface through which a node calls the other nodes of its cluster.
 type Peers interface {
+	shardLeaders
 	// Send sends a message to the leader of its destination shard, without blocking. The message may be
 	// lost; the shard resends it for as long as necessary.
 	Send(m *shard.Message)
@@ -131,6 +133,7 @@ type Driver struct {
 	hints    hints
 	dates    dates
 	sweeping *sweeping
+	verifier *verify.Verifier
 	stop     chan struct{}
 	stopOnce sync.Once
 	loops    sync.WaitGroup
@@ -146,6 +149,7 @@ func New(cfg Config, caller rm.Caller, metrics *Metrics) *Driver {
 	d.Lists = Lists{d}
 	d.leadershipChanged = make(chan struct{}, 1)
 	d.sweeping = &sweeping{d: d, back: make(chan string, maxReturning)}
+	d.verifier = verify.New(verifying{d}, d.log)
 	if cfg.Peers != nil {
 		d.allKnow.Store(1) // until every member has reported its level
 	}
@@ -203,6 +207,7 @@ func (d *Driver) Start(log Log) error {
 		d.loops.Go(func() { r.watch(g) })
 	}
 	d.sweeping.start()
+	d.loops.Go(func() { d.verifier.Run(d.stop) })
 	return nil
 }
 

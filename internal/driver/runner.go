@@ -324,7 +324,8 @@ func (r *runner) call(c *shard.Call) {
 	out := &rm.Call{
 		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity, Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
 		Term: c.Term, Shard: r.idx, Shards: r.d.cfg.Shards, Token: c.Token, Forgotten: r.forgotten(c, e.service.Identity), OnePhase: c.OnePhase, Own: c.Own,
-		Operations: c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
+		VerifiedRun: e.service.Verification.Run,
+		Operations:  c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,

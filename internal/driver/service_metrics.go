@@ -36,14 +36,16 @@ var (
 	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
 	descBroker  = prometheus.NewDesc("assent_service_broker_unconfirmed", "1 while an instance of the service has not named the service's broker, else 0.", []string{"service"}, nil)
 	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
+	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches, or verifying its database, has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
 
 	descDisabled = prometheus.NewDesc("assent_service_disabled_operations", "Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descLost     = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSplit    = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled} {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descLost, descSplit} {
 		ch <- d
 	}
 }
@@ -61,8 +63,13 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		return // stopping or stuck: a missing series shows that, a wrong value would hide it
 	}
 	swept := n.SweepReport()
+	problems, unverified := n.verifier.Report()
+	lost, split := map[string]int{}, map[string]int{}
+	for _, p := range problems {
+		lost[p.Service], split[p.Service] = p.Lost, len(p.Servers)
+	}
 	unlisted := map[string]time.Time{}
-	for _, e := range swept.Errors {
+	for _, e := range slices.Concat(unverified, swept.Errors) {
 		unlisted[e.Service] = e.Since
 	}
 	disabled := map[string]int{}
@@ -71,7 +78,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	healthy := func(s wire.Service) bool {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
-			!s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
+			lost[s.Name]+split[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
 	}
 	if len(services) > maxShownServices {
 		services = slices.DeleteFunc(services, healthy)
@@ -119,6 +126,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descBroker, unconfirmed)
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descDisabled, float64(disabled[s.Name]))
+		gauge(descLost, float64(lost[s.Name]))
+		gauge(descSplit, float64(split[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))
 	}
 	for _, g := range worstServices(all) {

@@ -208,6 +208,17 @@ var cases = []struct {
 		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Minute)}}
 		w.vitals[1].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Hour), Error: "no such table"}}
 	}},
+	{"commits are lost", "critical commits_lost a", "their work at a is missing.", func(w *world) {
+		for i := range 2 { // the lead has just moved
+			w.vitals[i].DatabaseProblems = []wire.DatabaseProblem{{Service: "a", Lost: 5, LostSince: ago(time.Hour)}}
+		}
+	}},
+	{"instances use different servers", "critical service_split a", "Server 2 is used by two and three.", func(w *world) {
+		w.vitals[0].DatabaseProblems = []wire.DatabaseProblem{{Service: "a", Servers: [][]string{{"one"}, {"two", "three"}}}}
+	}},
+	{"the verification fails", "warning sweep_failing a", "lost commits are not reported", func(w *world) {
+		w.vitals[0].VerifyErrors = []wire.SweepError{{Service: "a", Error: "status 500", Since: ago(time.Hour)}}
+	}},
 	{"operations are disabled", "warning operation_disabled a", "Transactions that use audit and report abort.", func(w *world) {
 		for i := range 2 { // the lead has just moved
 			w.vitals[i].DisabledOperations = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"audit", "report"}, Error: "line 3"}}

@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     disabled.go, cluster.go, nodes.go, overload.go, impaired.go, history.go: the rules for each subject
+//     disabled.go, lost_commits.go, cluster.go, nodes.go, overload.go, impaired.go, history.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
@@ -32,6 +32,8 @@ const (
 	CheckFailing       Kind = "check_failing"
 	AgentDown          Kind = "agent_down"
 	Orphan             Kind = "orphan"
+	CommitsLost        Kind = "commits_lost"
+	ServiceSplit       Kind = "service_split"
 	SweepFailing       Kind = "sweep_failing"
 	InstanceFailing    Kind = "instance_failing"
 	OperationsPending  Kind = "operations_pending"
@@ -76,6 +78,8 @@ var Alerts = map[Kind]string{
 	CheckFailing:       "AssentCheckFailing",
 	AgentDown:          "AssentAgentDown",
 	Orphan:             "AssentOrphanedBranch",
+	CommitsLost:        "AssentCommitsLost",
+	ServiceSplit:       "AssentServiceSplit",
 	SweepFailing:       "AssentSweepFailing",
 	InstanceFailing:    "AssentInstanceFailing",
 	OperationsPending:  "AssentOperationsPending",

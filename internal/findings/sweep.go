@@ -29,6 +29,7 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 // the same service during a change of leader.
 func (s *Snapshot) sweepFindings() (all []Finding) {
 	orphaned, unread := map[string]*wire.Vitals{}, map[string]wire.SweepError{}
+	unverified := map[string]wire.SweepError{}
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
 		for service, n := range v.OrphanCounts {
@@ -36,13 +37,17 @@ func (s *Snapshot) sweepFindings() (all []Finding) {
 				orphaned[service] = v
 			}
 		}
+		for _, e := range v.VerifyErrors {
+			unverified[e.Service] = e
+		}
 		for _, e := range v.SweepErrors {
 			unread[e.Service] = e
 		}
 	}
 	for i := range s.Services { // a service that is down has its own finding
-		if v := &s.Services[i]; len(unread) > 0 && failingCalls(&v.Health) {
+		if v := &s.Services[i]; len(unread)+len(unverified) > 0 && failingCalls(&v.Health) {
 			delete(unread, v.Name)
+			delete(unverified, v.Name)
 		}
 	}
 	for _, service := range slices.Sorted(maps.Keys(orphaned)) {
@@ -51,7 +56,11 @@ func (s *Snapshot) sweepFindings() (all []Finding) {
 	for _, service := range slices.Sorted(maps.Keys(unread)) {
 		if e := unread[service]; s.At.Sub(e.Since) >= sweepFailureAge {
 			all = append(all, s.sweepFailing(e))
+			delete(unverified, service)
 		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(unverified)) {
+		all = append(all, s.verifyFailing(unverified[service]))
 	}
 	return all
 }

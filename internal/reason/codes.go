@@ -72,6 +72,7 @@ const (
 	TooManyServices        Code = "TOO_MANY_SERVICES"        // the registry is full
 	TooManyInstances       Code = "TOO_MANY_INSTANCES"       // the service has too many instances
 	LastInstance           Code = "LAST_INSTANCE"            // the only instance of a service cannot be removed
+	LostCommitsChanged     Code = "LOST_COMMITS_CHANGED"     // the count differs from the number of the service's lost commits
 	OperationsPending      Code = "OPERATIONS_PENDING"       // too many versions of a service's operations apply; retry later
 	Overloaded             Code = "OVERLOADED"               // a limit is reached; retry later
 	TooManyWaiters         Code = "TOO_MANY_WAITERS"         // a lock key's queue is full

@@ -403,6 +403,11 @@ rejections:
       client: true
       summary: the only instance of a service cannot be removed
       doc: Register another instance first, or remove the service.
+    - code: LOST_COMMITS_CHANGED
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: the count differs from the number of the service's lost commits
+      doc: List the lost commits again, repair any new ones, and resolve them with the current count.
     - code: OPERATIONS_PENDING
       http: 429
       grpc: RESOURCE_EXHAUSTED

@@ -22,6 +22,7 @@ type Coordinator interface { //nolint:interfacebloat // one interface for each s
 	lockCoordinator
 	serviceCoordinator
 	instanceCoordinator
+	lostCommitsCoordinator
 	clusterCoordinator
 	auditCoordinator
 	backupCoordinator
@@ -51,7 +52,7 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 // methods lists all requests. It drives the REST routes, the gRPC services and the tests.
 var methods = slices.Concat(
 	transactionMethods, batchMethods, historyMethods, stepMethods, settleMethods, lockMethods, serviceMethods, instanceMethods,
-	clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
+	lostCommitsMethods, clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
 )
 
 // libraryCalls holds the rules for the standard gRPC services that are not in the proto file.

@@ -14,22 +14,16 @@ type AcceptBroker struct {
 func (*AcceptBroker) event() {}
 
 func (s *Shard) acceptBroker(ev *AcceptBroker) {
-	if !s.admit(ev.Token) {
-		return
-	}
-	command := txn.AppendAcceptBroker(nil, ev.Service, ev.Broker)
-	if err := s.checkLevel(command); err != nil {
-		s.reject(ev.Token, err)
-		return
-	}
-	s.waitService(ev.Service, serviceWaiter{token: ev.Token})
 	audit := txn.Audit{Deed: txn.DeedRegister, Subject: ev.Service, Detail: "accepted broker " + ev.Broker, Reason: ev.Reason}
-	s.command(append(s.audited(audit), command...))
+	s.changeService(ev.Token, ev.Service, txn.AppendAcceptBroker(nil, ev.Service, ev.Broker), audit)
 }
 
 // serviceRejection returns the error for a rejected change of the registry.
 func serviceRejection(e *txn.Effect) *reason.Error {
 	switch {
+	case e.Reason == reason.LostCommitsChanged:
+		return reason.New(e.Reason, "read the list again: assent service verify "+e.Name+" --list",
+			"the count does not match: service %q lists %d", e.Name, len(e.Service.Verification.Lost))
 	case e.Reason == reason.InvalidField:
 		return reason.New(reason.InvalidService, "if its data was permanently replaced, remove it: assent service delete "+e.Name,
 			"service %q prepares branches or undoes actions, so it is not a broker's agent", e.Name)

@@ -98,6 +98,8 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
 		s.instancesChanged(e.Name)
 		s.settleVersion(e.Name)
+	case txn.EffectServiceCompared:
+		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
 	case txn.EffectFenced:
 		s.proposals.flushLazy()
 		s.reportFence(e.Name, e.Generation, e.Token)

@@ -38,6 +38,19 @@ func (s *Shard) deleteService(ev *DeleteService) {
 	}
 }
 
+// changeService proposes a command that a log of a lower level rejects. The audit entry may be empty.
+func (s *Shard) changeService(token Token, name string, command []byte, audit txn.Audit) {
+	if !s.admit(token) {
+		return
+	}
+	if err := s.checkLevel(command); err != nil {
+		s.reject(token, err)
+		return
+	}
+	s.waitService(name, serviceWaiter{token: token})
+	s.command(append(s.audited(audit), command...))
+}
+
 func (s *Shard) waitService(name string, w serviceWaiter) {
 	s.requests.services[name] = append(s.requests.services[name], w)
 	s.requests.waiting++

@@ -263,6 +263,10 @@ func (s *Shard) take(ev Event) {
 		s.renewInstance(ev)
 	case *AcceptBroker:
 		s.acceptBroker(ev)
+	case *Compared:
+		s.compared(ev)
+	case *ResolveLost:
+		s.resolveLost(ev)
 	case *RemoveInstance:
 		s.removeInstance(ev)
 	case *Hashed:

@@ -72,6 +72,7 @@ const (
 	EffectNewHead                    // Name is an order key whose queue has another head, or none
 	EffectInstanceRemoved            // Service
 	EffectFenced                     // Name, Generation; Token is the version of the declarations
+	EffectServiceCompared            // Service, whose Verification may have changed
 )
 
 // Effect describes one change made by an applied command.
@@ -248,6 +249,14 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	case kindAcceptBroker:
 		if name, broker := r.string(), r.string(); r.err == nil {
 			s.applyAcceptBroker(name, broker)
+		}
+	case kindCompared:
+		if c := r.compared(); r.err == nil {
+			s.applyCompared(c)
+		}
+	case kindResolveLost:
+		if name, count := r.string(), r.uint(); r.err == nil {
+			s.applyResolveLost(name, count)
 		}
 	case kindRemoveInstance:
 		if name, instance := r.string(), r.string(); r.err == nil {

@@ -33,13 +33,14 @@ const (
 	DeedTransfer // a shard
 	DeedReplicas // no subject; it concerns the cluster
 	DeedRestore
-	DeedRelease // a shard; requires LevelDoubt
+	DeedRelease     // a shard; requires LevelDoubt
+	DeedResolveLost // the name of a service; requires LevelLostCommits
 )
 
 var auditNames = [...]string{
 	DeedSettle: "settle", DeedResolve: "resolve", DeedRollback: "rollback", DeedRegister: "register", DeedDelete: "delete",
 	DeedDrain: "drain", DeedUndrain: "undrain", DeedRemove: "remove", DeedTransfer: "transfer", DeedReplicas: "replicas", DeedRestore: "restore",
-	DeedRelease: "release",
+	DeedRelease: "release", DeedResolveLost: "resolve_lost",
 }
 
 func (d Deed) String() string { return auditNames[d] }
@@ -97,7 +98,7 @@ func (r *reader) audit() Audit {
 func (r *reader) audited() (Audit, kind) {
 	return r.audit(), r.within(kindSettle, kindResolve, kindResolvePosted, kindAbort, kindDrainService, kindPutMember, kindReplicas,
 		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing, kindPutExtended, kindPutInstance, kindPutURLs, kindRemoveInstance, kindReleaseHold,
-		kindPutBroker, kindAcceptBroker)
+		kindPutBroker, kindAcceptBroker, kindResolveLost)
 }
 
 func (s *State) applyAudited(term uint64, r *reader) {
@@ -128,6 +129,10 @@ func (s *State) subject(a *Audit) []byte {
 	case DeedDrain, DeedUndrain, DeedRemove:
 		if m := s.members[a.Subject]; m != nil {
 			return appendMember(nil, m)
+		}
+	case DeedResolveLost:
+		if v := s.services[a.Subject]; v != nil {
+			return uv(nil, uint64(len(v.Verification.Lost)))
 		}
 	case DeedReplicas:
 		return uv(nil, uint64(s.replicas))

@@ -96,7 +96,10 @@ const (
 	kindAcceptBroker
 	kindKeyed
 
-	lastKind = kindKeyed
+	kindCompared // level 12
+	kindResolveLost
+
+	lastKind = kindResolveLost
 )
 
 // ErrFormat is wrapped by every decoding error. A replica that gets one must halt.

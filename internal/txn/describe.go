@@ -19,6 +19,7 @@ var kindNames = [...]string{
 	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
 	kindLabeled: "LABELED", kindEnlistOwn: "ENLIST", kindPutURLs: "PUT_SERVICE", kindBeginCommuting: "BEGIN", kindEnlistCommuting: "ENLIST",
 	kindPutBroker: "PUT_SERVICE", kindAcceptBroker: "ACCEPT_BROKER", kindKeyed: "KEYED",
+	kindCompared: "COMPARED", kindResolveLost: "RESOLVE_LOST",
 }
 
 // Describe returns one line for each command of an entry, such as "COMMIT 0199…".
@@ -174,6 +175,11 @@ func (r *reader) describe(k kind) string {
 		return r.putBroker().Name
 	case kindRemoveInstance, kindAcceptBroker:
 		return fmt.Sprintf("%s %q", r.string(), r.string())
+	case kindCompared:
+		c := r.compared()
+		return fmt.Sprintf("%s run %q lost %d found %d", c.Service, c.Run, len(c.Lost), len(c.Found))
+	case kindResolveLost:
+		return fmt.Sprintf("%s %d", r.string(), r.uint())
 	case kindFence, kindSettleVersion:
 		return fmt.Sprintf("%s generation %d version %d", r.string(), r.uint(), r.uint())
 	case kindTicket:

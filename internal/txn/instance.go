@@ -47,6 +47,7 @@ func (v *Service) asRegistered() *Service {
 	c := *v
 	c.Generation, c.RegisteredMs, c.UpdatedMs, c.Draining, c.AwaitsBroker = 0, 0, 0, false, false
 	c.Instances, c.SinceVersion, c.Version, c.SettledVersion, c.Retired = nil, 0, 0, 0, nil
+	c.Verification = Verification{}
 	return &c
 }
 

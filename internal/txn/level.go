@@ -70,6 +70,8 @@ const (
 
 	// LevelTags adds tagged fields to records; see tail.go.
 	LevelTags = 12
+	// LevelLostCommits adds the verified run and the lost commits of a service; see lost_commits.go.
+	LevelLostCommits = LevelTags
 
 	levelTop = LevelTags // the highest in this source; a binary may support less, see Level
 )
@@ -77,6 +79,8 @@ const (
 // needs returns the lowest level at which a kind of record may be written.
 func (k kind) needs() uint32 {
 	switch {
+	case k >= kindCompared:
+		return LevelLostCommits
 	case k >= kindBeginCommuting:
 		return LevelCommute
 	case k >= kindLabeled:

@@ -75,6 +75,7 @@ func (s *State) applyPutService(v *Service) {
 		}
 	} else {
 		v.RegisteredMs, v.Generation, v.Draining = old.RegisteredMs, old.Generation, old.Draining
+		v.Verification = old.Verification
 		if !old.sameGeneration(v) {
 			switch {
 			case old.Draining:

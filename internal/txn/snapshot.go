@@ -25,6 +25,7 @@ import (
 //	11  order queues, validation, instances and declared operations
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
+//	14  the verified runs and lost commits of services
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -42,11 +43,14 @@ const (
 	snapshotVersion11 = 11
 	snapshotVersion12 = 12
 	snapshotVersion13 = 13
+	snapshotVersion14 = 14
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelLostCommits:
+		return snapshotVersion14
 	case level >= LevelRestored:
 		return snapshotVersion13
 	case level >= LevelHistory:
@@ -100,6 +104,8 @@ func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 	dst = uv(dst, uint64(len(services)))
 	for _, v := range services {
 		switch {
+		case s.level >= LevelLostCommits:
+			dst = appendVerification(appendServiceWithBroker(dst, v), &v.Verification)
 		case s.level >= LevelOutbox:
 			dst = appendServiceWithBroker(dst, v)
 		case s.level >= LevelOwnBranches:
@@ -600,8 +606,10 @@ func (r *reader) registration(version byte) func() *Service {
 		return r.serviceState
 	case snapshotVersion12:
 		return r.serviceWithURLs
+	case snapshotVersion13:
+		return r.serviceWithBroker
 	}
-	return r.serviceWithBroker
+	return r.serviceWithVerification
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

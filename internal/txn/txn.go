@@ -308,6 +308,8 @@ type Service struct {
 
 	// AwaitsBroker is true if an operator has accepted Broker, and no instance has registered with it since.
 	AwaitsBroker bool
+	// Verification is empty in an instance; see lost_commits.go.
+	Verification Verification
 
 	// Instances is sorted by name. It is empty if the nameless instance is the only one, and in each of its own
 	// elements. See EachInstance.

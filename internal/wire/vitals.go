@@ -41,6 +41,10 @@ type Vitals struct {
 	OrphanCounts map[string]int `json:"OrphanCounts,omitzero"` // total number of orphans, by service
 	SweepErrors  []SweepError   `json:"SweepErrors,omitzero"`
 
+	// The leader of shard 0 also verifies the databases of services.
+	DatabaseProblems []DatabaseProblem `json:"DatabaseProblems,omitzero"`
+	VerifyErrors     []SweepError      `json:"VerifyErrors,omitzero"`
+
 	DisabledOperations []DisabledOperations `json:"DisabledOperations,omitzero"` // also from the sweep
 
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving

@@ -5483,6 +5483,307 @@ func (x *AcceptBrokerRequest) GetReason() string {
 	return ""
 }
 
+// Names the service to verify.
+type VerifyServiceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyServiceRequest) Reset() {
+	*x = VerifyServiceRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyServiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyServiceRequest) ProtoMessage() {}
+
+func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
+func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *VerifyServiceRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// Selects a page of a service's lost commits.
+type ListLostCommitsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The next_page_token of the previous page.
+	PageToken     string `protobuf:"bytes,2,opt,name=page_token,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLostCommitsRequest) Reset() {
+	*x = ListLostCommitsRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLostCommitsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLostCommitsRequest) ProtoMessage() {}
+
+func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
+func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *ListLostCommitsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListLostCommitsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// Closes a service's lost commits.
+type ResolveLostCommitsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The count of the list that was repaired. Another is rejected with LOST_COMMITS_CHANGED.
+	Count uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// How the data was repaired, for the audit trail.
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveLostCommitsRequest) Reset() {
+	*x = ResolveLostCommitsRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveLostCommitsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveLostCommitsRequest) ProtoMessage() {}
+
+func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
+func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *ResolveLostCommitsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ResolveLostCommitsRequest) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ResolveLostCommitsRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// The committed transactions whose branch is missing from a service's database.
+type LostCommits struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// The number of transactions on all pages.
+	Count uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// The list is full. Further commits are listed once these are resolved.
+	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	// One page, ordered by id. A transaction that has left the history has only its id and state.
+	Transactions []*Transaction `protobuf:"bytes,4,rep,name=transactions,proto3" json:"transactions,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
+	// A requested comparison has not ended yet.
+	Running bool `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
+	// When the latest comparison ended. Absent if there has been none since shard 0 changed its leader.
+	ComparedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=compared_at,proto3" json:"compared_at,omitempty"`
+	// The number of commits that it compared.
+	Compared uint32 `protobuf:"varint,8,opt,name=compared,proto3" json:"compared,omitempty"`
+	// How many of those are prepared again. They can still commit, so they are not listed.
+	Prepared uint32 `protobuf:"varint,9,opt,name=prepared,proto3" json:"prepared,omitempty"`
+	// Sentences that say what could not be compared, and why.
+	Unverified []string `protobuf:"bytes,10,rep,name=unverified,proto3" json:"unverified,omitempty"`
+	// Why the requested comparison failed.
+	Error         string `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LostCommits) Reset() {
+	*x = LostCommits{}
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LostCommits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LostCommits) ProtoMessage() {}
+
+func (x *LostCommits) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
+func (*LostCommits) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *LostCommits) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *LostCommits) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *LostCommits) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+func (x *LostCommits) GetTransactions() []*Transaction {
+	if x != nil {
+		return x.Transactions
+	}
+	return nil
+}
+
+func (x *LostCommits) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *LostCommits) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
+}
+
+func (x *LostCommits) GetComparedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ComparedAt
+	}
+	return nil
+}
+
+func (x *LostCommits) GetCompared() uint32 {
+	if x != nil {
+		return x.Compared
+	}
+	return 0
+}
+
+func (x *LostCommits) GetPrepared() uint32 {
+	if x != nil {
+		return x.Prepared
+	}
+	return 0
+}
+
+func (x *LostCommits) GetUnverified() []string {
+	if x != nil {
+		return x.Unverified
+	}
+	return nil
+}
+
+func (x *LostCommits) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // Names the instance to remove.
 type RemoveInstanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5496,7 +5797,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5508,7 +5809,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5521,7 +5822,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -5580,7 +5881,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5592,7 +5893,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5605,7 +5906,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -5717,7 +6018,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +6030,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +6043,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -5763,7 +6064,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +6076,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +6089,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -5811,7 +6112,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5823,7 +6124,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5836,7 +6137,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -5864,7 +6165,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5876,7 +6177,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5889,7 +6190,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -5916,7 +6217,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5928,7 +6229,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5941,7 +6242,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -5983,7 +6284,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6296,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6309,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -6027,7 +6328,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6039,7 +6340,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6052,7 +6353,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 // Names the node to drain.
@@ -6066,7 +6367,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6078,7 +6379,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6091,7 +6392,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -6112,7 +6413,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6124,7 +6425,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6137,7 +6438,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -6158,7 +6459,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6170,7 +6471,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6183,7 +6484,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -6204,7 +6505,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6216,7 +6517,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6229,7 +6530,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -6252,7 +6553,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6264,7 +6565,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6277,7 +6578,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -6303,7 +6604,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6315,7 +6616,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6328,7 +6629,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 // The nodes that form one coordinator.
@@ -6356,7 +6657,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6368,7 +6669,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6381,7 +6682,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -6471,7 +6772,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6483,7 +6784,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6496,7 +6797,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -6588,7 +6889,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6600,7 +6901,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6613,7 +6914,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -6664,7 +6965,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6676,7 +6977,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6689,7 +6990,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -6719,7 +7020,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6731,7 +7032,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,7 +7045,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -6767,7 +7068,7 @@ type AuditEntry struct {
 	// When it happened.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// settle, resolve, rollback, register, delete, drain, undrain, remove, transfer, replicas,
-	// restore or release.
+	// restore, release or resolve_lost.
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
 	// The transaction, service, node or shard. Absent: the cluster.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
@@ -6783,7 +7084,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6795,7 +7096,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6808,7 +7109,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -6862,7 +7163,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6874,7 +7175,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6887,7 +7188,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 // The cluster's problems, as one node sees them.
@@ -6910,7 +7211,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6922,7 +7223,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6935,7 +7236,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -7006,7 +7307,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7018,7 +7319,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7031,7 +7332,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Finding) GetKind() string {
@@ -7133,7 +7434,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7145,7 +7446,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7158,7 +7459,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -7203,7 +7504,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7215,7 +7516,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7228,7 +7529,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *WayOut) GetCase() string {
@@ -7694,7 +7995,33 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x13AcceptBrokerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\tR\x06broker\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"G\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"*\n" +
+	"\x14VerifyServiceRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"L\n" +
+	"\x16ListLostCommitsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\n" +
+	"page_token\"]\n" +
+	"\x19ResolveLostCommitsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xfd\x02\n" +
+	"\vLostCommits\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\x12:\n" +
+	"\ftransactions\x18\x04 \x03(\v2\x16.assent.v1.TransactionR\ftransactions\x12(\n" +
+	"\x0fnext_page_token\x18\x05 \x01(\tR\x0fnext_page_token\x12\x18\n" +
+	"\arunning\x18\x06 \x01(\bR\arunning\x12<\n" +
+	"\vcompared_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\vcompared_at\x12\x1a\n" +
+	"\bcompared\x18\b \x01(\rR\bcompared\x12\x1a\n" +
+	"\bprepared\x18\t \x01(\rR\bprepared\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\n" +
+	" \x03(\tR\n" +
+	"unverified\x12\x14\n" +
+	"\x05error\x18\v \x01(\tR\x05error\"G\n" +
 	"\x15RemoveInstanceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\"\xcf\x04\n" +
@@ -7935,7 +8262,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x12ResolveTransaction\x12$.assent.v1.ResolveTransactionRequest\x1a\x16.assent.v1.Transaction\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/transactions/{id}/resolve\x12\x81\x01\n" +
 	"\fSettleBranch\x12\x1e.assent.v1.SettleBranchRequest\x1a\x16.assent.v1.Transaction\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:settle\x12\x83\x01\n" +
 	"\vRetryBranch\x12\x1d.assent.v1.RetryBranchRequest\x1a\x1e.assent.v1.RetryBranchResponse\"5\x82\xd3\xe4\x93\x02/\"-/v1/transactions/{id}/branches/{branch}:retry\x12\x91\x01\n" +
-	"\x10RepublishMessage\x12\".assent.v1.RepublishMessageRequest\x1a\x1e.assent.v1.RetryBranchResponse\"9\x82\xd3\xe4\x93\x023\"1/v1/transactions/{id}/branches/{branch}:republish2\x81\a\n" +
+	"\x10RepublishMessage\x12\".assent.v1.RepublishMessageRequest\x1a\x1e.assent.v1.RetryBranchResponse\"9\x82\xd3\xe4\x93\x023\"1/v1/transactions/{id}/branches/{branch}:republish2\xe6\t\n" +
 	"\x0fRegistryService\x12^\n" +
 	"\n" +
 	"PutService\x12\x1c.assent.v1.PutServiceRequest\x1a\x12.assent.v1.Service\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\x1a\x13/v1/services/{name}\x12[\n" +
@@ -7946,7 +8273,10 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake\x12\x8a\x01\n" +
 	"\rRenewInstance\x12\x1f.assent.v1.RenewInstanceRequest\x1a .assent.v1.RenewInstanceResponse\"6\x82\xd3\xe4\x93\x020\"./v1/services/{name}/instances/{instance}:renew\x12x\n" +
 	"\x0eRemoveInstance\x12 .assent.v1.RemoveInstanceRequest\x1a\x12.assent.v1.Service\"0\x82\xd3\xe4\x93\x02**(/v1/services/{name}/instances/{instance}\x12p\n" +
-	"\fAcceptBroker\x12\x1e.assent.v1.AcceptBrokerRequest\x1a\x12.assent.v1.Service\",\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/services/{name}:accept-broker2\xae\a\n" +
+	"\fAcceptBroker\x12\x1e.assent.v1.AcceptBrokerRequest\x1a\x12.assent.v1.Service\",\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/services/{name}:accept-broker\x12o\n" +
+	"\rVerifyService\x12\x1f.assent.v1.VerifyServiceRequest\x1a\x16.assent.v1.LostCommits\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/services/{name}:verify\x12v\n" +
+	"\x0fListLostCommits\x12!.assent.v1.ListLostCommitsRequest\x1a\x16.assent.v1.LostCommits\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/services/{name}/lost-commits\x12z\n" +
+	"\x12ResolveLostCommits\x12$.assent.v1.ResolveLostCommitsRequest\x1a\x16.assent.v1.LostCommits\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/services/{name}:resolve2\xae\a\n" +
 	"\x0eClusterService\x12S\n" +
 	"\n" +
 	"GetCluster\x12\x1c.assent.v1.GetClusterRequest\x1a\x12.assent.v1.Cluster\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12d\n" +
@@ -7973,7 +8303,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -8040,61 +8370,65 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*RenewInstanceRequest)(nil),        // 62: assent.v1.RenewInstanceRequest
 	(*RenewInstanceResponse)(nil),       // 63: assent.v1.RenewInstanceResponse
 	(*AcceptBrokerRequest)(nil),         // 64: assent.v1.AcceptBrokerRequest
-	(*RemoveInstanceRequest)(nil),       // 65: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 66: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 67: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 68: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 69: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 70: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 71: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 72: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 73: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 74: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 75: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 76: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 77: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 78: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 79: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 80: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 81: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 82: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 83: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 84: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 85: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 86: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 87: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 88: assent.v1.Finding
-	(*Affected)(nil),                    // 89: assent.v1.Affected
-	(*WayOut)(nil),                      // 90: assent.v1.WayOut
-	nil,                                 // 91: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 92: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 93: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 94: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 95: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 96: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 97: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 98: assent.v1.Action.ParamsEntry
-	nil,                                 // 99: assent.v1.Service.ActionsEntry
-	nil,                                 // 100: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 101: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 102: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 103: google.protobuf.Timestamp
+	(*VerifyServiceRequest)(nil),        // 65: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 66: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 67: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 68: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 69: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 70: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 71: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 72: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 73: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 74: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 75: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 76: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 77: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 78: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 79: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 80: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 81: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 82: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 83: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 84: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 85: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 86: assent.v1.ShardPlacement
+	(*ListAuditEntriesRequest)(nil),     // 87: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 88: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 89: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 90: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 91: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 92: assent.v1.Finding
+	(*Affected)(nil),                    // 93: assent.v1.Affected
+	(*WayOut)(nil),                      // 94: assent.v1.WayOut
+	nil,                                 // 95: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 96: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 97: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 98: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 99: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 100: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 101: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 102: assent.v1.Action.ParamsEntry
+	nil,                                 // 103: assent.v1.Service.ActionsEntry
+	nil,                                 // 104: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 105: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 106: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 107: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	31,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	101, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	105, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	91,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
-	101, // 4: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	101, // 5: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	95,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	105, // 4: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	105, // 5: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	15,  // 6: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	92,  // 7: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	96,  // 7: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	17,  // 8: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	18,  // 9: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	32,  // 10: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 11: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	102, // 12: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	101, // 13: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	106, // 12: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	105, // 13: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 14: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	49,  // 15: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	18,  // 16: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -8102,183 +8436,191 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	25,  // 18: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	26,  // 19: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	26,  // 20: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	103, // 21: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	103, // 22: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	107, // 21: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	107, // 22: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	29,  // 23: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	103, // 24: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	107, // 24: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	30,  // 25: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	32,  // 26: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 27: assent.v1.Operation.when:type_name -> assent.v1.When
-	102, // 28: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	101, // 29: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	106, // 28: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	105, // 29: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 30: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	101, // 31: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	105, // 31: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
 	49,  // 32: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	36,  // 33: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	103, // 34: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	107, // 34: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	37,  // 35: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	103, // 36: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	103, // 37: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	107, // 36: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	107, // 37: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
 	49,  // 38: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	37,  // 39: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	36,  // 40: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	42,  // 41: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	3,   // 42: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	101, // 43: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	103, // 44: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	103, // 45: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	103, // 46: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	105, // 43: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	107, // 44: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	107, // 45: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	107, // 46: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	37,  // 47: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	103, // 48: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	107, // 48: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	4,   // 49: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	8,   // 50: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
 	49,  // 51: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
 	5,   // 52: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	50,  // 53: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	51,  // 54: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	101, // 55: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	105, // 55: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	53,  // 56: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	103, // 57: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	103, // 58: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	103, // 59: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	103, // 60: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	101, // 61: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	103, // 62: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	93,  // 63: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	107, // 57: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	107, // 58: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	107, // 59: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	107, // 60: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	105, // 61: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	107, // 62: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	97,  // 63: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	18,  // 64: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	94,  // 65: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	98,  // 65: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
 	6,   // 66: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	7,   // 67: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	8,   // 68: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	103, // 69: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	107, // 69: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	52,  // 70: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 71: assent.v1.Branch.when:type_name -> assent.v1.When
-	103, // 72: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	107, // 72: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	8,   // 73: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	103, // 74: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	107, // 74: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
 	57,  // 75: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	9,   // 76: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	10,  // 77: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
 	58,  // 78: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	95,  // 79: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	96,  // 80: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	97,  // 81: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	99,  // 79: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	100, // 80: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	101, // 81: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
 	32,  // 82: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	101, // 83: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	98,  // 84: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	105, // 83: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	102, // 84: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	32,  // 85: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	101, // 86: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	101, // 87: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	105, // 86: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	105, // 87: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
 	57,  // 88: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	9,   // 89: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	10,  // 90: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
 	58,  // 91: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	11,  // 92: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	103, // 93: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	103, // 94: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	66,  // 95: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	99,  // 96: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	107, // 93: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	107, // 94: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	70,  // 95: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	103, // 96: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
 	60,  // 97: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	100, // 98: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	103, // 99: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	103, // 100: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	104, // 98: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	107, // 99: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	107, // 100: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
 	61,  // 101: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	103, // 102: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	101, // 103: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	103, // 104: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	103, // 105: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	103, // 106: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	103, // 107: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	59,  // 108: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	59,  // 109: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	81,  // 110: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	82,  // 111: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	12,  // 112: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	85,  // 113: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	103, // 114: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	103, // 115: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	88,  // 116: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	103, // 117: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	89,  // 118: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	103, // 119: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	90,  // 120: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	56,  // 121: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	55,  // 122: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	56,  // 123: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	55,  // 124: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	13,  // 125: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	14,  // 126: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	16,  // 127: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	20,  // 128: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	21,  // 129: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	22,  // 130: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	23,  // 131: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	27,  // 132: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	33,  // 133: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	34,  // 134: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	38,  // 135: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	40,  // 136: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	43,  // 137: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	44,  // 138: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	45,  // 139: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	46,  // 140: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	47,  // 141: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	54,  // 142: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	67,  // 143: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	68,  // 144: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	72,  // 145: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	70,  // 146: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	62,  // 147: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	65,  // 148: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	64,  // 149: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	73,  // 150: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	74,  // 151: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	75,  // 152: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	76,  // 153: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	77,  // 154: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	78,  // 155: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	79,  // 156: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	83,  // 157: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	86,  // 158: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	49,  // 159: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	49,  // 160: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	19,  // 161: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	49,  // 162: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	49,  // 163: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	49,  // 164: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	24,  // 165: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	28,  // 166: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	49,  // 167: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	35,  // 168: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	39,  // 169: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	41,  // 170: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	49,  // 171: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	49,  // 172: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	49,  // 173: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	48,  // 174: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	48,  // 175: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	59,  // 176: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	59,  // 177: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	69,  // 178: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	59,  // 179: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	71,  // 180: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	63,  // 181: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	59,  // 182: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	59,  // 183: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	80,  // 184: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	80,  // 185: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	80,  // 186: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	80,  // 187: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	80,  // 188: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	80,  // 189: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	80,  // 190: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	84,  // 191: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	87,  // 192: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	159, // [159:193] is the sub-list for method output_type
-	125, // [125:159] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	107, // 102: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	105, // 103: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	49,  // 104: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	107, // 105: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	107, // 106: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	107, // 107: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	107, // 108: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	107, // 109: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	59,  // 110: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	59,  // 111: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	85,  // 112: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	86,  // 113: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	12,  // 114: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	89,  // 115: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	107, // 116: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	107, // 117: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	92,  // 118: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	107, // 119: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	93,  // 120: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	107, // 121: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	94,  // 122: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	56,  // 123: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	55,  // 124: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	56,  // 125: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	55,  // 126: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	13,  // 127: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	14,  // 128: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	16,  // 129: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	20,  // 130: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	21,  // 131: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	22,  // 132: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	23,  // 133: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	27,  // 134: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	33,  // 135: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	34,  // 136: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	38,  // 137: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	40,  // 138: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	43,  // 139: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	44,  // 140: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	45,  // 141: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	46,  // 142: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	47,  // 143: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	54,  // 144: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	71,  // 145: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	72,  // 146: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	76,  // 147: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	74,  // 148: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	62,  // 149: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	69,  // 150: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	64,  // 151: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	65,  // 152: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	66,  // 153: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	67,  // 154: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	77,  // 155: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	78,  // 156: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	79,  // 157: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	80,  // 158: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	81,  // 159: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	82,  // 160: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	83,  // 161: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	87,  // 162: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	90,  // 163: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	49,  // 164: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	49,  // 165: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	19,  // 166: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	49,  // 167: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	49,  // 168: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	49,  // 169: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	24,  // 170: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	28,  // 171: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	49,  // 172: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	35,  // 173: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	39,  // 174: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	41,  // 175: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	49,  // 176: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	49,  // 177: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	49,  // 178: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	48,  // 179: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	48,  // 180: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	59,  // 181: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	59,  // 182: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	73,  // 183: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	59,  // 184: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	75,  // 185: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	63,  // 186: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	59,  // 187: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	59,  // 188: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	68,  // 189: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	68,  // 190: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	68,  // 191: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	84,  // 192: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	84,  // 193: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	84,  // 194: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	84,  // 195: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	84,  // 196: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	84,  // 197: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	84,  // 198: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	88,  // 199: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	91,  // 200: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	164, // [164:201] is the sub-list for method output_type
+	127, // [127:164] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -8294,7 +8636,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   88,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -833,14 +833,17 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	RegistryService_PutService_FullMethodName     = "/assent.v1.RegistryService/PutService"
-	RegistryService_GetService_FullMethodName     = "/assent.v1.RegistryService/GetService"
-	RegistryService_ListServices_FullMethodName   = "/assent.v1.RegistryService/ListServices"
-	RegistryService_DeleteService_FullMethodName  = "/assent.v1.RegistryService/DeleteService"
-	RegistryService_WakeService_FullMethodName    = "/assent.v1.RegistryService/WakeService"
-	RegistryService_RenewInstance_FullMethodName  = "/assent.v1.RegistryService/RenewInstance"
-	RegistryService_RemoveInstance_FullMethodName = "/assent.v1.RegistryService/RemoveInstance"
-	RegistryService_AcceptBroker_FullMethodName   = "/assent.v1.RegistryService/AcceptBroker"
+	RegistryService_PutService_FullMethodName         = "/assent.v1.RegistryService/PutService"
+	RegistryService_GetService_FullMethodName         = "/assent.v1.RegistryService/GetService"
+	RegistryService_ListServices_FullMethodName       = "/assent.v1.RegistryService/ListServices"
+	RegistryService_DeleteService_FullMethodName      = "/assent.v1.RegistryService/DeleteService"
+	RegistryService_WakeService_FullMethodName        = "/assent.v1.RegistryService/WakeService"
+	RegistryService_RenewInstance_FullMethodName      = "/assent.v1.RegistryService/RenewInstance"
+	RegistryService_RemoveInstance_FullMethodName     = "/assent.v1.RegistryService/RemoveInstance"
+	RegistryService_AcceptBroker_FullMethodName       = "/assent.v1.RegistryService/AcceptBroker"
+	RegistryService_VerifyService_FullMethodName      = "/assent.v1.RegistryService/VerifyService"
+	RegistryService_ListLostCommits_FullMethodName    = "/assent.v1.RegistryService/ListLostCommits"
+	RegistryService_ResolveLostCommits_FullMethodName = "/assent.v1.RegistryService/ResolveLostCommits"
 )
 
 // RegistryServiceClient is the client API for RegistryService service.
@@ -871,6 +874,12 @@ type RegistryServiceClient interface {
 	// Move a service to another message broker, and keep its outbox. The first agent that registers
 	// with that broker replaces the service's identity and instances.
 	AcceptBroker(ctx context.Context, in *AcceptBrokerRequest, opts ...grpc.CallOption) (*Service, error)
+	// Start comparing a service's commits with its database. Poll ListLostCommits until `running` is false.
+	VerifyService(ctx context.Context, in *VerifyServiceRequest, opts ...grpc.CallOption) (*LostCommits, error)
+	// List the unresolved commits that a service's database has lost.
+	ListLostCommits(ctx context.Context, in *ListLostCommitsRequest, opts ...grpc.CallOption) (*LostCommits, error)
+	// Close a service's lost commits after the data was repaired. They are not reported again.
+	ResolveLostCommits(ctx context.Context, in *ResolveLostCommitsRequest, opts ...grpc.CallOption) (*LostCommits, error)
 }
 
 type registryServiceClient struct {
@@ -961,6 +970,36 @@ func (c *registryServiceClient) AcceptBroker(ctx context.Context, in *AcceptBrok
 	return out, nil
 }
 
+func (c *registryServiceClient) VerifyService(ctx context.Context, in *VerifyServiceRequest, opts ...grpc.CallOption) (*LostCommits, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LostCommits)
+	err := c.cc.Invoke(ctx, RegistryService_VerifyService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *registryServiceClient) ListLostCommits(ctx context.Context, in *ListLostCommitsRequest, opts ...grpc.CallOption) (*LostCommits, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LostCommits)
+	err := c.cc.Invoke(ctx, RegistryService_ListLostCommits_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *registryServiceClient) ResolveLostCommits(ctx context.Context, in *ResolveLostCommitsRequest, opts ...grpc.CallOption) (*LostCommits, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LostCommits)
+	err := c.cc.Invoke(ctx, RegistryService_ResolveLostCommits_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RegistryServiceServer is the server API for RegistryService service.
 // All implementations must embed UnimplementedRegistryServiceServer
 // for forward compatibility.
@@ -989,6 +1028,12 @@ type RegistryServiceServer interface {
 	// Move a service to another message broker, and keep its outbox. The first agent that registers
 	// with that broker replaces the service's identity and instances.
 	AcceptBroker(context.Context, *AcceptBrokerRequest) (*Service, error)
+	// Start comparing a service's commits with its database. Poll ListLostCommits until `running` is false.
+	VerifyService(context.Context, *VerifyServiceRequest) (*LostCommits, error)
+	// List the unresolved commits that a service's database has lost.
+	ListLostCommits(context.Context, *ListLostCommitsRequest) (*LostCommits, error)
+	// Close a service's lost commits after the data was repaired. They are not reported again.
+	ResolveLostCommits(context.Context, *ResolveLostCommitsRequest) (*LostCommits, error)
 	mustEmbedUnimplementedRegistryServiceServer()
 }
 
@@ -1022,6 +1067,15 @@ func (UnimplementedRegistryServiceServer) RemoveInstance(context.Context, *Remov
 }
 func (UnimplementedRegistryServiceServer) AcceptBroker(context.Context, *AcceptBrokerRequest) (*Service, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcceptBroker not implemented")
+}
+func (UnimplementedRegistryServiceServer) VerifyService(context.Context, *VerifyServiceRequest) (*LostCommits, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifyService not implemented")
+}
+func (UnimplementedRegistryServiceServer) ListLostCommits(context.Context, *ListLostCommitsRequest) (*LostCommits, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListLostCommits not implemented")
+}
+func (UnimplementedRegistryServiceServer) ResolveLostCommits(context.Context, *ResolveLostCommitsRequest) (*LostCommits, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResolveLostCommits not implemented")
 }
 func (UnimplementedRegistryServiceServer) mustEmbedUnimplementedRegistryServiceServer() {}
 func (UnimplementedRegistryServiceServer) testEmbeddedByValue()                         {}
@@ -1188,6 +1242,60 @@ func _RegistryService_AcceptBroker_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RegistryService_VerifyService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifyServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).VerifyService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_VerifyService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).VerifyService(ctx, req.(*VerifyServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RegistryService_ListLostCommits_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListLostCommitsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).ListLostCommits(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_ListLostCommits_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).ListLostCommits(ctx, req.(*ListLostCommitsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RegistryService_ResolveLostCommits_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResolveLostCommitsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).ResolveLostCommits(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_ResolveLostCommits_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).ResolveLostCommits(ctx, req.(*ResolveLostCommitsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // RegistryService_ServiceDesc is the grpc.ServiceDesc for RegistryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1226,6 +1334,18 @@ var RegistryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AcceptBroker",
 			Handler:    _RegistryService_AcceptBroker_Handler,
+		},
+		{
+			MethodName: "VerifyService",
+			Handler:    _RegistryService_VerifyService_Handler,
+		},
+		{
+			MethodName: "ListLostCommits",
+			Handler:    _RegistryService_ListLostCommits_Handler,
+		},
+		{
+			MethodName: "ResolveLostCommits",
+			Handler:    _RegistryService_ResolveLostCommits_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

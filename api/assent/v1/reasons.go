@@ -79,6 +79,7 @@ const (
 	ReasonTooManyServices        Reason = "TOO_MANY_SERVICES"        // the registry is full
 	ReasonTooManyInstances       Reason = "TOO_MANY_INSTANCES"       // the service has too many instances
 	ReasonLastInstance           Reason = "LAST_INSTANCE"            // the only instance of a service cannot be removed
+	ReasonLostCommitsChanged     Reason = "LOST_COMMITS_CHANGED"     // the count differs from the number of the service's lost commits
 	ReasonOperationsPending      Reason = "OPERATIONS_PENDING"       // too many versions of a service's operations apply; retry later
 	ReasonOverloaded             Reason = "OVERLOADED"               // a limit is reached; retry later
 	ReasonTooManyWaiters         Reason = "TOO_MANY_WAITERS"         // a lock key's queue is full

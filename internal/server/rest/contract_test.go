@@ -21,6 +21,9 @@ var bodies = map[string]struct {
 	"RetryBranchRequest":         {struct{}{}, []string{"id", "branch"}},
 	"RepublishMessageRequest":    {struct{}{}, []string{"id", "branch"}},
 	"AcceptBrokerRequest":        {AcceptBrokerBody{}, []string{"name"}},
+	"VerifyServiceRequest":       {struct{}{}, []string{"name"}},
+	"ResolveLostCommitsRequest":  {ResolveLostCommitsBody{}, []string{"name"}},
+	"LostCommits":                {LostCommits{}, nil},
 	"RetryBranchResponse":        {Retried{}, nil},
 	"ReleaseClusterRequest":      {struct{}{}, nil},
 	"Action":                     {Action{}, nil},
@@ -96,6 +99,9 @@ var bodies = map[string]struct {
 		PageSize  int    `json:"page_size"`
 		PageToken string `json:"page_token"`
 	}{}, nil},
+	"ListLostCommitsRequest": {struct {
+		PageToken string `json:"page_token"`
+	}{}, []string{"name"}},
 	"ListServicesRequest": {struct {
 		PageToken string `json:"page_token"`
 	}{}, nil},

@@ -116,8 +116,9 @@ var Table = map[string]Package{
 	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
 	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/evidence", "internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
+	"internal/verify":      {Ring: Edge, Imports: []string{"internal/evidence", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
-		"internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
+		"internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
 		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",
 	}},
 	"internal/telemetry":         {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid", "internal/typed"}},
@@ -127,7 +128,7 @@ var Table = map[string]Package{
 	"internal/backup":            {Ring: Quiet},
 	"internal/cluster/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
 	"internal/cluster": {Ring: Edge, Imports: []string{
-		"internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/rm/reach", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire", "internal/history", "internal/lock",
+		"internal/verify", "internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/rm/reach", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire", "internal/history", "internal/lock",
 	}},
 	"internal/history":  {Ring: Edge, Imports: []string{"internal/reason", "internal/txnid", "internal/wire"}},
 	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
