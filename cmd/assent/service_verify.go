@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/wire"
 )
 
 const verifyPollInterval = 250 * time.Millisecond
@@ -117,7 +118,7 @@ func lostCommitsText(out io.Writer, l *rest.LostCommits) {
 func lostCommitRow(w io.Writer, service string, t *rest.Transaction) {
 	var keys, others []string
 	for _, k := range t.Keys {
-		keys = append(keys, quoteIfNeeded(k.Service+"/"+k.Key))
+		keys = append(keys, quoteIfNeeded(strings.TrimSuffix(k.Service+"/"+k.Key, "/"+wire.WholeService)))
 	}
 	if t.KeysOmitted {
 		keys = append(keys, "…")

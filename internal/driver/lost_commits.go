@@ -153,7 +153,9 @@ func (d *Driver) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wire
 	}
 	stored := &service.Verification
 	if stored.Caveat != "" { // a later comparison starts from a later watermark, and would not repeat it
-		comparison.Unverified = strings.Split(stored.Caveat, "\n")
+		all := append(strings.Split(stored.Caveat, "\n"), comparison.Unverified...)
+		slices.Sort(all)
+		comparison.Unverified = slices.Compact(all)
 	}
 	ids, err := idsAfter(stored.Lost, q.PageToken)
 	if err != nil {

@@ -31,7 +31,7 @@ type Verification struct {
 	Lost    []txnid.ID
 	More    bool   // commits with higher ids are lost too, and are listed once these are resolved
 	SinceMs uint64 // when the first of Lost was found
-	Caveat  string // what could not be verified at that time
+	Caveat  string // what could not be verified then, or else when the server last changed
 
 	// An operator has resolved these, and the ids up to ResolvedThrough. They are not reported again.
 	Resolved        []txnid.ID
@@ -87,6 +87,9 @@ func (s *State) applyCompared(c *Compared) {
 		return
 	}
 	v := service.Verification
+	if len(v.Lost) == 0 || v.Caveat == "" {
+		v.Caveat = c.Caveat
+	}
 	found := slices.SortedFunc(slices.Values(c.Found), CompareIDs)
 	v.Lost = slices.DeleteFunc(unionOfIDs(v.Lost, c.Lost), func(id txnid.ID) bool { return v.IsResolved(id) || hasID(found, id) })
 	v.More = v.More && len(found) == 0
@@ -95,9 +98,9 @@ func (s *State) applyCompared(c *Compared) {
 			v.Lost, v.More = slices.Clone(v.Lost[:room]), true
 		}
 	}
-	v.SinceMs, v.Caveat = cmp.Or(v.SinceMs, s.NowMs()), cmp.Or(v.Caveat, c.Caveat)
+	v.SinceMs = cmp.Or(v.SinceMs, s.NowMs())
 	if len(v.Lost) == 0 {
-		v.Lost, v.SinceMs, v.Caveat = nil, 0, ""
+		v.Lost, v.SinceMs = nil, 0
 	}
 	v.Run = c.Run
 	if v.More && c.Run != "" {

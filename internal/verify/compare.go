@@ -79,7 +79,9 @@ func (c *comparison) compareShard(ctx context.Context, shard uint32) error {
 		if err != nil {
 			return fmt.Errorf("read the transactions of shard %d: %w", shard, err)
 		}
-		if q.PageToken == "" {
+		if reached, err := txnid.Parse(q.PageToken); err == nil { // the history's expiry may overtake the comparison
+			c.noteCoverage(&wire.Coverage{CompleteSince: page.History.CompleteSince}, unixMs(reached.UnixMs()))
+		} else {
 			c.noteCoverage(&page.History, since)
 		}
 		q.PageToken = page.Through

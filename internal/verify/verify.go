@@ -83,7 +83,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	}
 	if len(servers) > 1 { // it is not known yet which one will remain
 		p.run = ""
-		return cmp.Or(v.setRun(ctx, service, txn.NoRun), errSplit)
+		return cmp.Or(v.setRun(ctx, service, txn.NoRun, ""), errSplit)
 	}
 	on, stored := servers[0], &service.Verification
 	moved := on.Run != "" && stored.Run != "" && on.Run != stored.Run
@@ -92,14 +92,14 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	switch {
 	case requested:
 	case on.Run == "": // it was downgraded
-		return v.setRun(ctx, service, "")
+		return v.setRun(ctx, service, "", "")
 	case on.Run == stored.Run, repeated && (!settled || stored.More):
 		return nil
 	}
 	run := stored.Run
 	if moved { // first, so that a return to the verified run is compared too
 		run = txn.NoRun
-		if err := v.setRun(ctx, service, run); err != nil {
+		if err := v.setRun(ctx, service, run, ""); err != nil {
 			return err
 		}
 	}
@@ -192,21 +192,23 @@ func readEvidence(ctx context.Context, c Coordinator, service *txn.Service, inst
 	return *r, nil
 }
 
-func (v *Verifier) setRun(ctx context.Context, service *txn.Service, run string) error {
+// setRun records the verified run if it has changed.
+func (v *Verifier) setRun(ctx context.Context, service *txn.Service, run, caveat string) error {
 	if latest := v.coordinator.Service(service.Name); latest != nil && latest.Verification.Run == run {
 		return nil
 	}
-	return v.coordinator.Record(ctx, &txn.Compared{Service: service.Name, Generation: service.Generation, Run: run})
+	return v.coordinator.Record(ctx, &txn.Compared{Service: service.Name, Generation: service.Generation, Run: run, Caveat: caveat})
 }
 
 // record writes the run last, because that lets the service delete the evidence.
 func (v *Verifier) record(ctx context.Context, c *comparison, run string) error {
+	caveat := strings.Join(c.unverified(), "\n")
 	var parts []txn.Compared
 	for ids := range slices.Chunk(c.found, idsPerRecord) {
 		parts = append(parts, txn.Compared{Found: ids})
 	}
 	for ids := range slices.Chunk(c.lost, idsPerRecord) {
-		parts = append(parts, txn.Compared{Lost: ids, Caveat: strings.Join(c.unverified(), "\n")})
+		parts = append(parts, txn.Compared{Lost: ids, Caveat: caveat})
 	}
 	for _, part := range parts {
 		part.Service, part.Generation = c.service.Name, c.service.Generation
@@ -217,5 +219,8 @@ func (v *Verifier) record(ctx context.Context, c *comparison, run string) error 
 			return err
 		}
 	}
-	return v.setRun(ctx, c.service, run)
+	if c.service.Verification.Run == "" {
+		caveat = "" // the server is not known to have changed
+	}
+	return v.setRun(ctx, c.service, run, caveat)
 }

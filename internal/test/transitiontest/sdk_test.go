@@ -96,5 +96,5 @@ func TestSQLiteFollowsTheTransitions(t *testing.T) {
 	t.Parallel()
 	db := open(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "db")+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
 	_, target := startSDK(t, participant.Config{DB: db, Dialect: participant.SQLite(), Handler: service(reserve)})
-	Run(t, target)
+	runWithEvidence(t, target)
 }

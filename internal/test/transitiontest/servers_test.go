@@ -59,7 +59,7 @@ func TestRedisFollowsTheTransitions(t *testing.T) {
 	client := server.Client(t, 0)
 	must(t, client.MSet(t.Context(), "n", 0, "text", "a").Err())
 	handler, _ := startAgent(t, "redis", server.DSN(0))
-	Run(t, Target{
+	runWithEvidence(t, Target{
 		Handler:  handler,
 		Yes:      `{"commands":[{"op":"add","key":"n","by":1}]}`,
 		No:       `{"commands":[{"op":"add","key":"n","by":1},{"op":"add","key":"text","by":1}]}`,
@@ -95,14 +95,14 @@ func runModes(t *testing.T, kind string, rows, prepared participant.Dialect, cre
 		t.Run(name, func(t *testing.T) {
 			cfg.DB, _ = create(t)
 			_, target := startSDK(t, cfg)
-			Run(t, target)
+			runWithEvidence(t, target)
 		})
 	}
 	t.Run("agent", func(t *testing.T) {
 		db, dsn := create(t)
 		effects := newCounter(t, db)
 		handler, registry := startAgent(t, kind, dsn, "--statement-timeout=1m")
-		Run(t, Target{
+		runWithEvidence(t, Target{
 			Handler: handler, Effects: effects, Hidden: true,
 			Yes:      `{"statements":[{"sql":"` + add + `"}]}`,
 			No:       `{"statements":[{"sql":"` + add + `","expect":{"rows":2}}]}`,
@@ -118,7 +118,7 @@ func runModes(t *testing.T, kind string, rows, prepared participant.Dialect, cre
 		file := filepath.Join(t.TempDir(), "operations.yaml")
 		must(t, os.WriteFile(file, []byte(reservations), 0o600))
 		handler, registry := startAgent(t, kind, dsn, "--statement-timeout=1m", "--operations="+file)
-		Run(t, Target{Handler: handler, Effects: effects, Yes: `{"op":"add"}`, No: `{"op":"refuse"}`})
+		runWithEvidence(t, Target{Handler: handler, Effects: effects, Yes: `{"op":"add"}`, No: `{"op":"refuse"}`})
 		expectUsed(t, registry, "assent_agent_grouped_calls_total")
 	})
 }

@@ -1,0 +1,42 @@
+package participant_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+func TestRowsAreDeletedOnlyOnTheVerifiedRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := openLedger(t, ledgerFile(t))
+		begin := func() (*participant.Participant, string) {
+			p := start(t, db, func(c *participant.Config) { c.Handler = handler{} })
+			report, err := p.Evidence(t.Context(), &participant.Call{}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return p, report.Run
+		}
+		_, earlier := begin()
+		p, current := begin()
+		for _, c := range []struct {
+			name, run string
+			kept      bool
+		}{{"an earlier run", earlier, true}, {"this run", current, false}, {"no run", "none", true}, {"an older coordinator", "", false}} {
+			now := time.Now().UnixMilli()
+			row, herald := id(now), prepareCall(id(now+2), `1`)
+			vote(t, p, prepareCall(row, `1`), "yes")
+			finish(t, p, row, participant.PhaseCommit, participant.OutcomeCommitted)
+			herald.ForgottenBelow, herald.VerifiedRun = floorID(now+1), c.run
+			vote(t, p, herald, "yes")
+			time.Sleep(time.Minute)
+			kept := one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = '`+row+`'`) > 0
+			raised := one(t, db, `SELECT count(*) FROM assent_watermark WHERE shards > 0 AND forgotten > '`+row+`'`) > 0
+			if kept != c.kept || raised == c.kept {
+				t.Errorf("%s: row kept = %t, watermark raised = %t", c.name, kept, raised)
+			}
+		}
+	})
+}
