@@ -78,7 +78,7 @@ func newLane(s *shared, partition int32) *lane {
 	return &lane{shared: s, partition: partition, markers: newMarkers(), jobs: make(chan *job), stopped: make(chan struct{})}
 }
 
-func (l *lane) transactionalID() string { return fmt.Sprintf("%s-%d", l.topics.marker, l.partition) }
+func (l *lane) transactionalID() string { return l.topics.transactionalID(l.partition) }
 
 var errClosed = errors.New("the agent is shutting down")
 

@@ -46,6 +46,11 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 }
 
 func (ts *topics) createMarkerTopic(ctx context.Context) error {
+	// While a cluster starts, the list of brokers is incomplete. Kafka creates its transaction log only once it has
+	// enough of them for all replicas.
+	if err := findCoordinator(ctx, ts.client, ts.transactionalID(0)); err != nil {
+		return err
+	}
 	admin := kadm.NewClient(ts.client)
 	cluster, err := admin.BrokerMetadata(ctx)
 	if err != nil {
@@ -55,7 +60,7 @@ func (ts *topics) createMarkerTopic(ctx context.Context) error {
 		return errors.New("the cluster has no brokers yet")
 	}
 	// Kafka's default replication factor is 1, even in a cluster.
-	replicas, inSync := min(len(cluster.Brokers), 3), "1"
+	replicas, inSync := min(max(len(cluster.Brokers), transactionLogReplicas(ctx, admin)), 3), "1"
 	if replicas == 3 {
 		inSync = "2"
 	}
@@ -68,10 +73,23 @@ func (ts *topics) createMarkerTopic(ctx context.Context) error {
 	switch failure, ok := errors.AsType[*kerr.Error](err); {
 	case err == nil, errors.Is(err, kerr.TopicAlreadyExists):
 		return nil
+	case errors.Is(err, kerr.InvalidReplicationFactor):
+		return fmt.Errorf("the marker topic %q needs %d brokers: %w", ts.marker, replicas, err)
 	case ok && !failure.Retriable:
 		return configErrorf("cannot create the marker topic %q: %w; create it yourself, with %d partitions and cleanup.policy=compact", ts.marker, err, laneCount)
 	}
 	return fmt.Errorf("create the marker topic %q: %w", ts.marker, err)
+}
+
+// transactionLogReplicas reveals the size of a cluster that is restarting. It returns 0 if the agent may not see that log.
+func transactionLogReplicas(ctx context.Context, admin *kadm.Client) int {
+	const name = "__transaction_state"
+	cluster, _ := admin.Metadata(ctx, name) // empty after an error
+	return cluster.Topics[name].Partitions.NumReplicas()
+}
+
+func (ts *topics) transactionalID(partition int32) string {
+	return fmt.Sprintf("%s-%d", ts.marker, partition)
 }
 
 // sleep reports whether d has passed before ctx is done.
