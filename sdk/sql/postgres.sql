@@ -1,6 +1,6 @@
 -- The rules of an Assent participant on PostgreSQL 13 or later, as functions in the schema assent_v1.
 --
--- This file is a single statement, and does nothing if the functions exist. It creates no tables:
+-- This file is a single statement, and does nothing if the functions are up to date. It creates no tables:
 -- assent_v1.setup and assent_v1.create_tables do. The functions run with the privileges and the search
 -- path of their caller, and share their tables with the Go SDK and the agent.
 --
@@ -9,9 +9,13 @@
 DO $install$
 BEGIN
 PERFORM pg_advisory_xact_lock(hashtext('assent_v1'));
-IF EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'setup') THEN
+IF EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'await_standbys_of') THEN
 	RETURN;
 END IF;
+
+<<first_revision>>
+BEGIN
+EXIT first_revision WHEN EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'setup');
 IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'assent_v1') THEN -- an administrator may have created it
 	CREATE SCHEMA assent_v1;
 END IF;
@@ -200,14 +204,6 @@ END $f$;
 -- Durability
 --
 
--- A standby shows neither prepared transactions nor what it has not replayed, so finding nothing there proves nothing.
-CREATE FUNCTION assent_v1.check_primary() RETURNS void LANGUAGE plpgsql AS $f$
-BEGIN
-	IF pg_is_in_recovery() THEN
-		PERFORM assent_v1.fail('25006', 'the PostgreSQL server is a standby and accepts no writes: connect to the primary');
-	END IF;
-END $f$;
-
 -- Rejects a server that could lose a vote.
 CREATE FUNCTION assent_v1.check_server(prepared boolean) RETURNS void LANGUAGE plpgsql AS $f$
 BEGIN
@@ -251,13 +247,6 @@ END $f$;
 --
 -- Replies
 --
-
--- A definite response. It is sent only once the standbys have what it reports.
-CREATE FUNCTION assent_v1.respond(c assent_v1.call, status integer, body text, first text DEFAULT NULL) RETURNS jsonb LANGUAGE plpgsql AS $f$
-BEGIN
-	RETURN jsonb_build_object('status', status, 'body', body, 'after', array_remove(ARRAY[first,
-		CASE WHEN NOT assent_v1.has_no_standby() THEN 'SELECT assent_v1.await_standbys()' END, c.forget], NULL));
-END $f$;
 
 -- A response that is neither a vote nor an outcome, for the error with the given SQLSTATE.
 CREATE FUNCTION assent_v1.reject(code text, message text) RETURNS jsonb LANGUAGE sql STABLE AS $f$
@@ -798,42 +787,6 @@ EXCEPTION WHEN SQLSTATE 'AS000' OR data_exception OR transaction_rollback OR loc
 	RETURN assent_v1.reject(SQLSTATE, SQLERRM);
 END $f$;
 
-CREATE FUNCTION assent_v1.in_doubt(request text) RETURNS text LANGUAGE plpgsql AS $f$
-DECLARE
-	r jsonb;
-	page_size integer;
-	after_txn text COLLATE "C";
-	after_branch bigint;
-	branches jsonb;
-BEGIN
-	PERFORM assent_v1.check_primary();
-	r := request::jsonb;
-	page_size := least(assent_v1.number(r, 'limit', true), 1000);
-	after_txn := split_part(coalesce(r ->> 'after', ''), '/', 1);
-	after_branch := CASE WHEN after_txn = '' THEN 0 ELSE split_part(r ->> 'after', '/', 2)::bigint END;
-	IF page_size = 0 OR after_txn <> '' AND NOT assent_v1.is_id(after_txn) THEN
-		PERFORM assent_v1.fail('AS400', 'limit must be positive, and after must be transaction/branch');
-	END IF;
-	WITH ours AS MATERIALIZED (
-		SELECT b.cluster, split_part(p.gid, ':', 3) COLLATE "C" AS txn, split_part(p.gid, ':', 4) AS branch, p.prepared
-		FROM pg_prepared_xacts p, assent_cluster b
-		WHERE p.database = current_database() AND split_part(p.gid, ':', 2) = b.cluster AND assent_v1.is_id(split_part(p.gid, ':', 3))
-			AND p.gid ~ '^assent:[^:]+:[^:]+:[1-9][0-9]{0,9}:[0-9a-f]{16}$'
-	), page AS (
-		SELECT * FROM ours o WHERE (o.txn, o.branch::bigint) > (after_txn, after_branch) ORDER BY o.txn, o.branch::bigint LIMIT page_size
-	)
-	SELECT coalesce(jsonb_agg(jsonb_build_object('transaction', o.txn, 'branch', o.branch::bigint, 'cluster', o.cluster,
-		'since_ms', (extract(epoch FROM o.prepared) * 1000)::bigint,
-		'age_ms', greatest((extract(epoch FROM clock_timestamp() - o.prepared) * 1000)::bigint, 0)) ORDER BY o.txn, o.branch::bigint), '[]')
-	INTO branches FROM page o;
-	RETURN jsonb_build_object('status', 200, 'after', '[]'::jsonb, 'body', jsonb_strip_nulls(jsonb_build_object(
-		'service', r -> 'service', 'branches', branches,
-		'identity', (SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -3 AND w.shard = 0),
-		'next', CASE WHEN jsonb_array_length(branches) = page_size THEN concat(branches -> -1 ->> 'transaction', '/', branches -> -1 ->> 'branch') END))::text);
-EXCEPTION WHEN SQLSTATE 'AS000' OR data_exception THEN
-	RETURN assent_v1.reject(SQLSTATE, SQLERRM);
-END $f$;
-
 -- Creates the tables that the search path lacks. It checks first, because a role that may not create tables may
 -- still use existing ones. The definitions and the locks are those of the Go SDK.
 CREATE FUNCTION assent_v1.create_tables(actions boolean DEFAULT true) RETURNS void LANGUAGE plpgsql SET client_min_messages = warning AS $f$
@@ -901,4 +854,86 @@ END $f$;
 -- The work may switch to a role of its own before it calls seal. No function grants more than its caller has.
 GRANT USAGE ON SCHEMA assent_v1 TO PUBLIC;
 GRANT EXECUTE ON ALL ROUTINES IN SCHEMA assent_v1 TO PUBLIC;
+END first_revision;
+
+--
+-- The second revision
+--
+-- It replaces functions of the first, and keeps their interface. A role that may not do so continues with the first.
+--
+
+BEGIN
+-- A standby shows neither prepared transactions nor what it has not replayed, so finding nothing there proves nothing.
+-- A primary that a switchover has made read-only still accepts COMMIT PREPARED, which its successor may never receive.
+CREATE OR REPLACE FUNCTION assent_v1.check_primary() RETURNS void LANGUAGE plpgsql AS $f$
+BEGIN
+	IF current_setting('transaction_read_only')::boolean THEN
+		PERFORM assent_v1.fail('25006', 'the PostgreSQL server is a standby, or the transaction is read-only: connect to the primary');
+	END IF;
+END $f$;
+
+-- The time at which the server started, which tells servers apart.
+CREATE FUNCTION assent_v1.server_start() RETURNS bigint LANGUAGE sql STABLE AS $f$
+	SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint
+$f$;
+
+-- Waits for the standbys of the server that made a response. A pool or a pooler may have moved on to its successor,
+-- whose wait would say nothing about that response.
+CREATE FUNCTION assent_v1.await_standbys_of(server bigint) RETURNS void LANGUAGE plpgsql AS $f$
+BEGIN
+	IF server <> assent_v1.server_start() THEN
+		PERFORM assent_v1.fail('08007', 'the database has restarted or failed over during the call');
+	END IF;
+	PERFORM assent_v1.await_standbys();
+END $f$;
+
+-- A definite response. It is sent only once the standbys have what it reports.
+CREATE OR REPLACE FUNCTION assent_v1.respond(c assent_v1.call, status integer, body text, first text DEFAULT NULL) RETURNS jsonb LANGUAGE plpgsql AS $f$
+BEGIN
+	RETURN jsonb_build_object('status', status, 'body', body, 'after', array_remove(ARRAY[first,
+		CASE WHEN NOT assent_v1.has_no_standby() THEN concat('SELECT assent_v1.await_standbys_of(', assent_v1.server_start(), ')') END,
+		c.forget], NULL));
+END $f$;
+
+CREATE OR REPLACE FUNCTION assent_v1.in_doubt(request text) RETURNS text LANGUAGE plpgsql AS $f$
+DECLARE
+	r jsonb;
+	page_size integer;
+	after_txn text COLLATE "C";
+	after_branch bigint;
+	branches jsonb;
+BEGIN
+	PERFORM assent_v1.check_primary();
+	r := request::jsonb;
+	page_size := least(assent_v1.number(r, 'limit', true), 1000);
+	after_txn := split_part(coalesce(r ->> 'after', ''), '/', 1);
+	after_branch := CASE WHEN after_txn = '' THEN 0 ELSE split_part(r ->> 'after', '/', 2)::bigint END;
+	IF page_size = 0 OR after_txn <> '' AND NOT assent_v1.is_id(after_txn) THEN
+		PERFORM assent_v1.fail('AS400', 'limit must be positive, and after must be transaction/branch');
+	END IF;
+	WITH ours AS MATERIALIZED (
+		SELECT b.cluster, split_part(p.gid, ':', 3) COLLATE "C" AS txn, split_part(p.gid, ':', 4) AS branch, p.prepared
+		FROM pg_prepared_xacts p, assent_cluster b
+		WHERE p.database = current_database() AND split_part(p.gid, ':', 2) = b.cluster AND assent_v1.is_id(split_part(p.gid, ':', 3))
+			AND p.gid ~ '^assent:[^:]+:[^:]+:[1-9][0-9]{0,9}:[0-9a-f]{16}$'
+	), page AS (
+		SELECT * FROM ours o WHERE (o.txn, o.branch::bigint) > (after_txn, after_branch) ORDER BY o.txn, o.branch::bigint LIMIT page_size
+	)
+	SELECT coalesce(jsonb_agg(jsonb_build_object('transaction', o.txn, 'branch', o.branch::bigint, 'cluster', o.cluster, 'holds_locks', true,
+		'since_ms', (extract(epoch FROM o.prepared) * 1000)::bigint,
+		'age_ms', greatest((extract(epoch FROM clock_timestamp() - o.prepared) * 1000)::bigint, 0)) ORDER BY o.txn, o.branch::bigint), '[]')
+	INTO branches FROM page o;
+	RETURN jsonb_build_object('status', 200, 'after', '[]'::jsonb, 'body', jsonb_strip_nulls(jsonb_build_object(
+		'service', r -> 'service', 'branches', branches,
+		'identity', (SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -3 AND w.shard = 0),
+		'next', CASE WHEN jsonb_array_length(branches) = page_size THEN concat(branches -> -1 ->> 'transaction', '/', branches -> -1 ->> 'branch') END))::text);
+EXCEPTION WHEN SQLSTATE 'AS000' OR data_exception THEN
+	RETURN assent_v1.reject(SQLSTATE, SQLERRM);
+END $f$;
+
+GRANT EXECUTE ON ALL ROUTINES IN SCHEMA assent_v1 TO PUBLIC;
+EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
+	RAISE WARNING USING MESSAGE = 'the functions in assent_v1 are outdated, and unsafe in a failover: ' || SQLERRM,
+		HINT = 'Have their owner run the output of "assent schema postgres".';
+END;
 END $install$;

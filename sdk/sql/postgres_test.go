@@ -45,6 +45,7 @@ func TestSchemaSuiteOnPostgreSQL(t *testing.T) {
 		"open branch": openBranch, "old snapshot": oldSnapshot, "forgetting": forgetting, "shares tables with Go": sharesTables,
 		"roles": roles, "listing": listing, "setup": setup, "standby": standby, "pooler": pooler,
 		"own": own, "own misuse": ownMisuse, "own roles": ownRoles,
+		"wait on another server": waitOnAnotherServer, "read-only primary": readOnlyPrimary, "revision": revision,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newBank(t, server)) })
 	}
