@@ -93,9 +93,10 @@ func (p *Participant) do(ctx context.Context, c *Call) (backend.Vote, error) {
 		if c.action.marked {
 			return p.checkMark(ctx, c)
 		}
-		v, err := p.workOrRefuse(ctx, c, c.as(outcome.Do))
+		call := c.as(outcome.Do)
+		v, err := p.workOrRefuse(ctx, c, call)
 		if err == nil && v.Vote == outcome.Yes {
-			err = p.actions.AwaitDurable(ctx)
+			err = p.actions.AwaitDurable(ctx, call, outcome.Committed)
 		}
 		return v, err
 	})
@@ -121,8 +122,9 @@ func (c *Call) mayRefuse() bool { return c.action == nil || c.action.Undo != nil
 // undo undoes the call's action, or leaves a tombstone if it has not run.
 func (p *Participant) undo(ctx context.Context, c *Call) error {
 	a, call := p.actions, c.as(outcome.Undo)
-	err := a.DB.Transact(ctx, a.Working, func(tx *sql.Tx) (bool, error) {
-		step, err := a.Enter(ctx, tx, call)
+	var step backend.Step
+	err := a.DB.Transact(ctx, a.Working, func(tx *sql.Tx) (_ bool, err error) {
+		step, err = a.Enter(ctx, tx, call)
 		if err != nil || !step.Work {
 			return true, err
 		}
@@ -139,5 +141,5 @@ func (p *Participant) undo(ctx context.Context, c *Call) error {
 	if err != nil {
 		return err
 	}
-	return a.AwaitDurable(ctx)
+	return a.AwaitDurable(ctx, call, step.Row.State)
 }

@@ -147,6 +147,9 @@ type InDoubt struct {
 	// Cluster is the coordinator cluster that prepared the branch, or empty if that is unknown. A
 	// coordinator rolls back an orphan only if this is its own id, so it must never be a guess.
 	Cluster string `json:"cluster,omitempty"`
+	// HoldsLocks means that the branch has kept other transactions from its data since its prepare. If a failover
+	// has lost its commit, the coordinator may then repeat that at any later time.
+	HoldsLocks bool `json:"holds_locks,omitempty"`
 }
 
 // Resource stores branches and their outcomes. Participant implements it for databases that have a

@@ -79,7 +79,7 @@ func (p *Participant) checkMark(ctx context.Context, c *Call) (backend.Vote, err
 		return true, err
 	})
 	if err == nil {
-		err = a.AwaitDurable(ctx)
+		err = a.AwaitDurable(ctx, call, step.Row.State)
 	}
 	return step.Vote(), err
 }

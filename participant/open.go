@@ -56,6 +56,7 @@ type openBranch struct {
 	releaseSlot func()          // releases its share of the pool
 	id          string          // identifies this execution to the coordinator
 	localID     string          // the database's id of the local transaction
+	durable     bool            // see backend.Claim
 	operations  []json.RawMessage
 	results     []json.RawMessage // one for each of operations
 	digests     [][]byte          // the running digest after each of operations
@@ -194,7 +195,7 @@ func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *C
 	case claim.Forgotten:
 		return refusedExecution(ReasonBranchEnded, outcome.ForgottenReason), nil
 	}
-	b.localID = claim.LocalID
+	b.localID, b.durable = claim.LocalID, claim.Durable
 	return nil, t.BeginWork(ctx, b.tx.SQL, call)
 }
 

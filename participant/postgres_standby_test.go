@@ -84,7 +84,7 @@ func TestVotesAndCommitsWaitForSynchronousStandby(t *testing.T) {
 						switch {
 						case n > 0 && (canceled == 0 || p.listens):
 							canceled += one(t, admin, `SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`)
-						case n > 0 && one(t, admin, `SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%FOR KEY SHARE'`) > 0:
+						case n > 0 && one(t, admin, `SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%FOR KEY SHARE%'`) > 0:
 							cancel() // the call is waiting again, so give up
 						}
 						time.Sleep(time.Millisecond)

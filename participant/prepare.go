@@ -36,10 +36,14 @@ func (p *Participant) Prepare(ctx context.Context, c *Call) (Vote, error) {
 func (p *Participant) prepareOrRepeat(ctx context.Context, c *Call) (backend.Vote, error) {
 	call := c.as(outcome.Prepare)
 	call.Mismatch = c.Mismatch()
+	promised := outcome.Prepared
+	if c.OnePhase {
+		promised = outcome.Committed
+	}
 	prepare := func() (backend.Vote, error) {
 		v, err := p.prepareLocal(ctx, c, call)
 		if err == nil && v.Vote == outcome.Yes {
-			err = p.branches.AwaitDurable(ctx)
+			err = p.branches.AwaitDurable(ctx, call, promised)
 		}
 		return v, err
 	}
@@ -66,7 +70,9 @@ func (p *Participant) prepareLocal(ctx context.Context, c *Call, call *backend.C
 		}
 		if b.isOpen() {
 			defer p.open.leave(b)
-			return p.prepareOpen(ctx, c, call, b)
+			v, err := p.prepareOpen(ctx, c, call, b)
+			call.Durable = b.durable
+			return v, err
 		}
 		p.open.leave(b)
 		if p.branches.Holds(call.BranchKey) { // prepared by the previous holder of the turn

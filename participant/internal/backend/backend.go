@@ -13,10 +13,10 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/localtx"
 	"github.com/assent-tx/assent/participant/internal/store"
@@ -51,8 +51,7 @@ type Backend struct {
 	Working     localtx.Policy // local transactions that run the service's work
 	Bookkeeping localtx.Policy // those that do not run it
 
-	binding   fence.ClusterBinding
-	noStandby atomic.Bool // commits involve no standby, as of the last local transaction
+	binding fence.ClusterBinding
 }
 
 // maxPrepareAttempts bounds the attempts within one call if the conflict may be with a prepared transaction.
@@ -137,10 +136,23 @@ func exec(ctx context.Context, tx *sql.Tx, purpose, statement string, args ...an
 	return nil
 }
 
-// AwaitDurable waits until the standbys, if there are any, have what was just committed or prepared.
-func (b *Backend) AwaitDurable(ctx context.Context) error {
-	if b.noStandby.Load() {
+// AwaitDurable calls Confirm, unless the call's local transaction has made that unnecessary.
+func (b *Backend) AwaitDurable(ctx context.Context, c *Call, state string) error {
+	if c.Durable || state == outcome.None {
 		return nil
 	}
-	return b.DB.AwaitReplication(ctx)
+	return b.Confirm(ctx, c, state)
+}
+
+// Confirming returns the states of a row which prove that its branch has reached the given state.
+func Confirming(state string) []string {
+	switch state {
+	case outcome.Prepared: // the decision may overtake a repeated prepare
+		return []string{outcome.Prepared, outcome.Committed, outcome.RolledBack}
+	case outcome.Committed:
+		return []string{outcome.Committed, outcome.ReadOnly}
+	case outcome.Refused:
+		return []string{outcome.Refused, outcome.RolledBack}
+	}
+	return []string{state}
 }

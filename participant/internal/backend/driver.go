@@ -39,6 +39,10 @@ type rowDriver interface {
 	Claim(ctx context.Context, tx *sql.Tx, c *Call) (Claim, error)
 	// ReadWatermark runs a query that must see the watermark of every deletion that tx has seen.
 	ReadWatermark(ctx context.Context, tx *sql.Tx, query string, args []any) (sql.NullString, error)
+	// Confirm waits until the synchronous standbys have the branch in the given state. It looks for the branch in the
+	// local transaction that waits, because any earlier statement may have run on a former primary. If the branch is
+	// not there, it returns store.ErrUnconfirmed.
+	Confirm(ctx context.Context, c *Call, state string) error
 	// Remove deletes the rows that match store.ForgottenCondition.
 	Remove(ctx context.Context, tx *sql.Tx, args []any) error
 }
@@ -93,6 +97,7 @@ type Call struct {
 	Reserves   bool              // the branch is a reservation
 	Operations []json.RawMessage // what a prepared row stores
 	Results    []json.RawMessage // of the work that gave the Verdict
+	Durable    bool              // set by its local transaction; see Claim
 }
 
 // WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.
@@ -121,12 +126,14 @@ type InDoubt struct {
 	Branch         uint32
 	SinceMs, AgeMs int64
 	Cluster        string
+	HoldsLocks     bool
 }
 
 // Claim is the result of inserting a branch's row.
 type Claim struct {
 	Inserted, Forgotten bool
 	LocalID             string // the database's id of the local transaction, if it has one
+	Durable             bool   // once the local transaction has committed or prepared, it needs no Confirm
 }
 
 // Conclusion is the state of a local transaction whose work has voted.

@@ -31,6 +31,7 @@ func (Plain) Beginner(*Call) localtx.BeginFunc                   { return nil }
 func (Plain) CheckWork(context.Context, *sql.Tx) (string, error) { return "", nil }
 func (Plain) Conflict(error) (string, bool)                      { return "", false }
 func (Plain) Postpone(context.Context, *Call, error) error       { return nil }
+func (Plain) Confirm(context.Context, *Call, string) error       { return nil }
 func (Plain) Holds(protocol.BranchKey) bool                      { return false }
 func (Plain) IsPrepared(context.Context, *Call) (bool, error)    { return false, nil }
 
@@ -49,9 +50,7 @@ func (d Plain) ForActions() *Backend {
 }
 
 func (d Plain) Insert(ctx context.Context, tx *sql.Tx, args []any) (claim Claim, err error) {
-	var noStandby bool
-	err = tx.QueryRowContext(ctx, d.B.Queries.Insert, args...).Scan(&claim.LocalID, &noStandby)
-	d.B.noStandby.Store(noStandby) // false for a repeated call
+	err = tx.QueryRowContext(ctx, d.B.Queries.Insert, args...).Scan(&claim.LocalID, &claim.Durable)
 	claim.Inserted, err = d.B.InsertResult(err, errors.Is(err, sql.ErrNoRows))
 	return claim, err
 }
@@ -119,7 +118,7 @@ func (d Plain) Finish(ctx context.Context, c *Call, handler EndFunc) (result str
 		return write, err
 	})
 	if err == nil && result == outcome.Committed {
-		err = b.AwaitDurable(ctx)
+		err = b.AwaitDurable(ctx, c, result)
 	}
 	return result, err
 }
@@ -131,10 +130,9 @@ func raced(*sql.Tx, []json.RawMessage) error { return store.ErrRaced }
 // write, so it takes the lock whether or not it finds a row.
 func (d Plain) endPrepared(ctx context.Context, tx *sql.Tx, c *Call, state string, work EndFunc) (found bool, err error) {
 	var encoded []byte
-	var alone bool
+	c.Durable = false // stays so for a repeated call
 	err = tx.QueryRowContext(ctx, d.B.Queries.Finish, state, int64(c.Term), c.Token, c.Token, time.Now().UnixMilli(),
-		c.Transaction, c.Branch, int64(c.Term), c.Token, c.Token).Scan(&encoded, &alone)
-	d.B.noStandby.Store(alone) // false for a repeated call
+		c.Transaction, c.Branch, int64(c.Term), c.Token, c.Token).Scan(&encoded, &c.Durable)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return false, nil

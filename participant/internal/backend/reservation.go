@@ -47,6 +47,12 @@ func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (res
 		result, write, err = b.endRow(ctx, tx, c, end)
 		return write, err
 	})
+	if err == nil && result == outcome.Unknown {
+		// The caller may have looked for the prepared transaction on a former primary, which had committed it.
+		if prepared, err := b.IsPrepared(ctx, c); err != nil || prepared {
+			return "", cmp.Or(err, store.ErrUnconfirmed)
+		}
+	}
 	return result, err
 }
 
@@ -71,6 +77,9 @@ func (m Member) Transition() Transition {
 
 // WithReservations adds the reservations to a page of prepared transactions. Both lists cover the whole database.
 func (b *Backend) WithReservations(ctx context.Context, page []InDoubt, after protocol.BranchKey, limit int) ([]InDoubt, error) {
+	for i := range page {
+		page[i].HoldsLocks = true
+	}
 	if b.Reservations.End == nil {
 		return page, nil
 	}

@@ -91,6 +91,7 @@ func (b *Backend) Enter(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) 
 	if err != nil {
 		return Step{}, err
 	}
+	c.Durable = claim.Durable
 	if !claim.Inserted && !claim.Forgotten {
 		return b.revisit(ctx, tx, c)
 	}
@@ -112,6 +113,9 @@ func (b *Backend) revisit(ctx context.Context, tx *sql.Tx, c *Call) (Step, error
 // update applies a call to a row that tx has locked.
 func (b *Backend) update(ctx context.Context, tx *sql.Tx, c *Call, r *store.Row) (Step, error) {
 	const purpose = "update outcome row"
+	if b.Queries.Sync != "" { // the row is always written, so the commit waits for the replicas
+		c.Durable = true
+	}
 	step, err := outcome.Next(r.Row, c.Call)
 	switch next := step.Row; {
 	case err != nil:
@@ -169,6 +173,7 @@ func (b *Backend) endRow(ctx context.Context, tx *sql.Tx, c *Call, work EndFunc)
 	}
 	if r.State != outcome.None {
 		step, err := b.update(ctx, tx, &call, r)
+		c.Durable = call.Durable
 		if err == nil && step.Work {
 			err = work(tx, r.Operations)
 		}
@@ -205,10 +210,15 @@ func (b *Backend) Status(ctx context.Context, c *Call) (string, error) {
 		return err
 	})
 	if err == nil && r.State != outcome.None {
-		err = b.DB.AwaitReplication(ctx) // if its wait was canceled, a commit is visible before the standbys have it
+		err = b.Confirm(ctx, c, r.State) // if its wait was canceled, a commit is visible before the standbys have it
 	}
 	if err != nil {
 		return "", err
+	}
+	if r.State == outcome.None { // after a failover between the two reads, the branch may be prepared again
+		if prepared, err := b.IsPrepared(ctx, c); err != nil || prepared {
+			return outcome.Prepared, err
+		}
 	}
 	step, err := outcome.Next(r.Row, c.Call)
 	return step.Response.Value, err

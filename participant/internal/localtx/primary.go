@@ -68,15 +68,3 @@ func (db *DB) OnPrimary(ctx context.Context, f func(*sql.Conn) error) error {
 		return f(conn)
 	})
 }
-
-// AwaitReplication waits until everything committed or prepared so far is as durable as the server's
-// configuration requires.
-func (db *DB) AwaitReplication(ctx context.Context) error {
-	if db.Dialect.Replicated == "" {
-		return nil
-	}
-	if err := db.Execute(ctx, db.Dialect.Replicated); err != nil {
-		return fmt.Errorf("wait for the standbys: %w", err)
-	}
-	return nil
-}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -87,7 +88,7 @@ func (a *attachedBranches) End(ctx context.Context, key protocol.BranchKey, stat
 	if b == nil {
 		return false, nil
 	}
-	switch err := b.execLast(ctx, b.conn.ExecContext, statement); {
+	switch err := b.endOnPrimary(ctx, statement); {
 	case err == nil:
 		ended = true
 		b.release(ctx)
@@ -100,6 +101,21 @@ func (a *attachedBranches) End(ctx context.Context, key protocol.BranchKey, stat
 	}
 	b.free()
 	return ended, nil
+}
+
+// endOnPrimary runs the statement and restores the session. It fails on a read-only server, where a privileged account
+// could make a commit that the next primary never receives. The check is part of a request that is needed anyway.
+func (b *attachedBranch) endOnPrimary(ctx context.Context, statement string) error {
+	check := failIf(readOnlyCondition)
+	if b.bare {
+		return b.execLast(ctx, b.conn.ExecContext, check+"; "+statement)
+	}
+	if _, err := b.conn.ExecContext(ctx, statement); err != nil {
+		return err
+	}
+	_, err := b.conn.ExecContext(ctx, check+","+strings.TrimPrefix(b.restore, "SET"))
+	b.restored = err == nil
+	return err
 }
 
 // drop closes a branch's connection, which leaves the branch prepared.

@@ -85,6 +85,7 @@ func (d driver) ForActions() *backend.Backend {
 
 func (d driver) Insert(ctx context.Context, tx *sql.Tx, args []any) (claim backend.Claim, err error) {
 	_, err = tx.ExecContext(ctx, d.B.Queries.Insert, args...)
+	claim.Durable = true // a commit waits for the replica
 	claim.Inserted, err = d.B.InsertResult(err, IsError(err, duplicateKey))
 	return claim, err
 }

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/agentlink"
 )
 
 // Error numbers of MySQL and MariaDB that this package acts on.
@@ -89,7 +91,7 @@ func (e ErrorFields) QuotesData() bool {
 }
 
 // ErrReadOnly is returned instead of using a server that may be a replica.
-var ErrReadOnly = errors.New("the server is read-only, as a replica usually is: connect to the primary")
+var ErrReadOnly = agentlink.ErrReadOnly
 
 // integrityClass is the SQLSTATE class of constraint violations.
 const integrityClass = "23"

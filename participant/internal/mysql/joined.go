@@ -13,8 +13,8 @@ import (
 // the first error. A branch on MariaDB then takes three round trips besides its work:
 //
 //	configure and check the session; XA START; insert the outcome row; read the watermark
-//	XA END; XA PREPARE
-//	XA COMMIT; restore the session
+//	check the server; XA END; XA PREPARE
+//	check the server; XA COMMIT; restore the session
 //
 // The session is still configured for each transaction. That adds no round trip, and the server's settings have to be
 // checked each time anyway.
@@ -80,13 +80,18 @@ func (t *Tx) concludeJoined(ctx context.Context, next txState, statements []stri
 	if t.xid != "" {
 		joined = "XA END " + t.xid + "; " + joined
 	}
+	joined = failIf(readOnlyCondition) + "; " + joined // it may have changed since the start
 	if next == txEnded {
 		err = t.execLast(ctx, t.SQL.ExecContext, joined)
 	} else {
 		err = t.exec(ctx, joined)
 	}
-	if t.state = next; err != nil {
+	t.state = next
+	if err != nil {
 		t.state = txUncertain
+	}
+	if IsError(err, subqueryRows) {
+		return ErrReadOnly
 	}
 	return err
 }

@@ -34,8 +34,14 @@ type Server struct {
 	// in a transaction use it, and would deadlock if they all waited for a second one from the pool.
 	reserved chan *sql.Conn
 
-	binlog  atomic.Bool   // log_bin when it was last read; a restart can change it
-	Changes atomic.Uint64 // see participant.XAStats.ServerChanges
+	logging atomic.Pointer[logging] // as it was last read
+	Changes atomic.Uint64           // see participant.XAStats.ServerChanges
+}
+
+// logging holds the settings that determine how an XA transaction becomes durable. They may change at any time.
+type logging struct {
+	binlog       bool // log_bin
+	earlyPrepare bool // see earlyPrepareCondition
 }
 
 // minConns covers the reserved connection, one to end branches, and two that hold them.
@@ -62,11 +68,15 @@ func newServer(ctx context.Context, db *sql.DB, log *slog.Logger, work store.Tim
 		return nil, fmt.Errorf("query the server's settings: %w", err)
 	}
 	m.Variables["version"], m.Variables["database"] = version, database.String
-	m.binlog.Store(m.Variables["log_bin"] == "ON")
 	m.MariaDB, m.version = strings.Contains(version, "MariaDB"), make([]int, 3)
 	if _, err := fmt.Sscanf(version, "%d.%d.%d", &m.version[0], &m.version[1], &m.version[2]); err != nil {
 		return nil, fmt.Errorf("the server's version %q is not one of MySQL or MariaDB", version)
 	}
+	current := logging{binlog: m.Variables["log_bin"] == "ON"}
+	if err := m.db.QueryRowContext(ctx, `SELECT `+m.earlyPrepareCondition()).Scan(&current.earlyPrepare); err != nil {
+		return nil, fmt.Errorf("query the server's settings: %w", err)
+	}
+	m.logging.Store(&current)
 	return m, nil
 }
 
@@ -104,7 +114,7 @@ func (m *Server) Check() error {
 	case on("read_only"), on("innodb_read_only"):
 		return ErrReadOnly
 	case on("transaction_read_only"), on("tx_read_only"):
-		return errors.New("the sessions have transaction_read_only=ON: set it to OFF")
+		return fmt.Errorf("the sessions have transaction_read_only=ON: %w", ErrReadOnly)
 	case v["wsrep_provider"] != "" && !strings.EqualFold(v["wsrep_provider"], "none"):
 		return errors.New("the server is a Galera node (wsrep_provider is set), whose row locks and prepared transactions do not span the cluster: use a single primary")
 	case v["group_replication_single_primary_mode"] == "OFF":
@@ -140,18 +150,19 @@ func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
 
 // recheck returns the reason why the statement from sessionSettings has rejected the server. It is never nil.
 func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
-	var readOnly, binlog bool
+	var readOnly bool
+	var current logging
 	var flushLog, syncBinlog string
-	err := conn.QueryRowContext(ctx, `SELECT `+readOnlyCondition+`, @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog`).
-		Scan(&readOnly, &flushLog, &binlog, &syncBinlog)
+	err := conn.QueryRowContext(ctx, `SELECT `+readOnlyCondition+`, @@global.innodb_flush_log_at_trx_commit,
+		@@global.log_bin, @@global.sync_binlog, `+m.earlyPrepareCondition()).Scan(&readOnly, &flushLog, &current.binlog, &syncBinlog, &current.earlyPrepare)
 	switch {
 	case err != nil:
 		return fmt.Errorf("query the server's settings: %w", err)
 	case readOnly:
 		return ErrReadOnly
 	}
-	m.binlog.Store(binlog)
-	if err := checkSyncing(flushLog, binlog, syncBinlog); err != nil {
+	m.logging.Store(&current)
+	if err := checkSyncing(flushLog, current.binlog, syncBinlog); err != nil {
 		return protocol.Unavailable(err)
 	}
 	return fmt.Errorf("%w: the server's settings have just changed", protocol.ErrOverloaded)
@@ -160,12 +171,13 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
 // sessionSettings returns the statement that configures a session for one local transaction, and the one
 // that undoes it. The first also takes the user-level lock with the given name. It fails with
 // subqueryRows on a read-only server, and for an XA transaction also if the server does not sync its
-// logs or log_bin differs from binlog.
-func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa, binlog bool) (set, restore string) {
+// logs or its logging is not as expected.
+func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa bool, expected logging) (set, restore string) {
 	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
 	unfit := readOnlyCondition // read_only does not stop a privileged account from writing to a replica
 	if xa {
-		unfit += ` OR ` + notSyncingCondition + ` OR @@global.log_bin <> ` + strconv.FormatBool(binlog)
+		unfit += ` OR ` + notSyncingCondition + ` OR @@global.log_bin <> ` + strconv.FormatBool(expected.binlog)
+		unfit += ` OR ` + m.earlyPrepareCondition() + ` <> ` + strconv.FormatBool(expected.earlyPrepare)
 	}
 	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + unfit + `)`
 	restore = `SET @assent_session = NULL, @assent_locked = RELEASE_LOCK('` + lock + `')`

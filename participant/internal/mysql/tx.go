@@ -25,11 +25,11 @@ type Tx struct {
 	conn    *sql.Conn
 	done    func() // from pool.Acquire
 	server  *Server
-	lock    string // the name of the user-level lock
-	restore string // the statement that restores the session
-	xid     string // as written in statements; empty unless it is an XA transaction
-	binlog  bool   // the server writes a binary log; Begin verifies that for an XA transaction
-	bare    bool   // beginning and ending SQL sends nothing to the server; see bareBeginner
+	lock    string  // the name of the user-level lock
+	restore string  // the statement that restores the session
+	xid     string  // as written in statements; empty unless it is an XA transaction
+	logging logging // Begin verifies it for an XA transaction
+	bare    bool    // beginning and ending SQL sends nothing to the server; see bareBeginner
 	state   txState
 	onEnd   func(attached bool) // optional; takes over the connection if a prepared transaction is attached to it
 
@@ -54,9 +54,9 @@ func (m *Server) Begin(ctx context.Context, level sql.IsolationLevel, idle time.
 	if err != nil {
 		return nil, err
 	}
-	t := &Tx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), binlog: m.binlog.Load()}
+	t := &Tx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), logging: *m.logging.Load()}
 	var set string
-	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.binlog)
+	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.logging)
 	if t.deferStart(set, xid); !t.bare {
 		_, err = conn.ExecContext(ctx, set)
 	}
@@ -103,7 +103,7 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 	switch {
 	case t.xid == "":
 		err = t.conclude(ctx, txEnded, "COMMIT")
-	case t.server.MariaDB && t.binlog:
+	case t.server.MariaDB && t.logging.binlog:
 		// With ONE PHASE, MariaDB syncs only the binary log, but does not use it to recover an XA
 		// transaction. After a crash the transaction would be prepared, not committed.
 		err = t.conclude(ctx, txEnded, "XA PREPARE "+t.xid, "XA COMMIT "+t.xid)

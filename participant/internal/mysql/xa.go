@@ -110,8 +110,19 @@ func (x *XA) Prepare(ctx context.Context, tx *sql.Tx) error {
 	return t.(*Tx).prepare(ctx)
 }
 
+// preparesEarly reports whether tx is an XA transaction whose XA PREPARE will not wait for the replica.
+func (x *XA) preparesEarly(tx *sql.Tx) bool {
+	t, ok := x.active.Load(tx)
+	return ok && t.(*Tx).logging.earlyPrepare
+}
+
+// querier is a connection or a transaction.
+type querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
 // Recover returns this database's prepared branches, without their ages.
-func (x *XA) Recover(ctx context.Context, conn *sql.Conn) ([]backend.InDoubt, error) {
+func (x *XA) Recover(ctx context.Context, conn querier) ([]backend.InDoubt, error) {
 	rows, err := conn.QueryContext(ctx, `XA RECOVER`)
 	if err != nil {
 		return nil, err

@@ -57,8 +57,14 @@ func (d *XADriver) Beginner(c *backend.Call) localtx.BeginFunc {
 	}
 }
 
-// Claim joins its statements to the start of the transaction, if that is pending.
-func (d *XADriver) Claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (claim backend.Claim, err error) {
+func (d *XADriver) Claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (backend.Claim, error) {
+	claim, err := d.claim(ctx, tx, c)
+	claim.Durable = c.OnePhase || !d.txs.preparesEarly(tx)
+	return claim, err
+}
+
+// claim joins its statements to the start of the transaction, if that is pending.
+func (d *XADriver) claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (claim backend.Claim, err error) {
 	t := d.txs.Unstarted(tx)
 	if t == nil {
 		return d.driver.Claim(ctx, tx, c)
@@ -103,14 +109,7 @@ func (d *XADriver) Holds(key protocol.BranchKey) bool { return d.txs.Attached.Ha
 // Repeat returns the vote of a branch that is already prepared. A one-phase branch is prepared only if its
 // commit was interrupted, and Repeat then completes that.
 func (d *XADriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
-	if listed, err := d.isListed(ctx, c); err != nil || !listed {
-		return backend.Vote{}, false, err
-	}
-	var r *store.Row
-	err = d.readUncommitted(ctx, func(tx *sql.Tx) (err error) {
-		r, err = store.ReadRow(ctx, tx, d.B.Queries.Read, c.BranchKey)
-		return err
-	})
+	r, err := d.confirmPrepared(ctx, c)
 	switch {
 	case err == nil && r.OnePhase && c.OnePhase:
 		commit := *c
@@ -120,7 +119,7 @@ func (d *XADriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (
 		}
 		v, err = prepare() // votes according to the row, and only once that is committed
 		return v, true, err
-	case err != nil || r.State != outcome.Committed: // rolled back since it was listed
+	case err != nil || r.State != outcome.Committed: // not listed, or rolled back since
 		return backend.Vote{}, false, err
 	}
 	v, err = c.RepeatPrepared(r.Digest, r.OpCount, r.Results)
@@ -139,20 +138,29 @@ func (d *XADriver) list(ctx context.Context) (list []backend.InDoubt, err error)
 		list, err = d.txs.Recover(ctx, conn)
 		return err
 	})
+	return list, d.explainRecover(err)
+}
+
+// explainRecover returns the error to report for one of XA RECOVER.
+func (d *XADriver) explainRecover(err error) error {
 	switch {
 	case IsError(err, xaFatal) && d.B.Reservations.Only:
-		return nil, nil // this account cannot have prepared any
+		return nil // this account cannot have prepared any
 	case IsError(err, xaFatal):
-		return nil, protocol.Known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err))
+		return protocol.Known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err))
 	case err != nil:
-		return nil, fmt.Errorf("look for prepared transactions: %w", err)
+		return fmt.Errorf("look for prepared transactions: %w", err)
 	}
-	return list, nil
+	return nil
 }
 
 func (d *XADriver) isListed(ctx context.Context, c *backend.Call) (bool, error) {
 	list, err := d.list(ctx)
-	return slices.Contains(list, backend.InDoubt{Cluster: c.Cluster, Transaction: c.Transaction, Branch: c.Branch}), err
+	return contains(list, c), err
+}
+
+func contains(list []backend.InDoubt, c *backend.Call) bool {
+	return slices.Contains(list, backend.InDoubt{Cluster: c.Cluster, Transaction: c.Transaction, Branch: c.Branch})
 }
 
 // IsPrepared implements backend.Driver. XA RECOVER omits a branch whose decision the server has lost.

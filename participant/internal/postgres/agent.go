@@ -124,12 +124,13 @@ func (d *PreparedDriver) AllowOwn(ctx context.Context) error {
 
 func (d *PreparedDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
 	c.Digest = strings.Repeat("0", gidDigestBytes)
-	var noStandby bool
+	var durable bool
 	var canEnd sql.NullBool
 	// A standby lists no prepared transactions, but then the refusal cannot be stored either.
 	err = d.B.DB.OnServer(ctx, func(conn *sql.Conn) error {
-		return conn.QueryRowContext(ctx, `SELECT `+noStandbyCondition+`, (SELECT pg_get_userbyid(ownerid) = current_user OR current_setting('is_superuser')::boolean
-			FROM pg_prepared_xact() WHERE gid = $1 AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))`, gidOf(&c)).Scan(&noStandby, &canEnd)
+		return conn.QueryRowContext(ctx, `SELECT `+noStandbyCondition+` AND NOT `+readOnlyCondition+`,
+			(SELECT pg_get_userbyid(ownerid) = current_user OR current_setting('is_superuser')::boolean
+			FROM pg_prepared_xact() WHERE gid = $1 AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))`, gidOf(&c)).Scan(&durable, &canEnd)
 	})
 	switch {
 	case err != nil:
@@ -138,8 +139,8 @@ func (d *PreparedDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backe
 		return backend.Vote{}, false, nil
 	case !canEnd.Bool: // after a yes, the other branches would commit without this one
 		return backend.Vote{}, true, protocol.Known(fmt.Errorf("%s was prepared by a role whose transactions this one cannot end", gidOf(&c)))
-	case !noStandby: // a branch is listed before its PREPARE has reached the standbys
-		if err := d.B.DB.AwaitReplication(ctx); err != nil {
+	case !durable: // a branch is listed before its PREPARE has reached the standbys
+		if err := d.Confirm(ctx, &c, outcome.Prepared); err != nil {
 			return backend.Vote{}, true, err
 		}
 	}

@@ -32,7 +32,7 @@ func (d driver) CheckServer(ctx context.Context) error {
 		return errors.New("PostgreSQL has synchronous_commit=off for this role and database: a vote could be lost in a power failure; " +
 			"set it to on (ALTER ROLE … SET synchronous_commit = on, or in the DSN)")
 	case readOnly != "off":
-		return errors.New("PostgreSQL has default_transaction_read_only=on for this role and database: set it to off")
+		return fmt.Errorf("PostgreSQL has default_transaction_read_only=on for this role and database: %w", ErrStandby)
 	}
 	d.warnOfEncoding(ctx)
 	return nil

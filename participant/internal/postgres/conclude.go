@@ -24,10 +24,16 @@ const rememberRole = ` CROSS JOIN set_config('assent.session', current_setting('
 // session_authorization resets role.
 const ownRole = `set_config('session_authorization', current_setting('assent.session'), true), set_config('role', current_setting('assent.role'), true)`
 
+// failIfMadeReadOnly fails if the server has become read-only, which does not affect a transaction that has begun.
+const failIfMadeReadOnly = `SELECT 1 / (current_setting('default_transaction_read_only') = 'off')::int`
+
 // Conclude takes one round trip. Deferred constraints and triggers run first, under the work's own settings.
 func (d *PreparedDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
 	text := `SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL search_path = pg_catalog, pg_temp; ` +
 		`SELECT 1 / (pg_current_xact_id()::xid = '` + end.LocalID + `'::xid)::int, ` + ownRole + `, ` + keepDurable
+	if end.Open {
+		text += "; " + failIfMadeReadOnly
+	}
 	if d.B.Guarded() {
 		text = closeCommitGuard + "; " + text
 	}

@@ -77,7 +77,7 @@ func (d *PreparedDriver) Repeat(ctx context.Context, c *backend.Call, _ func() (
 	}
 	v, err = c.RepeatPrepared(digest, c.OpCount, d.held.Results(c.BranchKey))
 	if err == nil && v.Vote == outcome.Yes {
-		err = d.B.DB.AwaitReplication(ctx) // a branch appears in pg_prepared_xacts before its PREPARE has reached the standbys
+		err = d.Confirm(ctx, c, outcome.Prepared) // a branch appears in pg_prepared_xacts before its PREPARE has reached the standbys
 	}
 	return v, true, err
 }
@@ -106,10 +106,11 @@ func (d *PreparedDriver) Finish(ctx context.Context, c *backend.Call, _ backend.
 }
 
 func (d *PreparedDriver) finishOnce(ctx context.Context, c *backend.Call) (string, error) {
-	ended, err := d.end(ctx, c.Kind, d.held.Take(c.BranchKey))
+	gid := d.held.Take(c.BranchKey)
+	ended, err := d.end(ctx, c.Kind, gid)
 	if err == nil && !ended {
-		var gid string
-		if gid, err = d.find(ctx, c); err == nil {
+		gid, err = d.find(ctx, c)
+		if err == nil {
 			ended, err = d.end(ctx, c.Kind, gid)
 		}
 	}
@@ -117,12 +118,12 @@ func (d *PreparedDriver) finishOnce(ctx context.Context, c *backend.Call) (strin
 		return "", err
 	}
 	if ended && c.Kind == outcome.Commit {
-		return outcome.Committed, d.B.DB.AwaitReplication(ctx)
+		return outcome.Committed, d.confirmCommit(ctx, gid)
 	}
 	// The row records how the branch ended. A rollback leaves a tombstone.
 	result, err := d.B.FinishRow(ctx, c, `SELECT `+keepDurable+` FROM `+setTimeouts(d.B.Timeouts))
 	if err == nil && result == outcome.Committed {
-		err = d.B.DB.AwaitReplication(ctx)
+		err = d.Confirm(ctx, c, result)
 	}
 	return result, err
 }

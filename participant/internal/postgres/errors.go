@@ -124,7 +124,7 @@ var ErrStandby error = standbyError{}
 type standbyError struct{}
 
 func (standbyError) Error() string {
-	return "the PostgreSQL server is a standby and accepts no writes: connect to the primary (with several hosts in the DSN, add target_session_attrs=read-write)"
+	return "the PostgreSQL server is a standby or read-only: connect to the primary (with several hosts in the DSN, add target_session_attrs=read-write)"
 }
 
 func (standbyError) SQLState() string { return ReadOnlyTransaction }

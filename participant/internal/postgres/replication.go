@@ -1,12 +1,24 @@
 package postgres
 
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
 // With synchronous standbys, a yes vote or a commit is reported only once the standbys have it. The
 // server can skip that wait in two ways:
 //
 //   - synchronous_commit may be local or off for a role, a database, a session or a transaction.
 //     keepDurable restores what the server's own configuration requires.
 //   - Canceling the wait makes the commit succeed with a warning, which database/sql does not expose.
-//     So replicated waits again, in a separate transaction, after every yes vote and every commit. A
+//     So confirm waits again, in a separate transaction, after every yes vote and every commit. A
 //     driver that closes the session on that warning (see participant.PostgreSQL) turns it into a lost connection,
 //     which is an indefinite result.
 
@@ -24,6 +36,49 @@ const keepDurable = `set_config('synchronous_commit', CASE
 const noStandbyCondition = `current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'`
 
 // replicated waits for the standbys. It locks a row, which is written to the WAL, so its commit
-// must be replicated. It does nothing if there are no standbys.
+// must be replicated. It does nothing if there are no standbys, and fails on a read-only server.
 const replicated = `SELECT ` + keepDurable + ` FROM assent_watermark
 	WHERE shards = 0 AND shard = 0 AND NOT (` + noStandbyCondition + `) FOR KEY SHARE`
+
+// readOnlyCondition is an SQL condition. It holds on a standby, and on a primary that a switchover has made read-only.
+// Such a primary still accepts COMMIT PREPARED, which its successor may never receive.
+const readOnlyCondition = `current_setting('transaction_read_only')::boolean`
+
+// isPrepared is an SQL condition that takes a gid.
+const isPrepared = `EXISTS (SELECT FROM pg_prepared_xact() WHERE gid = $1)`
+
+// confirm checks a condition and waits for the standbys. It uses one statement, so that the same server does both,
+// even behind a pooler.
+func (d driver) confirm(ctx context.Context, condition string, args ...any) error {
+	return d.B.DB.OnServer(ctx, func(conn *sql.Conn) error {
+		result, err := conn.ExecContext(ctx, `SELECT (SELECT count(*) FROM (`+replicated+`) locked) WHERE `+condition, args...)
+		if err != nil {
+			return fmt.Errorf("wait for the standbys: %w", err)
+		}
+		rows, err := result.RowsAffected()
+		if err == nil && rows == 0 {
+			return store.ErrUnconfirmed
+		}
+		return err
+	})
+}
+
+func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) error {
+	hasRow := `EXISTS (SELECT FROM ` + d.B.Table + ` WHERE txn = $1 AND branch = $2 AND state = ANY (string_to_array($3, ',')))`
+	return d.confirm(ctx, hasRow, c.Transaction, int64(c.Branch), strings.Join(backend.Confirming(state), ","))
+}
+
+func (d *PreparedDriver) Confirm(ctx context.Context, c *backend.Call, state string) error {
+	if state == outcome.Prepared && !c.Reserves {
+		if err := d.confirm(ctx, isPrepared, gidOf(c)); !errors.Is(err, store.ErrUnconfirmed) {
+			return err
+		}
+	}
+	return d.driver.Confirm(ctx, c, state)
+}
+
+// confirmCommit follows a COMMIT PREPARED. The standbys had the branch before it voted, so a server that no longer lists
+// it has its commit. The row is not read, because a VACUUM FULL that waits for other branches would block that.
+func (d *PreparedDriver) confirmCommit(ctx context.Context, gid string) error {
+	return d.confirm(ctx, `NOT `+isPrepared, gid)
+}

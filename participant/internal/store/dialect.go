@@ -28,7 +28,6 @@ type Dialect struct {
 	RefusalReason func(err error) (reason string)             // why a prepare's error is a no vote; empty if it is not
 	LimitIdle     func(limit time.Duration) string            // has the server end the transaction once it is idle for that long; optional
 	Probe         string                                      // run last before a commit; fails if that would roll back; optional
-	Replicated    string                                      // waits until committed work is durable on the standbys; optional
 	CheckTables   func(ctx context.Context, db *sql.DB) error // rejects a database because of its contents; optional
 
 	// ReadRun selects a text that changes whenever the data may have gone back in time, and whether the server is a
@@ -36,7 +35,7 @@ type Dialect struct {
 	ReadRun  string
 	StartRun []string
 
-	// These are set if the server may be a standby.
+	// These are set if the server may be a standby. Every read-only server counts as one.
 	Standby    string           // queries whether it is
 	IsStandby  func(error) bool // the error shows that it is
 	ErrStandby error

@@ -1,0 +1,6 @@
+package agentlink
+
+import "errors"
+
+// ErrReadOnly means that a MySQL or MariaDB server may be a replica. An agent that gets it at startup waits.
+var ErrReadOnly = errors.New("the server is read-only, as a replica usually is: connect to the primary")

@@ -1,0 +1,90 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// With semi-synchronous replication, a statement that writes the binary log returns once a replica has received it.
+// Two cases need a wait of their own:
+//
+//   - Other sessions may see a branch before a replica has it, for example if its wait was interrupted.
+//   - At MariaDB's default wait point, AFTER_COMMIT, XA PREPARE does not wait at all.
+
+// earlyPrepareCondition returns an SQL condition: XA PREPARE returns without the replica that a commit waits for.
+func (m *Server) earlyPrepareCondition() string {
+	if !m.MariaDB {
+		return `FALSE`
+	}
+	return `(@@global.rpl_semi_sync_master_enabled AND @@global.rpl_semi_sync_master_wait_point = 'AFTER_COMMIT')`
+}
+
+// awaitReplicaAtCommit makes the commit of tx wait until a semi-synchronous replica, if there is one, has all that
+// tx has seen.
+func awaitReplicaAtCommit(ctx context.Context, tx *sql.Tx) error {
+	var name, value string
+	// On MySQL the variable belongs to a plugin, which may be loaded at any time.
+	err := tx.QueryRowContext(ctx, `SHOW GLOBAL VARIABLES
+		WHERE Variable_name IN ('rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled') AND Value = 'ON'`).Scan(&name, &value)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil
+	}
+	// Only a transaction that has changed a row waits. Each session uses its own, so that the waits overlap.
+	if err == nil {
+		_, err = tx.ExecContext(ctx, `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (0, CONNECTION_ID(), '')`)
+	}
+	if err == nil {
+		_, err = tx.ExecContext(ctx, `DELETE FROM assent_watermark WHERE shards = 0 AND shard = CONNECTION_ID()`)
+	}
+	if err != nil {
+		return fmt.Errorf("wait for the replica: %w", err)
+	}
+	return nil
+}
+
+func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) error {
+	return d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		r, err := store.ReadRow(ctx, tx, d.B.Queries.Read, c.BranchKey)
+		if err != nil {
+			return false, err
+		}
+		if !slices.Contains(backend.Confirming(state), r.State) {
+			return false, store.ErrUnconfirmed
+		}
+		return true, awaitReplicaAtCommit(ctx, tx)
+	})
+}
+
+func (d *XADriver) Confirm(ctx context.Context, c *backend.Call, state string) error {
+	if state == outcome.Prepared && !c.Reserves {
+		if r, err := d.confirmPrepared(ctx, c); err != nil || r.State == outcome.Committed {
+			return err
+		}
+	}
+	return d.driver.Confirm(ctx, c, state)
+}
+
+// confirmPrepared returns the row of a prepared XA transaction, once the replica has that. The row's state is None if
+// the branch is not prepared. One local transaction does all this, so that it happens on one server.
+func (d *XADriver) confirmPrepared(ctx context.Context, c *backend.Call) (r *store.Row, err error) {
+	r = new(store.Row)
+	err = d.readUncommitted(ctx, func(tx *sql.Tx) error {
+		list, err := d.txs.Recover(ctx, tx)
+		if err != nil || !contains(list, c) {
+			return d.explainRecover(err)
+		}
+		r, err = store.ReadRow(ctx, tx, d.B.Queries.Read, c.BranchKey)
+		if err != nil {
+			return err
+		}
+		return awaitReplicaAtCommit(ctx, tx)
+	})
+	return r, err
+}

@@ -1,0 +1,69 @@
+//go:build integration
+
+package participant_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/participant"
+)
+
+// The server waits for a semi-synchronous replica that never connects, at its default wait point.
+func TestXAResponsesWaitForTheReplicaAndNeedAWritableServer(t *testing.T) {
+	s := mysqltest.Start(t, mysqltest.Options{Binlog: true})
+	set := "SET GLOBAL rpl_semi_sync_master_"
+	if !s.MariaDB {
+		set = "SET GLOBAL rpl_semi_sync_source_"
+		mustSQL(t, s, "", "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
+	}
+	admin := s.Open(t, "")
+	p := start(t, s.Open(t, mysqlLedgerDatabase(t, s)), withMySQL(true))
+	earlier, later := newID(), newID()
+	vote(t, p, prepareCall(earlier, debit("a")), "yes")
+	onePhase := prepareCall(newID(), debit("c"))
+	onePhase.OnePhase = true
+	for _, c := range []struct {
+		name string
+		call func() (any, error)
+	}{
+		{"prepare", func() (any, error) { return p.Prepare(t.Context(), of(prepareCall(later, debit("b")))) }},
+		{"one phase", func() (any, error) { return p.Prepare(t.Context(), of(onePhase)) }},
+		{"repeated prepare", func() (any, error) { return p.Prepare(t.Context(), of(prepareCall(earlier, debit("a")))) }},
+		{"commit", func() (any, error) { return p.Finish(t.Context(), of(finishCall(earlier, participant.PhaseCommit))) }},
+		{"status", func() (any, error) { return p.Status(t.Context(), of(finishCall(earlier, participant.PhaseStatus))) }},
+	} {
+		mustSQL(t, s, "", set+"timeout = 3600000", set+"enabled = ON")
+		result := make(chan error, 1)
+		go func() {
+			_, err := c.call()
+			if strings.Contains(fmt.Sprint(err), "settings have just changed") {
+				_, err = c.call()
+			}
+			result <- err
+		}()
+		for len(result) == 0 && one(t, admin, `SELECT count(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'`) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		if len(result) > 0 {
+			t.Errorf("%s: responded without the replica", c.name)
+		}
+		mustSQL(t, s, "", set+"enabled = OFF")
+		if err := <-result; err != nil {
+			t.Errorf("%s: %v", c.name, err)
+		}
+	}
+
+	if list, err := p.InDoubt(t.Context(), "", 0, 10); len(list) != 1 || !list[0].HoldsLocks {
+		t.Errorf("in doubt: %+v, %v; want one branch that holds locks", list, err)
+	}
+	mustSQL(t, s, "", "SET GLOBAL read_only = ON") // which does not stop root
+	if o, err := p.Finish(t.Context(), of(finishCall(later, participant.PhaseCommit))); !strings.Contains(fmt.Sprint(err), "read-only") {
+		t.Errorf("commit on a read-only server: %q, %v", o, err)
+	}
+	mustSQL(t, s, "", "SET GLOBAL read_only = OFF")
+	finish(t, p, later, participant.PhaseCommit, participant.OutcomeCommitted)
+}
