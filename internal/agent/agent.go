@@ -25,7 +25,7 @@ type Agent struct {
 	registrar *participant.Registrar
 	metrics   *Metrics
 	log       *slog.Logger
-	suspect   map[string]bool // orphan candidates seen by the previous sweep
+	suspect   map[string]int  // orphan candidates, with the number of consecutive sweeps that have seen each
 	warned    map[string]bool // branches for which a warning has been logged
 
 	registered atomic.Bool // the coordinator has accepted a registration of this process
@@ -49,7 +49,7 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	registerer = prometheus.WrapRegistererWith(prometheus.Labels{"service": s.Service}, registerer)
 	a := &Agent{
 		settings: s, baseURL: baseURL, coord: coord, metrics: newMetrics(), log: log.With("service", s.Service),
-		suspect: map[string]bool{}, warned: map[string]bool{},
+		suspect: map[string]int{}, warned: map[string]bool{},
 	}
 	a.registrar = participant.NewRegistrar(coord.nodes, s.Service, participant.RegistrarConfig{
 		Registration: a.registration,

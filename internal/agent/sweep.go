@@ -21,6 +21,7 @@ const (
 //	  no record                         have ABORT recorded for the id, then roll back
 //	  no record, cluster on hold        leave it until the cluster is released
 //	  aborted                           roll back
+//	  committed, and it holds locks     request the coordinator's sweep; report a hazard if that leaves it
 //	  committed, or expired             leave it and report a hazard
 //	  aborted after a restore           the same: the old cluster may have committed it
 //
@@ -55,7 +56,7 @@ func (a *Agent) Sweep(ctx context.Context) error {
 	}
 	now := time.Now()
 	var oldest time.Duration
-	seen, warned := map[string]bool{}, map[string]bool{}
+	seen, warned := map[string]int{}, map[string]bool{}
 	var errs []error
 	for _, b := range branches {
 		age := now.Sub(time.UnixMilli(b.SinceMs))
@@ -71,9 +72,9 @@ func (a *Agent) Sweep(ctx context.Context) error {
 		if age < a.settings.OrphanAfter {
 			continue
 		}
-		seen[key] = true
-		if a.suspect[key] {
-			if err := a.settle(ctx, b); err != nil {
+		seen[key] = a.suspect[key] + 1
+		if seen[key] > 1 {
+			if err := a.settle(ctx, b, seen[key] > 2); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", key, err))
 			}
 		}
@@ -86,7 +87,8 @@ func (a *Agent) Sweep(ctx context.Context) error {
 }
 
 // settle queries the coordinator about a suspected orphan, and rolls it back if its transaction has aborted.
-func (a *Agent) settle(ctx context.Context, b participant.InDoubt) error {
+// repeated means that the previous sweep has queried it too.
+func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool) error {
 	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	cluster, err := a.db.Cluster(queryCtx)
@@ -106,6 +108,10 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt) error {
 		if state, err = a.coord.abort(ctx, t); err != nil {
 			return err
 		}
+	}
+	if state == "committed" && b.HoldsLocks && !repeated {
+		a.requestSweep(ctx) // only the coordinator knows whether an operator has settled the branch
+		return nil
 	}
 	switch state {
 	case "aborted":

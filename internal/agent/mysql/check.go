@@ -8,8 +8,6 @@ import (
 	"log/slog"
 	"time"
 
-	gomysql "github.com/go-sql-driver/mysql"
-
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
@@ -56,11 +54,11 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	if err != nil {
 		return report, err
 	}
-	base, err := gomysql.NewConnector(config)
+	c, err := newConnector(config)
 	if err != nil {
 		return report, agent.Redact(err, config.Passwd)
 	}
-	d := &database{db: sql.OpenDB(connector{base, config.Timeout}), worker: &worker{engines: engineCheck{log: log}}}
+	d := &database{db: sql.OpenDB(c), worker: &worker{engines: engineCheck{log: log}}}
 	defer d.db.Close()
 	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(max(s.LockTimeout, time.Second))); err != nil {
 		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)

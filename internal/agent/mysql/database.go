@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	gomysql "github.com/go-sql-driver/mysql"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/agent"
@@ -21,9 +20,10 @@ import (
 // database is the SDK's participant, with the agent's worker and connections.
 type database struct {
 	*participant.Participant
-	db     *sql.DB
-	worker *worker
-	log    *slog.Logger
+	db       *sql.DB
+	worker   *worker
+	watchdog *agent.Watchdog
+	log      *slog.Logger
 
 	groups       *sql.DB // the connection of reservations' groups
 	reservations *sqlagent.Reservations
@@ -39,12 +39,13 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	if err != nil {
 		return nil, err
 	}
-	base, err := gomysql.NewConnector(config)
+	c, err := newConnector(config)
 	if err != nil {
 		return nil, agent.Redact(err, config.Passwd)
 	}
 	sessions := s.WithDefaults()
-	d := newDatabase(connector{base, config.Timeout}, &sessions, env, log)
+	d := newDatabase(c, &sessions, env, log)
+	d.watchdog.Start(ctx, env, agent.ProbeAfter, c.probe)
 	if err := d.start(ctx, &sessions, max(s.LockTimeout, time.Second), env); err != nil {
 		d.Close()
 		err = agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
@@ -62,7 +63,7 @@ func newDatabase(c connector, s *sqlagent.Sessions, env *agent.Environment, log 
 	db.SetMaxIdleConns(max(s.MaxConnections, minConnections))
 	db.SetConnMaxIdleTime(5 * time.Minute)
 	kills.SetMaxOpenConns(1)
-	return &database{db: db, groups: sql.OpenDB(c), log: log, worker: &worker{
+	return &database{db: db, groups: sql.OpenDB(c), watchdog: c.watchdog, log: log, worker: &worker{
 		killer:  killer{db: kills, timeout: s.StatementTimeout, log: log},
 		engines: engineCheck{log: log},
 		metrics: sqlagent.NewMetrics(env.Metrics),
@@ -187,6 +188,7 @@ func (d *database) Rebind(ctx context.Context, from, to string) error {
 
 // Close implements agent.Backend.
 func (d *database) Close() {
+	d.watchdog.Stop()
 	d.worker.catalog.Close()
 	d.reservations.Close()
 	if d.Participant != nil {

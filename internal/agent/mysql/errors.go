@@ -13,6 +13,7 @@ import (
 	gomysql "github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/agentlink"
 )
 
 // Error numbers that need special handling.
@@ -99,6 +100,9 @@ func classify(err error) error {
 
 // unreachable reports whether an error at startup means that the database is temporarily unavailable.
 func unreachable(err error) bool {
+	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) { // until a switchover has ended
+		return true
+	}
 	var network *net.OpError
 	if errors.As(err, &network) {
 		return network.Op != "remote error" // a TLS alert, such as for a missing client certificate

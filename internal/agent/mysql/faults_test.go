@@ -227,9 +227,9 @@ func TestAgentRecoversBranchesAfterServerCrash(t *testing.T) {
 
 	t.Run("unsafe settings", func(t *testing.T) {
 		f := fixtureOn(t, f.server)
-		for setting, values := range map[string][2]string{"innodb_flush_log_at_trx_commit": {"2", "1"}, "sync_binlog": {"0", "1"}, "read_only": {"1", "0"}} {
+		for setting, values := range map[string][2]string{"innodb_flush_log_at_trx_commit": {"2", "1"}, "sync_binlog": {"0", "1"}} {
 			f.exec("SET GLOBAL " + setting + " = " + values[0])
-			f.rejects(strings.Replace(setting, "read_only", "read-only", 1))
+			f.rejects(setting)
 			f.exec("SET GLOBAL " + setting + " = " + values[1])
 		}
 	})
@@ -237,11 +237,21 @@ func TestAgentRecoversBranchesAfterServerCrash(t *testing.T) {
 		f := fixtureOn(t, f.server)
 		a, c := f.open(), prepare(newID())
 		a.write(withdraw(1, 1))
+		held := newID()
+		a.vote(prepare(held), "yes", "")
 		f.exec("SET GLOBAL read_only = 1")
+		if o, err := a.Finish(t.Context(), call(held, participant.PhaseCommit)); err == nil {
+			t.Errorf("commit: %s", o)
+		}
+		f.expect("SELECT count(*) FROM effect", "0")
+		if _, err := f.tryOpen(); !unreachable(err) {
+			t.Errorf("a starting agent does not wait: %v", err)
+		}
 		if v, err := a.Prepare(t.Context(), c); err == nil {
 			t.Errorf("voted %+v", v)
 		}
 		f.exec("SET GLOBAL read_only = 0")
+		a.commit(held)
 		a.vote(c, "yes", "")
 		a.commit(c.Transaction)
 	})

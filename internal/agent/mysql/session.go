@@ -8,12 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/assent-tx/assent/internal/agent"
 )
 
 // driverConn is what database/sql uses of the driver's connection.
@@ -60,14 +63,16 @@ const releaseLocks = `IF(RELEASE_ALL_LOCKS() > 0 AND @assent_session IS NOT NULL
 // connector opens sessions.
 type connector struct {
 	driver.Connector
-	timeout time.Duration // covers the handshake, unlike the driver's own timeout
+	timeout  time.Duration // covers the handshake, unlike the driver's own timeout
+	watchdog *agent.Watchdog
 }
 
 // Connect implements driver.Connector.
 func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	conn, err := c.Connector.Connect(ctx)
+	var socket net.Conn
+	conn, err := c.Connector.Connect(context.WithValue(ctx, socketKey{}, &socket))
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +81,8 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, errors.Join(fmt.Errorf("the driver's connection, %T, lacks a required method", conn), conn.Close())
 	}
 	s := &session{driverConn: full}
-	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings+`, @@max_allowed_packet`)
+	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings+`,
+		@@max_allowed_packet, CONCAT(@@global.read_only) IN ('0', 'OFF')`)
 	if err == nil {
 		s.maxPacket, err = strconv.Atoi(row[5])
 	}
@@ -84,6 +90,9 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	s.id, s.server, s.schema, s.mariaDB, s.settings = row[0], row[1], row[2], strings.Contains(row[3], "MariaDB"), row[4]
+	if writable := row[6] == "1"; writable {
+		c.watchdog.Reached(socket, s.server)
+	}
 	return s, nil
 }
 

@@ -74,7 +74,7 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	if err != nil {
 		return report, err
 	}
-	configureSessions(conf.ConnConfig)
+	configureSessions(conf.ConnConfig, `pg_is_in_recovery()`) // the check writes nothing, so its role may be read-only
 	d := &database{}
 	if d.pool, err = pgxpool.NewWithConfig(ctx, conf); err != nil {
 		return report, err

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -24,6 +25,7 @@ type database struct {
 	*participant.Participant
 	db        *sql.DB // backed by pool
 	pool      *pgxpool.Pool
+	primary   *primaryFinder
 	worker    *worker
 	metrics   *metrics
 	catalog   *sqlagent.Catalog
@@ -65,19 +67,29 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	if _, set := conn.RuntimeParams["application_name"]; !set {
 		conn.RuntimeParams["application_name"] = applicationPrefix + env.Service
 	}
-	configureSessions(conn)
+	configureSessions(conn, readOnlyCondition)
+	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
 	conf.MaxConns = int32(s.MaxConnections) //nolint:gosec // complete has bounded it
 	conf.MaxConnIdleTime = 5 * time.Minute
 	conf.AfterRelease = resetSession
+	primary := new(primaryFinder)
+	conf.BeforeConnect = primary.beforeConnect
 	pool, err := pgxpool.NewWithConfig(ctx, conf)
 	if err != nil {
 		return nil, err
 	}
-	d := &database{stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1), db: stdlib.OpenDBFromPool(pool), pool: pool, metrics: newMetrics(env.Metrics), log: log}
+	d := &database{
+		db: stdlib.OpenDBFromPool(pool), pool: pool, primary: primary, metrics: newMetrics(env.Metrics), log: log,
+		stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1),
+	}
+	primary.Start(ctx, env, agent.ProbeAfter, d.probe)
 	single := conf.Copy()
 	single.MinConns, single.MinIdleConns, single.MaxConns, single.AfterRelease = 0, 0, 1, nil
 	if d.groups, err = pgxpool.NewWithConfig(ctx, single); err == nil {
 		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout))
+	}
+	if err == nil {
+		err = pool.Ping(ctx) // or the SDK would take the search for the primary for a lock wait
 	}
 	if err != nil {
 		d.Close()
@@ -113,6 +125,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 
 // unreachable reports whether err means that the database is temporarily unavailable.
 func unreachable(err error) bool {
+	if isReadOnly(err) {
+		return true
+	}
 	var server *pgconn.PgError
 	if errors.As(err, &server) {
 		return strings.HasPrefix(server.Code, "57P") || server.Code == "53300" // starting, shutting down, or out of connections
@@ -181,6 +196,7 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 
 // Close implements agent.Database.
 func (d *database) Close() {
+	d.primary.Stop()
 	d.catalog.Close()
 	d.reservations.Close()
 	if d.groups != nil {

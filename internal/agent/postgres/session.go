@@ -17,8 +17,12 @@ import (
 // in a different server session. Timeouts are therefore set within each transaction. The only startup
 // parameters are the application name and the encoding, which every pooler accepts.
 
-// configureSessions configures connections so that they behave the same with or without a pooler.
-func configureSessions(c *pgx.ConnConfig) {
+// readOnlyCondition is an SQL condition that holds on every server but the primary.
+const readOnlyCondition = `current_setting('transaction_read_only')::boolean`
+
+// configureSessions configures connections so that they behave the same with or without a pooler. They skip a
+// host on which the SQL condition unfit holds.
+func configureSessions(c *pgx.ConnConfig, unfit string) {
 	c.RuntimeParams[clientEncoding] = "UTF8" // for payloads and results, regardless of the database's encoding
 	// Avoid named statements, which are session state.
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec
@@ -36,19 +40,22 @@ func configureSessions(c *pgx.ConnConfig) {
 				return err
 			}
 		}
-		return checkServer(ctx, pg)
+		return checkServer(ctx, pg, unfit)
 	}
 }
 
 // throughPooler is the CustomData key that marks a connection through a pooler.
 const throughPooler = "assent pooler"
 
-// errStandby makes pgx try the next host of the DSN.
-var errStandby = participant.Unavailable(errors.New("the server is a standby: the agent needs the primary"))
+// serverStart is the CustomData key for the time at which the server started, which tells servers apart.
+const serverStart = "assent server start"
 
-// checkServer rejects a standby, and records whether the connection goes through a pooler.
-func checkServer(ctx context.Context, pg *pgconn.PgConn) error {
-	results, err := pg.Exec(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`).ReadAll()
+// errStandby makes pgx try the next host of the DSN.
+var errStandby = participant.Unavailable(errors.New("the server is a standby or has default_transaction_read_only=on: the agent needs the primary"))
+
+// checkServer rejects an unfit server, and records whether the connection goes through a pooler.
+func checkServer(ctx context.Context, pg *pgconn.PgConn, unfit string) error {
+	results, err := pg.Exec(ctx, `SELECT `+unfit+`, pg_backend_pid(), extract(epoch FROM pg_postmaster_start_time())`).ReadAll()
 	if err != nil {
 		return fmt.Errorf("check whether the server is the primary: %w", err)
 	}
@@ -56,6 +63,7 @@ func checkServer(ctx context.Context, pg *pgconn.PgConn) error {
 	if string(row[0]) == "t" {
 		return errStandby
 	}
+	pg.CustomData()[serverStart] = string(row[2])
 	if string(row[1]) != strconv.FormatUint(uint64(pg.PID()), 10) { // a pooler reports a made-up PID
 		pg.CustomData()[throughPooler] = true
 	}
@@ -65,18 +73,23 @@ func checkServer(ctx context.Context, pg *pgconn.PgConn) error {
 // resetPoolOnStandby closes all sessions if err says that the server is read-only. The address may lead to a
 // different server by now, and new sessions look for the primary.
 func (d *database) resetPoolOnStandby(err error) {
-	var coded interface{ SQLState() string }
-	if errors.As(err, &coded) && coded.SQLState() == readOnlyTransaction {
+	if isReadOnly(err) {
 		d.pool.Reset()
 	}
+}
+
+func isReadOnly(err error) bool {
+	var coded interface{ SQLState() string }
+	return errors.As(err, &coded) && coded.SQLState() == readOnlyTransaction
 }
 
 // checkSyncCommit is a query that fails if the session's settings let a commit skip the wait for synchronous standbys,
 // or hide the notice that the wait was canceled. A role or database may have such settings, and they cannot
 // be overridden for COMMIT PREPARED, which must run outside a transaction. If the query fails, the SDK's
-// Finish does the waiting.
+// Finish does the waiting. It also fails on a read-only server, whose successor may never receive the commit.
 const checkSyncCommit = `SELECT 1 / (current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') NOT IN ('local', 'off')
-	AND current_setting('client_min_messages') NOT IN ('error', 'fatal', 'panic'))::int`
+	AND current_setting('client_min_messages') NOT IN ('error', 'fatal', 'panic'))::int,
+	1 / (NOT ` + readOnlyCondition + `)::int`
 
 // poolerHint returns advice for an error that comes from PgBouncer itself, or "".
 func poolerHint(err error) string {

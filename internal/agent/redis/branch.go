@@ -119,7 +119,10 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 		if numberErr != nil || sinceErr != nil {
 			return nil, fmt.Errorf("list in-doubt branches: the record of %.64q is damaged", rest[0])
 		}
-		list = append(list, participant.InDoubt{Transaction: id, Branch: uint32(n), SinceMs: since, AgeMs: max(now-since, 0), Cluster: rest[2]})
+		list = append(list, participant.InDoubt{
+			Transaction: id, Branch: uint32(n), SinceMs: since, AgeMs: max(now-since, 0), Cluster: rest[2],
+			HoldsLocks: true, // no other branch can use a reserved key
+		})
 	}
 	return list, nil
 }

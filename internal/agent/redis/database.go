@@ -25,6 +25,7 @@ type database struct {
 	client          *goredis.Client
 	pipeline        *pipeline
 	fence           *participant.Fence
+	watchdog        *agent.Watchdog
 	metrics         *metrics
 	log             *slog.Logger
 }
@@ -46,8 +47,9 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		return nil, err
 	}
 	options.OnConnect = func(ctx context.Context, conn *goredis.Conn) error { return checkServer(ctx, conn, s.TrustSettings) }
+	watchdog := watchConnections(options)
 	d := &database{
-		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix),
+		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix), watchdog: watchdog,
 		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
 	}
 	d.pipeline = startPipeline(ctx, d.client)
@@ -62,7 +64,22 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		d.Close()
 		return nil, d.openError(err, options.TLSConfig != nil)
 	}
+	// The server runs one command at a time, so if one connection gets no response, none does.
+	watchdog.Start(ctx, env, silenceLimit, func(context.Context) { watchdog.CloseAll() })
 	return d, nil
+}
+
+// watchConnections returns a watchdog of the connections that a client with these options will make.
+func watchConnections(options *goredis.Options) *agent.Watchdog {
+	watchdog, dial := new(agent.Watchdog), goredis.NewDialer(options)
+	options.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return watchdog.Track(conn), nil
+	}
+	return watchdog
 }
 
 // openError adds advice to an error of Open, and marks it if it may be temporary.
@@ -82,6 +99,8 @@ func (d *database) openError(err error, usesTLS bool) error {
 		return fmt.Errorf("%w: check the DSN's host name, and specify the server's CA with --dsn-ca", err)
 	case strings.Contains(err.Error(), "tls: ") && strings.Contains(err.Error(), "certificate"): // the server's alert
 		return fmt.Errorf("%w: check --dsn-cert and --dsn-key", err)
+	case errors.Is(err, errReplica), code == "READONLY": // until a switchover has ended
+		return &agent.UnreachableError{Err: err}
 	case isTemporary(code), strings.Contains(detail, "max number of clients"), errors.As(err, &network) && network.Op == "dial":
 		return &agent.UnreachableError{Err: err}
 	case errors.As(err, &broken), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -107,6 +126,7 @@ func (d *database) Registration(baseURL string) participant.Registration {
 
 // Close implements agent.Backend.
 func (d *database) Close() {
+	d.watchdog.Stop()
 	// Close the client first, which ends a call of Forget that is waiting for the server.
 	if err := d.pipeline.close(); err != nil {
 		d.log.Warn("failed to close the connections", "error", err)

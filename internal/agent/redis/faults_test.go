@@ -254,6 +254,7 @@ func TestDemotedServerIsNotTrusted(t *testing.T) {
 		t.Errorf("status on a connection from before: %s", o)
 	}
 	f.expectAllCallsFail(c, func(err error) bool { return strings.Contains(err.Error(), "replica") })
+	expectUnreachable(t, withDSN(server.DSN(0)), "replica")
 	f.do("REPLICAOF NO ONE")
 	f.commit(c)
 }

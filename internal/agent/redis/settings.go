@@ -54,6 +54,8 @@ const (
 	// connectionLifetime bounds how long a changed server setting goes unnoticed, because the settings are
 	// checked on every new connection.
 	connectionLifetime = time.Minute
+	// silenceLimit is below the read timeout, and above the 5 seconds after which a busy server responds with BUSY.
+	silenceLimit = 8 * time.Second
 )
 
 var (
@@ -106,7 +108,7 @@ func (s *Settings) clientOptions(log *slog.Logger) (*goredis.Options, error) {
 		Addr: u.Hosts[0], Username: u.User, Password: u.Password,
 		Protocol: 2, DisableIdentity: true, MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		MaxRetries: -1, DialerRetries: 1, // the coordinator retries, with its own backoff
-		ContextTimeoutEnabled: true, ReadTimeout: 10 * time.Second,
+		ContextTimeoutEnabled: true, DialTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		PoolSize: s.MaxConnections, PipelinePoolSize: -1,
 		ConnMaxLifetime: connectionLifetime, ConnMaxLifetimeJitter: connectionLifetime / 4,
 	}

@@ -1,0 +1,38 @@
+package mysql
+
+import (
+	"context"
+	"net"
+
+	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/assent-tx/assent/internal/agent"
+)
+
+// socketKey is the context key for the *net.Conn in which Connect receives its socket, which the driver does not expose.
+type socketKey struct{}
+
+// newConnector returns a connector that closes the connections to a former primary, once its address leads to a new one.
+func newConnector(config *gomysql.Config) (connector, error) {
+	watchdog := new(agent.Watchdog)
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		conn = watchdog.Track(conn)
+		if socket, ok := ctx.Value(socketKey{}).(*net.Conn); ok {
+			*socket = conn
+		}
+		return conn, nil
+	}
+	base, err := gomysql.NewConnector(config)
+	return connector{base, config.Timeout, watchdog}, err
+}
+
+// probe makes a connection outside of the pool, which may be full of those that wait for a silent server.
+func (c connector) probe(ctx context.Context) {
+	if conn, err := c.Connect(ctx); err == nil {
+		_ = conn.Close()
+	}
+}
