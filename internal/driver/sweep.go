@@ -14,7 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// The leader of shard 0 runs the sweep for the whole cluster. An orphan is rolled back by the leader
+// The leader of shard 0 runs the sweep for the whole cluster. An orphan is ended by the leader
 // of its transaction's home shard, which alone knows the term that the participant checks.
 
 // sweeping implements sweep.Coordinator on a node.
@@ -140,7 +140,7 @@ func (d *Driver) SweepReport() sweep.Report {
 	return sweep.Report{}
 }
 
-// EndOrphan rolls back a listed branch of a transaction that has aborted, and reports whether it
+// EndOrphan ends a listed branch as sweep.Coordinator describes, and reports whether it
 // did. This node must lead the transaction's home shard. An unknown id is first recorded as aborted,
 // so that it can never begin. A transaction that has begun is never aborted.
 func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
@@ -155,11 +155,19 @@ func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, erro
 	if errors.Is(err, &reason.Error{Code: reason.NotOwner}) { // it has just begun
 		return false, nil
 	}
-	if err != nil || !sweep.Abandoned(&t, b.Service, b.Branch) {
+	var phase rm.Phase
+	switch {
+	case err != nil:
 		return false, err
+	case sweep.Abandoned(&t, b.Service, b.Branch):
+		phase = rm.Rollback
+	case b.HoldsLocks && sweep.Revived(&t, b.Service, b.Branch):
+		phase = rm.Commit
+	default:
+		return false, nil
 	}
 	call := &rm.Call{
-		Phase: rm.Rollback, Service: b.Service, Generation: b.Generation,
+		Phase: phase, Service: b.Service, Generation: b.Generation,
 		Txn: id, Branch: b.Branch, Attempt: 1, Shard: id.Shard(d.cfg.Shards), Shards: d.cfg.Shards,
 	}
 	if call.Term, err = d.termForCall(ctx, call.Shard); err != nil {

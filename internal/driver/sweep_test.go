@@ -40,6 +40,21 @@ func TestEndOrphanTouchesOnlyAbandonedBranches(t *testing.T) {
 	}
 }
 
+func TestSweepRepeatsTheCommitOfABranchThatHoldsLocks(t *testing.T) {
+	t.Parallel() // it mostly waits between two listings
+	s, f := start(t, nil), newFake(t, "f")
+	s.register(f, nil)
+	id := s.submit(wire.Submission{Operations: []wire.Operation{op("f", "k")}, Wait: wire.WaitCompleted}).ID
+	cluster, _ := s.driver.HistoryID()
+	before := f.count("commit " + id)
+	listing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"branches":[{"transaction":%q,"branch":1,"cluster":%q,"holds_locks":true}]}`, id, cluster)
+	}))
+	defer listing.Close()
+	s.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
+	s.eventually("a second commit", func() bool { return f.count("commit "+id) > before })
+}
+
 func TestServiceEventsTriggerAnOrphanSweep(t *testing.T) {
 	t.Parallel() // it mostly waits for the gap between two sweeps
 	s, f := start(t, nil), newFake(t, "f")

@@ -26,12 +26,14 @@ type Prepared struct {
 	Branch  uint32    // 1-based
 	Cluster string    // the cluster that prepared it; empty if the service does not know
 	Since   time.Time // zero if the service does not report it
+
+	HoldsLocks bool // no other transaction has used its data since its prepare
 }
 
 const maxClusterBytes = 64
 
 // Add validates a branch as the service reported it, and appends it.
-func (l *Listing) Add(transaction string, branch uint32, cluster string, sinceMs, ageMs int64) error {
+func (l *Listing) Add(transaction string, branch uint32, cluster string, sinceMs, ageMs int64, holdsLocks bool) error {
 	id, err := txnid.Parse(transaction)
 	switch {
 	case err != nil:
@@ -41,7 +43,7 @@ func (l *Listing) Add(transaction string, branch uint32, cluster string, sinceMs
 	case len(l.Branches) == MaxListed:
 		return fmt.Errorf("more than the %d branches that were requested", MaxListed)
 	}
-	b := Prepared{Txn: id, Branch: branch, Cluster: Printable(cluster, maxClusterBytes)}
+	b := Prepared{Txn: id, Branch: branch, Cluster: Printable(cluster, maxClusterBytes), HoldsLocks: holdsLocks}
 	// The age does not depend on the service's clock being right. Either way the time stays
 	// between 1970 and now, which every encoding can represent.
 	switch now := time.Now().UnixMilli(); {

@@ -159,7 +159,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	}
 	// Another service's branch is usually gone once that service has been swept.
 	transient := func(o wire.Orphan) bool {
-		return o.Cause == wire.OrphanRollbackFailed || o.Cause == wire.OrphanOtherService
+		return o.Error != "" || o.Cause == wire.OrphanOtherService
 	}
 	if err != nil || e.disabled.Count > 0 || slices.ContainsFunc(orphans, transient) {
 		e.backoff = min(max(2*e.backoff, firstBackoff), interval)

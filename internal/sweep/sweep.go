@@ -1,5 +1,5 @@
 // Package sweep finds branches that stay prepared at a participant although no transaction will end
-// them. It rolls back those that are safe to roll back, and reports the others.
+// them. It rolls back or commits those for which that is safe, and reports the others.
 //
 // sweep.go sweeps one service, and schedule.go decides when.
 // disabled.go keeps the disabled operations that listings name.
@@ -38,7 +38,7 @@ type Coordinator interface {
 	// Transaction returns the current state of a transaction of any shard.
 	Transaction(ctx context.Context, id string) (wire.Transaction, error)
 	// EndOrphan records the abort of an unknown transaction, and then rolls back the branch if it is
-	// Abandoned. Otherwise it changes nothing and returns false.
+	// Abandoned. It commits one that is Revived and holds its locks. Otherwise it changes nothing and returns false.
 	EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error)
 }
 
@@ -62,7 +62,14 @@ type branchID struct {
 // suspect is a listed branch whose transaction is not open.
 type suspect struct {
 	branchID
-	cause string // why it must not be touched; empty if it may be rolled back
+	verdict
+}
+
+// verdict is what a branch's transaction implies for it.
+type verdict struct {
+	open   bool   // the transaction will end the branch
+	cause  string // why it must not be rolled back; empty if it may be
+	commit bool   // it may be committed
 }
 
 // Abandoned reports whether a branch that a service lists may be rolled back there: its
@@ -70,6 +77,18 @@ type suspect struct {
 // nothing, even after it is resolved: operators resolve those in bulk.
 func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
 	return t.State == "aborted" && !t.Restored && (int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
+}
+
+// Revived reports whether a branch that a service lists belongs to a committed transaction, so that the service has
+// lost its commit. An operator who has settled or resolved the branch may have made its changes by hand, and the
+// cluster that a restore has replaced may have aborted the transaction.
+func Revived(t *wire.Transaction, service string, branch uint32) bool {
+	if t.State != "committed" || t.Restored || branch == 0 || int64(branch) > int64(len(t.Branches)) {
+		return false
+	}
+	b := &t.Branches[branch-1]
+	handled := b.Settlement != nil || b.Resolution != ""
+	return b.Service == service && !handled && (b.State == "committed" || b.Hazard == "unknown")
 }
 
 // willEnd reports whether a restored transaction has yet to end a listed branch. It never ends one that the backup
@@ -146,64 +165,71 @@ func (s *Sweeper) suspects(ctx context.Context, service Service, listed map[bran
 	for _, id := range slices.SortedFunc(maps.Keys(listed), func(a, b branchID) int {
 		return cmp.Or(bytes.Compare(a.txn[:], b.txn[:]), cmp.Compare(a.number, b.number))
 	}) {
-		cause, open, err := s.classify(ctx, service, listed[id])
+		v, err := s.classify(ctx, service, listed[id])
 		switch {
 		case err != nil:
 			failure = cmp.Or(failure, fmt.Errorf("look up transaction %s: %w", id.txn, err))
 			if failures++; failures == maxLookupFailures {
 				return list, failure
 			}
-		case !open:
-			list = append(list, suspect{id, cause})
+		case !v.open:
+			list = append(list, suspect{id, v})
 		}
 	}
 	return list, failure
 }
 
-// classify reports whether a branch's transaction is open, and otherwise why the branch must stay
-// untouched, if it must.
-func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) (cause string, open bool, err error) {
+// classify looks up a branch's transaction.
+func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) (verdict, error) {
 	if b.Cluster != "" && b.Cluster != s.cluster {
-		return wire.OrphanOtherCluster, false, nil
+		return verdict{cause: wire.OrphanOtherCluster}, nil
 	}
 	t, err := s.coordinator.Transaction(ctx, b.Txn.String())
+	var cause string
 	var rejected *reason.Error
 	switch {
 	case errors.As(err, &rejected) && rejected.Code == reason.NotFound:
 	case errors.As(err, &rejected) && rejected.Code == reason.IDExpired:
 		cause = wire.OrphanExpired
 	case err != nil:
-		return "", false, err
+		return verdict{}, err
 	case t.State == "committed":
-		cause = wire.OrphanCommitted
+		// Without locks, later transactions may have changed the data, and the commit would come out of order.
+		return verdict{cause: wire.OrphanCommitted, commit: b.HoldsLocks && Revived(&t, service.Name, b.Branch)}, nil
 	case t.Restored && !willEnd(&t, service.Name, b.Branch):
 		cause = wire.OrphanRestored
 	case t.State != "aborted":
-		return "", true, nil
+		return verdict{open: true}, nil
 	case !Abandoned(&t, service.Name, b.Branch):
 		cause = wire.OrphanOtherService
 	}
 	if cause == "" && b.Cluster == "" {
 		cause = wire.OrphanUnnamedCluster
 	}
-	return cause, false, nil
+	return verdict{cause: cause}, nil
 }
 
-// resolve rolls back the suspects that are still listed and safe to roll back, and returns the rest.
+// resolve ends the suspects that are still listed and safe to end, and returns the rest.
 func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspect) ([]wire.Orphan, error) {
 	listed, _, err := s.list(ctx, service)
 	if err != nil {
 		return nil, err
 	}
-	failures := make(map[branchID]string) // why a branch would still be listed after its rollback
+	failures := make(map[branchID]string) // why a branch would still be listed after its rollback or commit
 	for _, b := range suspects {
-		if b.cause != "" || listed[b.branchID].Cluster != s.cluster { // also if it is no longer listed
+		mayEnd := b.cause == "" || b.commit
+		if !mayEnd || listed[b.branchID].Cluster != s.cluster { // also if it is no longer listed
 			continue
 		}
-		ended, err := s.coordinator.EndOrphan(ctx, wire.ListedBranch{Service: service.Name, Generation: service.Generation, Transaction: b.txn.String(), Branch: b.number})
+		ended, err := s.coordinator.EndOrphan(ctx, wire.ListedBranch{
+			Service: service.Name, Generation: service.Generation, Transaction: b.txn.String(), Branch: b.number, HoldsLocks: b.commit,
+		})
 		switch {
 		case err != nil:
 			failures[b.branchID] = rm.Printable(err.Error(), rm.MaxReasonBytes)
+		case ended && b.commit:
+			failures[b.branchID] = "the service acknowledged the commit, but still lists the branch"
+			s.log.Warn("committed a branch that was prepared although its transaction had committed", "service", service.Name, "transaction", b.txn.String(), "branch", b.number)
 		case ended:
 			failures[b.branchID] = "the service acknowledged the rollback, but still lists the branch"
 			s.log.Warn("rolled back a branch that was still prepared although its transaction had aborted", "service", service.Name, "transaction", b.txn.String(), "branch", b.number)
@@ -218,7 +244,7 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 	for _, b := range suspects {
 		p, still := listed[b.branchID]
 		o := wire.Orphan{Service: service.Name, Transaction: b.txn.String(), Branch: b.number, Cause: b.cause, Since: p.Since, Error: failures[b.branchID]}
-		if o.Error != "" {
+		if o.Error != "" && !b.commit {
 			o.Cause = wire.OrphanRollbackFailed
 		}
 		if o.Cause == wire.OrphanOtherCluster {

@@ -10,7 +10,7 @@ type Orphan struct {
 	Cause       string    `json:"Cause"`            // why the sweep has not ended it: one of the constants below
 	Cluster     string    `json:"Cluster,omitzero"` // with OrphanOtherCluster
 	Since       time.Time `json:"Since"`            // when it was prepared; zero if unknown
-	Error       string    `json:"Error,omitzero"`   // with OrphanRollbackFailed
+	Error       string    `json:"Error,omitzero"`   // why the sweep's rollback or commit failed
 }
 
 // The causes of an Orphan.
@@ -37,4 +37,5 @@ type ListedBranch struct {
 	Generation  uint64 `json:"Generation"` // of the service's registration
 	Transaction string `json:"Transaction"`
 	Branch      uint32 `json:"Branch"`
+	HoldsLocks  bool   `json:"HoldsLocks,omitzero"` // see rm.Prepared
 }

@@ -50,6 +50,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Cluster     string `json:"cluster"`
 		SinceMs     int64  `json:"since_ms"`
 		AgeMs       int64  `json:"age_ms"`
+		HoldsLocks  bool   `json:"holds_locks"`
 	}
 	switch {
 	case json.Unmarshal(withoutMark(body), &page) != nil || json.Unmarshal(page.Branches, &branches) != nil || len(page.Next) > maxPageTokenBytes:
@@ -61,7 +62,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 	}
 	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Verify: page.Verify}
 	for _, b := range branches {
-		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs); err != nil {
+		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)
 		}
 	}

@@ -161,7 +161,7 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 		l.Disabled = r.DisabledOperations()
 	}
 	for _, b := range branches {
-		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs); err != nil {
+		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing: " + err.Error())
 		}
 		if len(l.Branches) == rm.MaxListed {
