@@ -31,6 +31,10 @@ func (c *Config) divideMemory() {
 	memTable := min(max(limit/32, 4<<20), 64<<20)
 	c.Log.MemTableBytes = cmp.Or(c.Log.MemTableBytes, uint64(memTable))
 
+	// A leader loads a whole batch for a follower that is behind, and each entry may hold a request of a MiB.
+	batchEntries := min(max(limit/(16<<20), 32), 256)
+	c.Log.MaxBatchEntries = cmp.Or(c.Log.MaxBatchEntries, int(batchEntries))
+
 	// A body is copied several times on its way into the log.
 	api := &c.API.Limits
 	bodies := min(max(limit/16, 2*int64(api.MaxRequestBytes)), server.DefaultLimits().MaxRequestBytesInFlight)
