@@ -44,9 +44,6 @@ func (s *Shard) setMemory(ev *Memory) {
 // excessRetained returns how many bytes of outcomes this shard should forget early. All shards of a node give up the
 // same fraction of theirs.
 func (s *Shard) excessRetained() int64 {
-	if s.keysNeedRetention() {
-		return 0
-	}
 	keep := int64(math.MaxInt64)
 	for i := range s.memory.Nodes {
 		n := &s.memory.Nodes[i]
@@ -56,6 +53,15 @@ func (s *Shard) excessRetained() int64 {
 		}
 	}
 	return max(s.st.Memory().Retained-keep, 0)
+}
+
+// expendableMs returns the log time up to which ended transactions may be forgotten to free memory.
+func (s *Shard) expendableMs() uint64 {
+	if s.keysNeedRetention() {
+		return s.outdatedMs() // only sagas are retained for longer than this
+	}
+	nowMs := s.st.LogMsAt(s.now.WallMs)
+	return nowMs - min(nowMs, txn.WatermarkLagMs)
 }
 
 // keysNeedRetention reports whether forgetting early could let an idempotency key run twice, because a replica

@@ -116,6 +116,10 @@ func TestIdempotencyKeysAreForgottenEarlyOnlyIntoAHistory(t *testing.T) {
 		if kept := d.s.State().KeyHolder("", "order-1") != nil; kept != noHistory {
 			t.Errorf("without history: %v; key kept: %v", noHistory, kept)
 		}
+		d.pass(int(d.s.cfg.RetentionMs))
+		if d.s.State().Get(keyed.ID) != nil {
+			t.Errorf("without history: %v; the saga holds memory beyond the retention period", noHistory)
+		}
 	}
 }
 

@@ -18,7 +18,7 @@ func (s *Shard) forget(byAge bool) {
 	}
 	var c txn.Forget
 	if byAge {
-		c = s.st.ForgetToFree(s.excessRetained(), s.now.WallMs)
+		c = s.st.ForgetToFree(s.excessRetained(), s.expendableMs())
 	}
 	can := s.st.CanForget(s.now.WallMs)
 	if over := s.st.Done() - s.cfg.RetainedTransactions; can && (over >= s.cfg.ForgetBatch || over > 0 && byAge) {

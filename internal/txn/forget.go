@@ -193,16 +193,15 @@ func (s *State) CanForget(wallMs uint64) bool {
 }
 
 // ForgetToFree returns a FORGET for the oldest outcomes that together need the given memory, or for as many as one
-// FORGET can process. It spares those that ended within WatermarkLagMs of the given wall time.
-func (s *State) ForgetToFree(bytes int64, wallMs uint64) (c Forget) {
-	logMs := s.LogMsAt(wallMs)
+// FORGET can process. It spares those that ended after the given log time.
+func (s *State) ForgetToFree(bytes int64, endedByMs uint64) (c Forget) {
 	for bytes > 0 && c.Count+c.Sagas < ForgetStep {
 		oldest, count := s.done.at(int(c.Count)), &c.Count
 		saga := s.sagas.at(int(c.Sagas))
 		if saga != nil && s.level >= LevelTags && (oldest == nil || saga.endedLogMs < oldest.endedLogMs) {
 			oldest, count = saga, &c.Sagas
 		}
-		if oldest == nil || oldest.endedLogMs+WatermarkLagMs > logMs {
+		if oldest == nil || oldest.endedLogMs > endedByMs {
 			break
 		}
 		*count++
