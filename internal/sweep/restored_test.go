@@ -40,9 +40,9 @@ func TestBranchOfRestoredAbortIsReported(t *testing.T) {
 			tx.Abort = &wire.Abort{}
 		}
 		s := &Sweeper{coordinator: oneTransaction{t: tx}, cluster: ours}
-		cause, open, err := s.classify(t.Context(), Service{Name: "bank"}, rm.Prepared{Branch: c.listed, Cluster: ours})
-		if err != nil || open != c.open || !open && cause != wire.OrphanRestored {
-			t.Errorf("%s: cause = %q, open = %t, error = %v; want open = %t, or else a restored orphan", name, cause, open, err, c.open)
+		v, err := s.classify(t.Context(), Service{Name: "bank"}, rm.Prepared{Branch: c.listed, Cluster: ours})
+		if err != nil || v.open != c.open || !v.open && v.cause != wire.OrphanRestored {
+			t.Errorf("%s: cause = %q, open = %t, error = %v; want open = %t, or else a restored orphan", name, v.cause, v.open, err, c.open)
 		}
 		if Abandoned(&tx, "bank", c.listed) {
 			t.Errorf("%s: the branch may be rolled back", name)
