@@ -838,8 +838,6 @@ BEGIN
 	PERFORM assent_v1.check_server(prepared);
 	IF current_setting('synchronous_commit') = 'off' THEN
 		PERFORM assent_v1.fail('AS005', 'PostgreSQL has synchronous_commit=off for this role and database: a vote could be lost in a power failure; set it to on');
-	ELSIF current_setting('transaction_read_only') <> 'off' THEN
-		PERFORM assent_v1.fail('AS005', 'PostgreSQL has default_transaction_read_only=on for this role and database: set it to off');
 	END IF;
 	PERFORM assent_v1.create_tables(coalesce((r ->> 'actions')::boolean, false));
 	IF prepared AND EXISTS (SELECT FROM assent_outcome o WHERE o.state = 'prepared') THEN
