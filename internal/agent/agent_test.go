@@ -27,10 +27,11 @@ const cluster = "c0ffee00c0ffee00c0ffee00c0ffee00"
 
 // holding is a database that holds branches, and is its own settings.
 type holding struct {
-	mu        sync.Mutex
-	held      []string // transactions with a prepared branch
-	belongsTo string
-	closed    bool
+	holdsLocks bool
+	mu         sync.Mutex
+	held       []string // transactions with a prepared branch
+	belongsTo  string
+	closed     bool
 }
 
 func (h *holding) Validate() error { return nil }
@@ -59,7 +60,7 @@ func (h *holding) InDoubt(_ context.Context, _ string, _ uint32, limit int) (lis
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, id := range h.held[:min(len(h.held), limit)] {
-		list = append(list, participant.InDoubt{Transaction: id, Branch: 1, SinceMs: time.Now().Add(-time.Hour).UnixMilli()})
+		list = append(list, participant.InDoubt{Transaction: id, Branch: 1, SinceMs: time.Now().Add(-time.Hour).UnixMilli(), HoldsLocks: h.holdsLocks})
 	}
 	return list, nil
 }

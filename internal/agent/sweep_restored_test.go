@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
@@ -24,6 +26,26 @@ func TestSweepReportsBranchOfRestoredTransaction(t *testing.T) {
 		}
 		if hazards := testutil.ToFloat64(a.metrics.hazards); len(h.held) != 1 || hazards != 1 {
 			t.Errorf("%s: %d prepared branches and %v hazards, want 1 and 1", state, len(h.held), hazards)
+		}
+	}
+}
+
+func TestSweepLeavesACommittedBranchToTheCoordinatorFirst(t *testing.T) {
+	var wakes atomic.Int32
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, ":wake") {
+			wakes.Add(1)
+		}
+		fmt.Fprintf(w, `{"cluster":%q,"state":"committed"}`, cluster)
+	}))
+	t.Cleanup(srv.Close)
+	a := open(t, &holding{belongsTo: cluster, held: []string{"01a20000-0000-7000-8000-000000000001"}, holdsLocks: true}, srv.URL)
+	for _, want := range []string{"0 wakes, 0 hazards", "1 wakes, 0 hazards", "1 wakes, 1 hazards"} {
+		if err := a.Sweep(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintf("%d wakes, %v hazards", wakes.Load(), testutil.ToFloat64(a.metrics.hazards)); got != want {
+			t.Errorf("%s, want %s", got, want)
 		}
 	}
 }
