@@ -32,7 +32,8 @@ func newAgentSDK(p *Participant) *agentSDK {
 
 // admits reports, without querying the database, whether checkCall would accept the call. If so, it notes its watermark.
 func (a *agentSDK) admits(c *Call) bool {
-	known := a.p.checkIdentity(c) == nil && a.Serves(c.Cluster, c.Transaction) && a.p.incarnations.Known(c.Cluster, c.Token)
+	newest := a.Incarnations.Known(c.Cluster, c.Token) && a.p.incarnations.Known(c.Cluster, c.Token)
+	known := newest && a.p.checkIdentity(c) == nil && a.Serves(c.Cluster, c.Transaction)
 	if known {
 		a.Forget.Observe(c.home(), c.ForgottenBelow, c.VerifiedRun)
 	}
@@ -112,7 +113,7 @@ func (a *agentSDK) NewGroup() agentlink.Group[Call, Vote] {
 }
 
 type group struct {
-	driver  backend.AgentDriver
+	driver  backend.GroupDriver
 	closing []agentlink.Statement
 	lowest  map[protocol.Home]string // the lowest transaction id that has voted, of each shard
 }
@@ -186,14 +187,14 @@ func (a *agentSDK) VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error) {
 		if v, found, err := a.driver.VoteOnOwn(ctx, own); err != nil || found {
 			return v, err
 		}
-		v, err := a.Record(ctx, own.WithVerdict(noVote(notPreparedReason, false)))
+		step, err := a.Apply(ctx, own.WithVerdict(noVote(notPreparedReason, false)))
 		if !errors.Is(err, store.ErrBranchBusy) {
-			return v, err
+			return step.Vote(), err
 		}
 		if v, found, err := a.driver.VoteOnOwn(ctx, own); err != nil || found {
 			return v, err
 		}
-		return v, store.ErrOwnBranchOpen
+		return backend.Vote{}, store.ErrOwnBranchOpen
 	})
 	return Vote(v), err
 }

@@ -294,7 +294,13 @@ func (p *Participant) checkCall(ctx context.Context, c *Call) error {
 	if err := p.branches.Bind(ctx, c.Cluster, c.Transaction); err != nil {
 		return err
 	}
-	return p.incarnations.Check(ctx, c.Cluster, c.Token, p.branches.RaiseIncarnation)
+	// The first call for each table reads what other processes have stored.
+	if err := p.tableOf(c).Incarnations.Check(ctx, c.Cluster, c.Token, p.branches.RaiseIncarnation); err != nil {
+		return err
+	}
+	// An incarnation that has called for one table also fences the other.
+	alreadyStored := func(_ context.Context, _, incarnation string) (string, error) { return incarnation, nil }
+	return p.incarnations.Check(ctx, c.Cluster, c.Token, alreadyStored)
 }
 
 // carryChecked is Carry for a call that may write. It checks the call first, and returns no response with an error.

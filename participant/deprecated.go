@@ -7,12 +7,14 @@ import (
 
 	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/postgres"
+	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
 // Earlier versions exported these for Assent's own agents, which now use internal/agentlink. They keep working.
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 type Statement agentlink.Statement
 
 func exportStatements(statements []agentlink.Statement) (exported []Statement) {
@@ -22,7 +24,7 @@ func exportStatements(statements []agentlink.Statement) (exported []Statement) {
 	return exported
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 type Script struct {
 	Begin          string
 	Insert, Settle Statement
@@ -32,22 +34,22 @@ type Script struct {
 	level sql.IsolationLevel
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (s *Script) Guard(n int) (expression, probe string, params [][]byte) {
 	expression, probe = postgres.ScriptGuard(n, s.level)
 	return expression, probe, s.guard
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) Script(c *Call) (Script, bool) {
 	s, ok := p.agent.Script(c)
 	return Script{s.Begin, Statement(s.Insert), Statement(s.Settle), s.End, s.Settle.Params, p.cfg.Isolation}, ok
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) Prepared(c *Call) { p.agent.Prepared(c) }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) CommitScript(c *Call) (string, bool) { return p.agent.CommitScript(c) }
 
 // Deprecated: A service that reserves should use a Handler.
@@ -66,39 +68,51 @@ func (r *Reservations) or(linked agentlink.Reservations) agentlink.Reservations 
 	}}
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (c *Call) AsReservation(record json.RawMessage, reserve func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error)) *Call {
 	return new(agentSDK).AsReservation(c, record, reserve)
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error {
 	return p.agent.StoreDefinition(ctx, version, definition)
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error) {
 	return p.agent.Definition(ctx, tx, version)
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) CanGroup(ctx context.Context, c *Call) bool { return p.agent.CanGroup(ctx, c) }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) NewGroupScript() *GroupScript {
-	return &GroupScript{*p.agent.NewGroup().(*group)}
+	driver, ok := p.branches.Driver.(backend.GroupDriver)
+	if !ok {
+		driver = postgres.Groups(p.branches.Backend)
+	}
+	return &GroupScript{group{driver: driver, lowest: map[protocol.Home]string{}}}
 }
 
-// Deprecated: Only Assent's agents need it.
-type GroupScript struct{ group }
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
+type GroupScript struct{ group group }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
+func (g *GroupScript) Accept(c *Call, results []json.RawMessage) Vote {
+	return g.group.Accept(c, results)
+}
+
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
+func (g *GroupScript) Refuse(c *Call, no error) Vote { return g.group.Refuse(c, no) }
+
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 type GroupCall struct {
 	*Call
 	WasRefused bool
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (g *GroupScript) Rows(calls []GroupCall) []Statement {
 	members := make([]agentlink.Member[Call], len(calls))
 	for i, c := range calls {
@@ -107,15 +121,15 @@ func (g *GroupScript) Rows(calls []GroupCall) []Statement {
 	return exportStatements(g.group.Rows(members))
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (g *GroupScript) Closing() []Statement { return exportStatements(g.group.Closing()) }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) AllowOwnBranches(ctx context.Context) error {
 	return p.agent.AllowOwnBranches(ctx)
 }
 
-// Deprecated: Only Assent's agents need it.
+// Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (p *Participant) VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error) {
 	return p.agent.VoteOnOwnBranch(ctx, c)
 }

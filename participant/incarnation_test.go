@@ -99,3 +99,32 @@ func TestPrepareOfARestoredClusterFencesOlderActions(t *testing.T) {
 		t.Errorf("an action of the replaced incarnation: error = %v, want ErrStale", err)
 	}
 }
+
+func TestFirstActionAndFirstPrepareEachReadTheStoredIncarnation(t *testing.T) {
+	configure := func(c *participant.Config) {
+		c.Handler = handler{}
+		c.Actions = map[string]participant.Action{"notify": {
+			Do: func(context.Context, *sql.Tx, json.RawMessage) (json.RawMessage, error) { return nil, nil },
+		}}
+	}
+	send := func(p *participant.Participant, action bool, incarnation string) (err error) {
+		c := asOf(prepareCall(id(1000), `1`), eraCluster, incarnation)
+		if action {
+			c.Phase, c.Action = participant.PhaseDo, "notify"
+			_, err = participant.ActionsOf(p).Do(t.Context(), c)
+		} else {
+			_, err = p.Prepare(t.Context(), c)
+		}
+		return err
+	}
+	for _, action := range []bool{true, false} {
+		file := ledgerFile(t)
+		p, other := start(t, openLedger(t, file), configure), start(t, openLedger(t, file), configure)
+		if err := errors.Join(send(p, !action, "00000001"), send(other, false, "00000002")); err != nil {
+			t.Fatal(err)
+		}
+		if err := send(p, action, "00000001"); !errors.Is(err, participant.ErrStale) {
+			t.Errorf("action %t: error = %v, want ErrStale", action, err)
+		}
+	}
+}

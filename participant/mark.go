@@ -73,11 +73,7 @@ func (cfg *Config) hasMarkCheck() bool {
 func (p *Participant) checkMark(ctx context.Context, c *Call) (backend.Vote, error) {
 	a, call := p.actions, c.as(outcome.Check)
 	call.Branch = markBranch
-	var step backend.Step
-	err := a.DB.Transact(ctx, a.Bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
-		step, err = a.Enter(ctx, tx, call)
-		return true, err
-	})
+	step, err := a.Apply(ctx, call)
 	if err == nil {
 		err = a.AwaitDurable(ctx, call, step.Row.State)
 	}

@@ -4,6 +4,7 @@ package participant_test
 
 import (
 	"database/sql"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -41,4 +42,21 @@ func rollbackOvertaken(t *testing.T, s *postgres) {
 		}
 	}
 	vote(t, second, prepareCall(transaction, `1`), "yes")
+}
+
+func lockedRowOfAnEndedBranch(t *testing.T, s *postgres) {
+	dsn := s.database(t)
+	db := openPostgres(t, dsn+"&lock_timeout=50")
+	p := start(t, db, func(c *participant.Config) {
+		c.Dialect, c.Handler, c.Preparer = participant.PostgreSQLPrepared(), nil, scripted(nil)
+	})
+	c := of(prepareCall(id(1), `"a"`))
+	c.Phase = participant.PhaseExecute
+	finish(t, p, c.Transaction, participant.PhaseRollback, participant.OutcomeRolledBack)
+	lock := must(openPostgres(t, dsn).Begin())(t)
+	defer func() { _ = lock.Rollback() }()
+	must(lock.Exec(`SELECT FROM assent_outcome FOR UPDATE`))(t)
+	if _, err := p.Execute(t.Context(), c); err == nil || !strings.Contains(err.Error(), "a lock was not granted in time") {
+		t.Errorf("error = %v, want a lock timeout", err)
+	}
 }

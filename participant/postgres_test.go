@@ -50,6 +50,7 @@ func TestPostgreSQLSuiteOnASharedServer(t *testing.T) {
 		{"executes race", executeRaces},
 		{"executes see commits", executeSeesCommits},
 		{"executes conflict", executeConflicts},
+		{"an execute reports a lock timeout", lockedRowOfAnEndedBranch},
 		{"executes wait", executeWaits},
 		{"an open branch cannot be prepared", openBranchCannotBePrepared},
 		{"a branch is open in another process", openInAnotherProcess},

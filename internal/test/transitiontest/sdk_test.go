@@ -83,6 +83,7 @@ func startSDK(t *testing.T, cfg participant.Config) (*participant.Participant, T
 			return work(ctx, tx, `UPDATE counter SET n = n - 1`, nil)
 		},
 	}}
+	cfg.Actions["check"] = participant.Marked()
 	p, err := participant.New(t.Context(), cfg)
 	must(t, err)
 	t.Cleanup(p.Close)
@@ -95,6 +96,5 @@ func startSDK(t *testing.T, cfg participant.Config) (*participant.Participant, T
 func TestSQLiteFollowsTheTransitions(t *testing.T) {
 	t.Parallel()
 	db := open(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "db")+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
-	_, target := startSDK(t, participant.Config{DB: db, Dialect: participant.SQLite(), Handler: service(reserve)})
-	runWithEvidence(t, target)
+	runSDK(t, participant.Config{DB: db, Dialect: participant.SQLite(), Handler: service(reserve)})
 }

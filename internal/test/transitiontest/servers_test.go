@@ -94,8 +94,7 @@ func runModes(t *testing.T, kind string, rows, prepared participant.Dialect, cre
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.DB, _ = create(t)
-			_, target := startSDK(t, cfg)
-			runWithEvidence(t, target)
+			runSDK(t, cfg)
 		})
 	}
 	t.Run("agent", func(t *testing.T) {

@@ -40,13 +40,14 @@ type Config struct {
 type Backend struct {
 	Driver
 	Config
-	DB         *localtx.DB
-	Queries    store.Queries
-	Table      string
-	Actions    bool   // Table is that of actions
-	FirstScope int64  // see scope.go
-	Identity   string // of the data
-	Forget     fence.Forgetter
+	DB           *localtx.DB
+	Queries      store.Queries
+	Table        string
+	Actions      bool   // Table is that of actions
+	FirstScope   int64  // see scope.go
+	Identity     string // of the data
+	Forget       fence.Forgetter
+	Incarnations fence.Incarnations
 
 	Working     localtx.Policy // local transactions that run the service's work
 	Bookkeeping localtx.Policy // those that do not run it

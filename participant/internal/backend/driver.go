@@ -81,6 +81,11 @@ type AgentDriver interface {
 	AllowOwn(ctx context.Context) error
 	// VoteOnOwn returns the vote of an own branch that is prepared.
 	VoteOnOwn(ctx context.Context, c Call) (v Vote, found bool, err error)
+	GroupDriver
+}
+
+// GroupDriver provides the statements of a group of reservations.
+type GroupDriver interface {
 	GroupRows(calls []Member) []agentlink.Statement
 	GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement
 	// GroupClosing takes the lowest transaction id that has voted, of each shard.

@@ -101,6 +101,15 @@ func (b *Backend) Enter(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) 
 	return Step{Step: step, LocalID: claim.LocalID}, err
 }
 
+// Apply is Enter in a local transaction of its own, for a call that has no work.
+func (b *Backend) Apply(ctx context.Context, c *Call) (step Step, err error) {
+	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
+		step, err = b.Enter(ctx, tx, c)
+		return step.HasRow(), err
+	})
+	return step, err
+}
+
 // revisit applies a call to the row that its insert has found.
 func (b *Backend) revisit(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) {
 	r, err := store.ReadRow(ctx, tx, b.Queries.Lock, c.BranchKey)
@@ -155,7 +164,7 @@ func (b *Backend) Visit(ctx context.Context, c *Call) (step Step, err error) {
 		}
 		return true, err
 	})
-	if b.Dialect.Prepared && b.Dialect.LockTimeout(err) { // InnoDB waits for a row that is not committed
+	if b.Dialect.LocksHiddenRows && b.Dialect.LockTimeout(err) {
 		err = store.ErrBranchBusy
 	}
 	return step, err

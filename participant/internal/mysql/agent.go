@@ -17,7 +17,7 @@ import (
 const groupValues = `,(` + store.InsertValues + `, 'assent:group', 0)`
 
 // GroupRows uses as few statements as possible, because the server parses each one and responds to it separately.
-func (d *XADriver) GroupRows(calls []backend.Member) (statements []agentlink.Statement) {
+func (d driver) GroupRows(calls []backend.Member) (statements []agentlink.Statement) {
 	var values []byte
 	var transitions []backend.Transition
 	decisions := make(map[backend.Transition][]*backend.Call)
@@ -59,11 +59,11 @@ func groupEnd(t backend.Transition, decisions []*backend.Call) agentlink.Stateme
 	return agentlink.Statement{SQL: string(append(text, ')'))}
 }
 
-func (*XADriver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {
+func (driver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {
 	return agentlink.Statement{SQL: string(appendQuery(nil, store.UpdateResults, results, key.Transaction, key.Branch))}
 }
 
-func (d *XADriver) GroupClosing(lowest map[protocol.Home]string) (statements []agentlink.Statement) {
+func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agentlink.Statement) {
 	for h, id := range lowest { // in any order: all must succeed
 		guard := appendQuery(nil, failIf(store.IsBelowWatermark), h.Shards, h.Shard, d.B.ShardScope(h), id)
 		statements = append(statements, agentlink.Statement{SQL: string(guard)})

@@ -38,6 +38,7 @@ func PreparedDialect() store.Dialect {
 	d := Dialect()
 	d.Name, d.Prepared = "MySQL with XA transactions", true
 	d.MayEndTxEarly = false // after a deadlock the transaction rejects every statement but XA ROLLBACK
+	d.LocksHiddenRows = true
 	d.RefusalReason = xaRefusalReason
 	d.CheckTables = store.CheckNothingReserved("MySQL")
 	return d

@@ -68,7 +68,10 @@ var (
 		WHERE txn = $5 AND branch = $6 AND state = $7 AND term <= $2 AND (token <= $3 OR $3 = '')`
 )
 
-func (d *PreparedDriver) GroupRows(calls []backend.Member) []agentlink.Statement {
+// Groups returns PostgreSQL's statements for the rows of any backend.
+func Groups(b *backend.Backend) backend.GroupDriver { return driver{backend.Plain{B: b}} }
+
+func (d driver) GroupRows(calls []backend.Member) []agentlink.Statement {
 	statements := make([]agentlink.Statement, len(calls))
 	for i, m := range calls {
 		if c := m.Call; c.Kind == outcome.Prepare {
@@ -81,18 +84,18 @@ func (d *PreparedDriver) GroupRows(calls []backend.Member) []agentlink.Statement
 	return statements
 }
 
-func (*PreparedDriver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {
+func (driver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {
 	return bind(groupResults, results, key.Transaction, int64(key.Branch))
 }
 
-func (d *PreparedDriver) GroupClosing(lowest map[protocol.Home]string) (statements []agentlink.Statement) {
+func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agentlink.Statement) {
 	for h, id := range lowest { // in any order: all must succeed
 		statements = append(statements, bind(groupGuard, int64(h.Shards), int64(h.Shard), d.B.ShardScope(h), id))
 	}
 	return append(statements, agentlink.Statement{SQL: `SELECT ` + keepDurable})
 }
 
-func (d *PreparedDriver) bindInsert(query string, c *backend.Call) agentlink.Statement {
+func (d driver) bindInsert(query string, c *backend.Call) agentlink.Statement {
 	args, _ := d.B.InsertArgs(c, d.B.FirstRow(c)) // a record is valid JSON
 	return bind(query, args...)
 }
