@@ -33,6 +33,7 @@ run_part() {
 		run ./internal/test/mysqltest ./internal/agent/mysql
 		run ./participant ./internal/test/reservations -run MySQL
 		run ./internal/declare -run WithServer
+		run -tags integration,deep ./internal/test/e2e -run '^TestDatabase(Failover|Restore)/mysql'
 		run_tagged ./internal/test/own ./examples/conformance/client ./internal/test/sdks -run '^TestMySQL'
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
