@@ -16,7 +16,19 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 		}
 		d.log.Warn("cannot install the schema assent_v1, which only own branches need: have an administrator run the output of `assent schema postgres --role ROLE`", "error", err)
 	}
+	d.warnOfOutdatedSchema(ctx)
 	return d.worker.SDK.AllowOwnBranches(ctx)
+}
+
+// warnOfOutdatedSchema warns if the agent's role could not update the functions, which SDKs in this database depend on.
+func (d *database) warnOfOutdatedSchema(ctx context.Context) {
+	var outdated bool
+	err := d.db.QueryRowContext(ctx, `SELECT coalesce(bool_and(p.proname <> 'await_standbys_of'), false)
+		FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1'`).Scan(&outdated)
+	if err == nil && outdated {
+		d.log.Warn("the functions in assent_v1 are outdated, so Python, TypeScript and Java participants in this database can lose votes in a failover: " +
+			"have the functions' owner run the output of `assent schema postgres`")
+	}
 }
 
 // Vote handles the prepare of an own branch.

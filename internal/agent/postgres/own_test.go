@@ -3,6 +3,7 @@
 package postgres
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 )
@@ -24,5 +25,15 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 	start(t, limited, nil)
 	if !queryValue[bool](t, db, installed) {
 		t.Fatal("the functions are not installed in the role's empty schema")
+	}
+
+	var log strings.Builder
+	d := &database{db: db, log: slog.New(slog.NewTextHandler(&log, nil))}
+	d.warnOfOutdatedSchema(t.Context())
+	mustExec(t, db, `DROP FUNCTION assent_v1.await_standbys_of`)
+	before := log.String()
+	d.warnOfOutdatedSchema(t.Context())
+	if before != "" || !strings.Contains(log.String(), "outdated") {
+		t.Errorf("logged %q for current functions, and then %q for outdated ones", before, log.String())
 	}
 }
