@@ -10,10 +10,12 @@ import (
 	"github.com/assent-tx/assent/participant/internal/serve"
 )
 
-// Evidence lets the coordinator find the commits that the database has lost in a failover or a restore. The
-// handler calls it; applications do not.
-func (p *Participant) Evidence(ctx context.Context, c *Call, branches []evidence.Branch) (evidence.Report, error) {
-	if err := p.checkIdentity(c); err != nil {
+// evidenceSource keeps the embedded field unexported.
+type evidenceSource = evidence.Source
+
+// readEvidence lets the coordinator find the commits that the database has lost in a failover or a restore.
+func (p *Participant) readEvidence(ctx context.Context, identity string, branches []evidence.Branch) (evidence.Report, error) {
+	if err := p.checkIdentity(&Call{Identity: identity}); err != nil {
 		return evidence.Report{}, err
 	}
 	return p.branches.Evidence(p.mayOverflow(ctx, PhaseStatus), branches)
@@ -35,8 +37,8 @@ func checkEvidenceRequest(r *evidence.Request) error {
 	return nil
 }
 
-func (h *binding) serveEvidence(ctx context.Context, w http.ResponseWriter, c *Call, source evidence.Source[Call]) {
-	report, err := source.Evidence(ctx, c, c.verify.Branches)
+func (h *binding) serveEvidence(ctx context.Context, w http.ResponseWriter, c *Call, read evidence.ReadFunc) {
+	report, err := read(ctx, c.Identity, c.verify.Branches)
 	if err != nil {
 		h.writeError(w, string(c.Phase), nil, err)
 		return

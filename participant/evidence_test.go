@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -13,7 +14,7 @@ func TestRowsAreDeletedOnlyOnTheVerifiedRun(t *testing.T) {
 		db := openLedger(t, ledgerFile(t))
 		begin := func() (*participant.Participant, string) {
 			p := start(t, db, func(c *participant.Config) { c.Handler = handler{} })
-			report, err := p.Evidence(t.Context(), &participant.Call{}, nil)
+			report, err := evidence.Of(p)(t.Context(), "", nil)
 			if err != nil {
 				t.Fatal(err)
 			}

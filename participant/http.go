@@ -256,8 +256,8 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 	case PhaseExecute:
 		h.execute(ctx, w, c)
 	case PhaseStatus:
-		if source, can := h.resource.(evidence.Source[Call]); can && c.verify != nil {
-			h.serveEvidence(ctx, w, c, source)
+		if read := evidence.Of(h.resource); read != nil && c.verify != nil {
+			h.serveEvidence(ctx, w, c, read)
 			return
 		}
 		o, err := h.resource.Status(ctx, c)
@@ -349,7 +349,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Disabled map[string]string `json:"disabled_operations,omitempty"`
 		Verify   bool              `json:"verify,omitempty"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
-	_, page.Verify = h.resource.(evidence.Source[Call])
+	page.Verify = evidence.Of(h.resource) != nil
 	if r, has := h.resource.(interface{ DisabledOperations() map[string]string }); has {
 		page.Disabled = r.DisabledOperations()
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/pool"
@@ -19,6 +20,8 @@ import (
 // for concurrent use, and several processes may share the database. A database serves only one
 // coordinator cluster.
 type Participant struct {
+	evidenceSource
+
 	cfg          Config
 	log          *slog.Logger
 	auth         *serve.Authenticator
@@ -95,6 +98,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	p.branches = p.startTable(b)
 	p.actions = p.startTable(b.ForActions())
 	p.open.start(p)
+	p.evidenceSource = evidence.NewSource(p.readEvidence)
 	p.agent = newAgentSDK(p)
 	link.SDK = p.agent
 	return p, nil

@@ -43,9 +43,23 @@ type Watermark struct {
 	Below  string `json:"below"`
 }
 
-// Source is a participant.Resource that responds to a Request. C is participant.Call.
-type Source[C any] interface {
-	Evidence(ctx context.Context, c *C, branches []Branch) (Report, error)
+// ReadFunc responds to a Request that is meant for the data with the given identity.
+type ReadFunc func(ctx context.Context, identity string, branches []Branch) (Report, error)
+
+// Source is embedded by a participant.Resource that responds to a Request. It adds nothing to the resource's API.
+type Source struct{ read ReadFunc }
+
+// NewSource returns a Source that calls read.
+func NewSource(read ReadFunc) Source { return Source{read} }
+
+func (s Source) reader() ReadFunc { return s.read }
+
+// Of returns the function of the Source that a resource embeds, or nil.
+func Of(resource any) ReadFunc {
+	if s, ok := resource.(interface{ reader() ReadFunc }); ok {
+		return s.reader()
+	}
+	return nil
 }
 
 // ErrUnverified means that no record was deleted, because the coordinator has not verified the server's run.

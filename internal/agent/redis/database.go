@@ -16,11 +16,14 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant"
 )
 
 // database holds branches in one numbered database of a server.
 type database struct {
+	evidence.Source
+
 	service, prefix string
 	client          *goredis.Client
 	pipeline        *pipeline
@@ -52,6 +55,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix), watchdog: watchdog,
 		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
 	}
+	d.Source = evidence.NewSource(d.readEvidence)
 	d.pipeline = startPipeline(ctx, d.client)
 	err = d.checkRights(ctx)
 	if err == nil {

@@ -27,9 +27,9 @@ end
 for _, value in ipairs(redis.call('HGETALL', metaKey)) do table.insert(reply, value) end
 return reply`)
 
-// Evidence implements evidence.Source.
-func (d *database) Evidence(ctx context.Context, c *participant.Call, branches []evidence.Branch) (evidence.Report, error) {
-	if err := d.fence.CheckIdentity(c); err != nil {
+// readEvidence is an evidence.ReadFunc.
+func (d *database) readEvidence(ctx context.Context, identity string, branches []evidence.Branch) (evidence.Report, error) {
+	if err := d.fence.CheckIdentity(&participant.Call{Identity: identity}); err != nil {
 		return evidence.Report{}, err
 	}
 	ids := make([]any, len(branches))

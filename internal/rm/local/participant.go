@@ -51,8 +51,8 @@ func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm
 	case rm.Rollback:
 		return p.outcome(ctx, c, participant.PhaseRollback, p.resource.Finish)
 	case rm.Status:
-		if source, can := p.resource.(evidence.Source[participant.Call]); can && c.Verify != nil {
-			return p.evidence(ctx, c, source)
+		if read := evidence.Of(p.resource); read != nil && c.Verify != nil {
+			return p.evidence(ctx, c, read)
 		}
 		return p.outcome(ctx, c, participant.PhaseStatus, p.resource.Status)
 	case rm.List:
@@ -138,9 +138,9 @@ func (p *Participant) outcome(ctx context.Context, c *rm.Call, phase participant
 	return rm.Finished(c.Phase, outcome)
 }
 
-func (p *Participant) evidence(ctx context.Context, c *rm.Call, source evidence.Source[participant.Call]) rm.Result {
+func (p *Participant) evidence(ctx context.Context, c *rm.Call, read evidence.ReadFunc) rm.Result {
 	call := translate(c, participant.PhaseStatus)
-	report, err := source.Evidence(ctx, call, c.Verify.Branches)
+	report, err := read(ctx, c.Identity, c.Verify.Branches)
 	if err != nil {
 		return p.failed(call, err)
 	}
@@ -156,7 +156,7 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 		return p.failed(&participant.Call{Phase: participant.Phase(rm.List.String())}, err)
 	}
 	l := &rm.Listing{}
-	_, l.Verify = p.resource.(evidence.Source[participant.Call])
+	l.Verify = evidence.Of(p.resource) != nil
 	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
 		l.Disabled = r.DisabledOperations()
 	}
