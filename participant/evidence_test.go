@@ -1,6 +1,7 @@
 package participant_test
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,4 +41,15 @@ func TestRowsAreDeletedOnlyOnTheVerifiedRun(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestTablesThatAreStillBeingLoadedAreNoEvidence(t *testing.T) {
+	db := openLedger(t, ledgerFile(t))
+	p := start(t, db, func(c *participant.Config) { c.Handler = handler{} })
+	if _, err := db.ExecContext(t.Context(), `DELETE FROM assent_watermark`); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := evidence.Of(p)(t.Context(), "", nil); !errors.Is(err, participant.ErrIdentity) {
+		t.Errorf("error = %v, want %v", err, participant.ErrIdentity)
+	}
 }

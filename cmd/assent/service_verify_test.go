@@ -75,6 +75,7 @@ func TestRestoredDatabaseIsCriticalUntilItsLostCommitsAreResolved(t *testing.T) 
 	}
 	o.says("status", exitCritical, "The database of east has lost 2 commits")
 	o.says("service verify east --list", exitFailed, lost[0], lost[1], "order=4711 east west west:committed", "resolve east --count 2")
+	o.says("service delete east", exitRefused, "STILL_NEEDED")
 	o.says("service resolve east --count 1 --reason repaired", exitRefused, "LOST_COMMITS_CHANGED")
 	for range 2 {
 		o.says("service resolve east --count 2 --reason repaired", exitOK)

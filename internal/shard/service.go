@@ -1,6 +1,9 @@
 package shard
 
-import "github.com/assent-tx/assent/internal/txn"
+import (
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
+)
 
 // The registry is stored in shard 0. Removing a service takes two records: DRAIN_SERVICE, after which no
 // transaction may begin there, and REMOVE_SERVICE, once the last one has ended.
@@ -32,10 +35,16 @@ func (s *Shard) putService(ev *PutService) {
 }
 
 func (s *Shard) deleteService(ev *DeleteService) {
-	if s.admit(ev.Token) {
-		s.waitService(ev.Name, serviceWaiter{token: ev.Token, drain: true})
-		s.command(txn.AppendDrainService(s.audited(txn.Audit{Deed: txn.DeedDelete, Subject: ev.Name}), ev.Name))
+	if !s.admit(ev.Token) {
+		return
 	}
+	if v := s.st.Service(ev.Name); v != nil && len(v.Verification.Lost) > 0 { // the list would go with it
+		hint := "repair and resolve them first: assent service verify " + ev.Name + " --list"
+		s.reject(ev.Token, reason.New(reason.StillNeeded, hint, "service %q has unresolved lost commits", ev.Name))
+		return
+	}
+	s.waitService(ev.Name, serviceWaiter{token: ev.Token, drain: true})
+	s.command(txn.AppendDrainService(s.audited(txn.Audit{Deed: txn.DeedDelete, Subject: ev.Name}), ev.Name))
 }
 
 // changeService proposes a command that a log of a lower level rejects. The audit entry may be empty.

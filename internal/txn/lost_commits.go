@@ -32,6 +32,9 @@ type Verification struct {
 	More    bool   // commits with higher ids are lost too, and are listed once these are resolved
 	SinceMs uint64 // when the first of Lost was found
 	Caveat  string // what could not be verified then, or else when the server last changed
+	// Unguarded means that a server which lacks one of Lost may have raised its watermark above it. Until then, a
+	// watermark above a listed commit proves that its server has that commit.
+	Unguarded bool
 
 	// An operator has resolved these, and the ids up to ResolvedThrough. They are not reported again.
 	Resolved        []txnid.ID
@@ -67,17 +70,21 @@ type Compared struct {
 	Run, Caveat string
 	Lost        []txnid.ID
 	Found       []txnid.ID // listed as lost, but present after all
+	Unguarded   bool       // the server may raise its watermark even under NoRun
 }
 
 // AppendCompared appends a COMPARED command.
 func AppendCompared(dst []byte, c *Compared) []byte {
 	dst = uv(str(append(dst, byte(kindCompared)), c.Service), c.Generation)
-	dst = str(str(dst, c.Run), truncate(c.Caveat))
+	dst = flag(str(str(dst, c.Run), truncate(c.Caveat)), c.Unguarded)
 	return appendIDs(appendIDs(dst, c.Lost), c.Found)
 }
 
 func (r *reader) compared() *Compared {
-	return &Compared{Service: r.string(), Generation: r.uint(), Run: r.string(), Caveat: r.string(), Lost: r.lostIDs(), Found: r.lostIDs()}
+	return &Compared{
+		Service: r.string(), Generation: r.uint(), Run: r.string(), Caveat: r.string(), Unguarded: r.bool(),
+		Lost: r.lostIDs(), Found: r.lostIDs(),
+	}
 }
 
 func (s *State) applyCompared(c *Compared) {
@@ -106,6 +113,7 @@ func (s *State) applyCompared(c *Compared) {
 	if v.More && c.Run != "" {
 		v.Run = NoRun // only the database knows the rest
 	}
+	v.Unguarded = len(v.Lost) > 0 && (v.Unguarded || c.Unguarded || v.Run != NoRun)
 	s.storeVerification(service, v)
 }
 
@@ -169,13 +177,14 @@ func (r *reader) lostIDs() (ids []txnid.ID) {
 // appendVerification appends what follows each service in a snapshot, from version 14.
 func appendVerification(dst []byte, v *Verification) []byte {
 	dst = appendIDs(str(dst, v.Run), v.Lost)
-	dst = str(uv(flag(dst, v.More), v.SinceMs), v.Caveat)
+	dst = flag(str(uv(flag(dst, v.More), v.SinceMs), v.Caveat), v.Unguarded)
 	return append(appendIDs(dst, v.Resolved), v.ResolvedThrough[:]...)
 }
 
 func (r *reader) serviceWithVerification() *Service {
 	service := r.serviceWithBroker()
-	v := Verification{Run: r.string(), Lost: r.lostIDs(), More: r.bool(), SinceMs: r.uint(), Caveat: r.string(), Resolved: r.lostIDs()}
+	v := Verification{Run: r.string(), Lost: r.lostIDs(), More: r.bool(), SinceMs: r.uint(), Caveat: r.string(), Unguarded: r.bool()}
+	v.Resolved = r.lostIDs()
 	copy(v.ResolvedThrough[:], r.take(len(v.ResolvedThrough)))
 	service.Verification = v
 	return service

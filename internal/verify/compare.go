@@ -24,6 +24,7 @@ type comparison struct {
 	coordinator Coordinator
 	service     *txn.Service
 	server      server
+	guarded     bool // the server cannot raise its watermark meanwhile
 
 	compared, prepared int
 	lost, found        []txnid.ID // the changes to the service's list
@@ -32,6 +33,7 @@ type comparison struct {
 	historySince    time.Time // earlier transactions were needed, but have left the history
 	gaps            uint64    // records that the history lacks after that
 	refilling       bool      // some of them may still arrive
+	unchecked       int       // listed commits whose records the server would have deleted
 }
 
 // commit is a branch that must have a record.
@@ -48,6 +50,7 @@ func (v *Verifier) compare(ctx context.Context, c *comparison) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	c.reviewListed()
 	for shard := range c.coordinator.Shards() {
 		if err := c.compareShard(ctx, shard); err != nil {
 			return err
@@ -55,6 +58,26 @@ func (v *Verifier) compare(ctx context.Context, c *comparison) error {
 	}
 	c.trimLost()
 	return nil
+}
+
+// reviewListed examines the listed commits that are below the server's watermarks, and so have no record either way.
+func (c *comparison) reviewListed() {
+	stored := &c.service.Verification
+	for _, id := range stored.Lost {
+		switch {
+		case !isBelow(id, c.server.Watermarks):
+		case c.guarded && !stored.Unguarded:
+			c.found = append(c.found, id)
+		default:
+			c.unchecked++
+		}
+	}
+}
+
+func isBelow(id txnid.ID, watermarks []evidence.Watermark) bool {
+	return slices.ContainsFunc(watermarks, func(w evidence.Watermark) bool {
+		return w.Shards > 0 && id.Shard(w.Shards) == w.Shard && id.String() < w.Below
+	})
 }
 
 // trimLost keeps the lowest ids. One more than the limit shows the log that the list continues.
@@ -94,7 +117,9 @@ func (c *comparison) compareShard(ctx context.Context, shard uint32) error {
 			return err
 		}
 		for _, b := range commits {
-			c.judge(b, watermarks)
+			if b.outcome != rm.OutcomeUnknown || !mayBeDeleted(b.id, watermarks, &page.History) {
+				c.judge(b)
+			}
 		}
 	}
 	return nil
@@ -197,13 +222,16 @@ func (c *comparison) readSingly(ctx context.Context, shard uint32, commits []com
 	return c.assumedWatermarks(ctx, shard)
 }
 
-func (c *comparison) judge(b commit, watermarks []evidence.Watermark) {
-	covers := func(w evidence.Watermark) bool {
-		return w.Shards > 0 && b.id.Shard(w.Shards) == w.Shard && b.id.String() < w.Below
+// mayBeDeleted reports whether a missing record proves nothing. A transaction that precedes the history may be from
+// a backup with another number of shards, and then the watermark of any shard may have deleted its record.
+func mayBeDeleted(id txnid.ID, watermarks []evidence.Watermark, history *wire.Coverage) bool {
+	if unixMs(id.UnixMs()).Before(history.CompleteSince) {
+		return slices.ContainsFunc(watermarks, func(w evidence.Watermark) bool { return id.String() < w.Below })
 	}
-	if b.outcome == rm.OutcomeUnknown && slices.ContainsFunc(watermarks, covers) {
-		return
-	}
+	return isBelow(id, watermarks)
+}
+
+func (c *comparison) judge(b commit) {
 	c.compared++
 	if b.outcome == rm.OutcomePrepared { // it can still commit, and the sweep finds it
 		c.prepared++

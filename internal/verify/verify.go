@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -51,7 +52,9 @@ type Horizon struct {
 
 const (
 	// settleTime is how long a new run is watched. Acknowledgements from the old server may still arrive meanwhile.
-	settleTime   = 15 * time.Second
+	settleTime = 15 * time.Second
+	// recoveryTime is how long unresolved losses hold the watermark, so that a server which has them can be recognized.
+	recoveryTime = 6 * time.Hour
 	idsPerRecord = 10_000
 )
 
@@ -62,6 +65,7 @@ type progress struct {
 	comparison wire.Comparison
 	run        string    // of the latest comparison
 	runSince   time.Time // when the first comparison of that run began
+	final      bool      // that run needs no further comparison
 
 	servers    [][]string // see wire.DatabaseProblem
 	splitSince time.Time
@@ -72,6 +76,7 @@ type progress struct {
 type server struct {
 	evidence.Report          // empty if the service reports none
 	instances       []string // that use it
+	mixed           bool     // an instance of an older version raises the watermark on any run
 }
 
 // check compares a service's commits if its server has changed, or if an operator has requested it.
@@ -93,7 +98,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	case requested:
 	case on.Run == "": // it was downgraded
 		return v.setRun(ctx, service, "", "")
-	case on.Run == stored.Run, repeated && (!settled || stored.More):
+	case on.Run == stored.Run, repeated && !settled, repeated && p.final && holdsWatermark(stored):
 		return nil
 	}
 	run := stored.Run
@@ -104,11 +109,12 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 		}
 	}
 	began := time.Now()
-	c := &comparison{coordinator: v.coordinator, service: service, server: on}
+	c := &comparison{coordinator: v.coordinator, service: service, server: on, guarded: moved && !on.mixed}
 	if err := v.compare(ctx, c); err != nil {
 		return err
 	}
-	if settled && !c.refilling {
+	final := settled && !c.refilling
+	if final {
 		run = on.Run
 	}
 	if err := v.record(ctx, c, run); err != nil {
@@ -117,7 +123,12 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	if !repeated {
 		p.run, p.runSince = on.Run, began
 	}
+	p.final = final
 	p.comparison = wire.Comparison{At: time.Now(), Compared: c.compared, Prepared: c.prepared, Unverified: c.unverified()}
+	if c.unchecked > 0 {
+		const format = "%d of the listed commits are too old to compare again. If you have switched servers since, check their data."
+		p.comparison.Unverified = append(p.comparison.Unverified, fmt.Sprintf(format, c.unchecked))
+	}
 	if len(c.lost) > 0 {
 		v.log.Error("a service's database has lost commits: see assent service verify", "service", service.Name, "commits", len(c.lost))
 	} else if moved {
@@ -128,6 +139,12 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 		return errors.New("the history has a gap that is still being refilled")
 	}
 	return nil
+}
+
+// holdsWatermark reports whether the list of lost commits still depends on the database's old watermark.
+func holdsWatermark(v *txn.Verification) bool {
+	recoverable := len(v.Lost) > 0 && !v.Unguarded && time.Since(unixMs(v.SinceMs)) < recoveryTime
+	return recoverable || v.More
 }
 
 func (p *progress) noteServers(servers []server) {
@@ -158,9 +175,13 @@ func (v *Verifier) probe(ctx context.Context, service *txn.Service) ([]server, e
 	}
 	calls.Wait()
 	byRun := map[string]server{}
+	mixed := false
+	for i, r := range reports {
+		mixed = mixed || r.Run == "" && errs[i] == nil
+	}
 	for i, r := range reports {
 		if r.Run != "" {
-			byRun[r.Run] = server{r, append(byRun[r.Run].instances, names[i])}
+			byRun[r.Run] = server{r, append(byRun[r.Run].instances, names[i]), mixed}
 		}
 	}
 	if len(byRun) > 0 {
@@ -208,7 +229,7 @@ func (v *Verifier) record(ctx context.Context, c *comparison, run string) error 
 		parts = append(parts, txn.Compared{Found: ids})
 	}
 	for ids := range slices.Chunk(c.lost, idsPerRecord) {
-		parts = append(parts, txn.Compared{Lost: ids, Caveat: caveat})
+		parts = append(parts, txn.Compared{Lost: ids, Caveat: caveat, Unguarded: !c.guarded})
 	}
 	for _, part := range parts {
 		part.Service, part.Generation = c.service.Name, c.service.Generation
@@ -221,6 +242,9 @@ func (v *Verifier) record(ctx context.Context, c *comparison, run string) error 
 	}
 	if c.service.Verification.Run == "" {
 		caveat = "" // the server is not known to have changed
+	}
+	if latest := v.coordinator.Service(c.service.Name); latest != nil && run != "" && holdsWatermark(&latest.Verification) {
+		run = txn.NoRun
 	}
 	return v.setRun(ctx, c.service, run, caveat)
 }

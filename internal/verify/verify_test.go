@@ -29,12 +29,12 @@ func TestRestoreListsExactlyTheLostCommitsUntilTheyAreResolved(t *testing.T) {
 		w.use(backup, nil)
 		w.commit(backup, 10)
 		w.pass(time.Minute)
-		w.expect("b", lost...)
+		w.expect(txn.NoRun, lost...)
 
 		w.register("one")
 		w.restart()
 		w.apply(txn.AppendResolveLost(nil, "db", 1))
-		w.expect("b", lost...)
+		w.expect(txn.NoRun, lost...)
 		if problems, _ := w.report(); len(problems) != 1 || problems[0].Lost != len(lost) || problems[0].Partial {
 			w.t.Errorf("problems = %+v", problems)
 		}
@@ -65,7 +65,7 @@ func TestLateAcknowledgementFromTheOldServerIsListed(t *testing.T) {
 		w.expect(txn.NoRun)
 		lost := w.commit(db, 1)
 		w.pass(time.Minute)
-		w.expect("b", lost...)
+		w.expect(txn.NoRun, lost...)
 	})
 }
 
@@ -117,6 +117,17 @@ func TestWatermarkOfAnEarlierShardCountStillApplies(t *testing.T) {
 	})
 }
 
+func TestRowsDeletedByAnotherShardAfterAReshardAreNotLost(t *testing.T) {
+	inWorld(t, func(w *world, db *database) {
+		w.commit(db, 10)
+		w.forget(db)
+		w.coverage.CompleteSince = unixMs(w.watermarkMs + 1)
+		db.watermarks = db.watermarks[:1]
+		w.verify()
+		w.expect("a")
+	})
+}
+
 func TestComparisonIsDiscardedIfTheServerChanges(t *testing.T) {
 	inWorld(t, func(w *world, db *database) {
 		backup := db.copy("b")
@@ -135,10 +146,10 @@ func TestCommitsThatReappearLeaveTheList(t *testing.T) {
 		onOriginal, onBackup := w.commit(db, 3), w.commit(backup, 2)
 		w.use(backup, backup)
 		w.pass(time.Minute)
-		w.expect("b", onOriginal...)
+		w.expect(txn.NoRun, onOriginal...)
 		w.use(db, db)
 		w.pass(time.Minute)
-		w.expect("a", onBackup...)
+		w.expect(txn.NoRun, onBackup...)
 	})
 }
 
@@ -159,7 +170,7 @@ func TestInstancesOnDifferentServersAreReportedAndKeepTheEvidence(t *testing.T) 
 		}
 		w.use(db, nil)
 		w.pass(time.Minute)
-		w.expect("a", lost...)
+		w.expect(txn.NoRun, lost...)
 	})
 }
 
@@ -193,7 +204,7 @@ func TestShortHistoryMakesTheListPartial(t *testing.T) {
 		if c := w.verify(); len(c.Unverified) != 2 {
 			w.t.Errorf("comparison = %+v, want the history's start and its gap", c)
 		}
-		w.expect("b", lost)
+		w.expect(txn.NoRun, lost)
 	})
 }
 
@@ -221,10 +232,48 @@ func TestFullListContinuesAfterItIsResolved(t *testing.T) {
 		w.expect(txn.NoRun, lost[:txn.MaxLost]...)
 		w.apply(txn.AppendResolveLost(nil, "db", txn.MaxLost))
 		w.pass(time.Minute)
-		w.expect("b", lost[txn.MaxLost:]...)
+		w.expect(txn.NoRun, lost[txn.MaxLost:]...)
 		w.apply(txn.AppendResolveLost(nil, "db", 3))
 		w.restart()
-		w.verify()
+		w.pass(time.Minute)
 		w.expect("b")
 	})
+}
+
+func TestRecoveredCommitsLeaveTheListAlthoughTheirRowsAreDeleted(t *testing.T) {
+	inWorld(t, func(w *world, db *database) {
+		w.use(db.copy("b"), nil)
+		w.commit(db, 3)
+		w.forget(db)
+		w.pass(time.Minute)
+		w.restart()
+		w.use(db, nil)
+		w.pass(time.Minute)
+		w.expect("a")
+	})
+}
+
+func TestWatermarkOfTheServerThatLostCommitsDoesNotClearThem(t *testing.T) {
+	for wait, second := range map[time.Duration]*database{recoveryTime: nil, 0: {}} { // the latter is an older instance
+		inWorld(t, func(w *world, db *database) {
+			backup := db.copy("b")
+			w.use(backup, second)
+			lost := w.commit(db, 3)
+			w.pass(time.Minute)
+			w.unlocked(func() {
+				w.stop()
+				time.Sleep(wait)
+			})
+			w.start()
+			w.pass(time.Minute)
+			w.expect("b", lost...)
+			w.forget(backup)
+			w.use(backup.copy("c"), nil)
+			w.pass(time.Minute)
+			if c := w.verify(); len(c.Unverified) != 1 {
+				w.t.Errorf("comparison = %+v, want a remark on the listed commits", c)
+			}
+			w.expect("c", lost...)
+		})
+	}
 }

@@ -64,6 +64,9 @@ type session interface {
 func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) (report evidence.Report, err error) {
 	read := func(s session) (err error) {
 		report.Run, err = b.readRun(ctx, s)
+		if err == nil {
+			err = b.checkLoaded(ctx, s)
+		}
 		if err == nil && len(branches) > 0 {
 			report.Outcomes, err = b.readOutcomes(ctx, s, branches)
 		}
@@ -78,6 +81,18 @@ func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) 
 		err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) { return false, read(tx) })
 	}
 	return report, err
+}
+
+// checkLoaded fails if the identity is missing. So are the watermarks then, and deleted rows would look lost.
+func (b *Backend) checkLoaded(ctx context.Context, s session) error {
+	var stored sql.NullString
+	if err := s.QueryRowContext(ctx, b.Queries.ReadForgotten, store.IdentityRow, 0, 0).Scan(&stored); err != nil {
+		return fmt.Errorf("read the identity of the database: %w", err)
+	}
+	if stored.String != b.Identity {
+		return fmt.Errorf("%w: assent_watermark lacks the identity; a dump may still be loading", protocol.ErrIdentity)
+	}
+	return nil
 }
 
 // readRun fails on a standby, where a missing row proves nothing.

@@ -229,8 +229,9 @@ var inbox = store.InboxQueries{
 	Expire:           `DELETE FROM assent_inbox WHERE consumer = ? AND handled_ms < ? ORDER BY handled_ms, id_hash LIMIT ?`,
 }
 
-// readRun takes the server's start time from the upper bits of UUID_SHORT, which needs no privilege. The table's
-// creation time differs in a dump that was loaded into the same server.
+// readRun takes the server's start time from the upper bits of UUID_SHORT, which needs no privilege. The tables'
+// creation times differ in a dump that was loaded into the same server.
 const readRun = `SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id, UUID_SHORT() >> 24, DATABASE(),
-	(SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'assent_outcome')),
+	(SELECT SUM(UNIX_TIMESTAMP(create_time)) FROM information_schema.tables
+		WHERE table_schema = DATABASE() AND table_name IN ('assent_outcome', 'assent_watermark'))),
 	` + readOnlyCondition

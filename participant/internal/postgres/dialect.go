@@ -184,6 +184,8 @@ var inbox = store.InboxQueries{
 		SELECT id_hash FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 ORDER BY handled_ms LIMIT $3))`,
 }
 
-// readRun includes the table's file, which differs in a dump that was loaded into the same server.
-const readRun = `SELECT concat(extract(epoch FROM pg_postmaster_start_time())::numeric, ' ', pg_relation_filepath('assent_outcome')),
+// readRun includes the table's file, which differs in a dump that was loaded into the same server. The primary key
+// marks the end of that load.
+const readRun = `SELECT concat(extract(epoch FROM pg_postmaster_start_time())::numeric, ' ', pg_relation_filepath('assent_outcome'),
+		(SELECT indisprimary FROM pg_index WHERE indrelid = 'assent_outcome'::regclass AND indisprimary)),
 	current_setting('transaction_read_only')::boolean`
