@@ -60,6 +60,7 @@ func (d *Driver) WakeAt(ctx context.Context, at uint32, service string, idle boo
 		return d.askIdle(ctx, at, service)
 	}
 	if at == 0 {
+		d.verifier.Suspect(service) // SQL agents wake their service when they reach another server
 		d.RequestSweep(service)
 	}
 	token := shard.Token(d.tokens.Add(1))

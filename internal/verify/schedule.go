@@ -48,6 +48,7 @@ type entry struct {
 	name      string
 	due       time.Time
 	notified  bool               // check it even if it has never reported a run
+	suspected bool               // the next check compares even if the run is the verified one
 	requested bool               // an operator waits for the next check
 	awaited   bool               // an operator waits for the running one
 	cancel    context.CancelFunc // nil unless a check is running
@@ -87,6 +88,18 @@ func (v *Verifier) Notify(name string) {
 	defer v.mu.Unlock()
 	e := v.entry(service)
 	e.notified, e.due = true, time.Time{}
+}
+
+// Suspect makes the next check of a watched service compare its commits. An instance may have used another server
+// for a moment, between two checks.
+func (v *Verifier) Suspect(name string) {
+	service := v.coordinator.Service(name)
+	if service == nil || service.Verification.Run == "" {
+		return
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.entry(service).suspected = true
 }
 
 // Request schedules a comparison, whether or not the service's server has changed.
@@ -148,12 +161,16 @@ func (v *Verifier) startDue(ctx context.Context, checks *sync.WaitGroup) {
 	for _, service := range due[:min(len(due), startsPerTick, maxRunning-v.running)] {
 		ctx, cancel := context.WithCancel(ctx)
 		e := v.entry(service)
-		p, requested := e.progress, e.requested
+		p, requested, suspected := e.progress, e.requested, e.suspected
+		e.suspected = false
 		e.cancel, e.awaited, e.requested = cancel, requested, false
 		v.running++
 		checks.Go(func() {
 			defer cancel()
-			err := v.check(ctx, service, &p, requested)
+			err := v.check(ctx, service, &p, requested || suspected)
+			if err != nil && suspected {
+				v.Suspect(service.Name)
+			}
 			v.finish(e, &p, err)
 		})
 	}

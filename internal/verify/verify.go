@@ -79,7 +79,7 @@ type server struct {
 	mixed           bool     // an instance of an older version raises the watermark on any run
 }
 
-// check compares a service's commits if its server has changed, or if an operator has requested it.
+// check compares a service's commits if its server has changed, or on request.
 func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress, requested bool) error {
 	servers, err := v.probe(ctx, service)
 	p.noteServers(servers)

@@ -277,3 +277,24 @@ func TestWatermarkOfTheServerThatLostCommitsDoesNotClearThem(t *testing.T) {
 		})
 	}
 }
+
+func TestDetourBetweenTwoChecksIsComparedOnceItIsSuspected(t *testing.T) {
+	inWorld(t, func(w *world, db *database) {
+		lost := w.commit(db.copy("b"), 1)
+		w.use(nil, nil)
+		w.unlocked(func() { w.verifier.Suspect("db") })
+		w.pass(time.Minute)
+		w.use(db, db)
+		w.pass(time.Minute)
+		w.expect("a", lost...)
+	})
+}
+
+func TestOlderInstanceMakesTheComparisonPartial(t *testing.T) {
+	inWorld(t, func(w *world, db *database) {
+		w.use(db, db.copy(""))
+		if c := w.verify(); len(c.Unverified) != 1 || !strings.Contains(c.Unverified[0], "older version") {
+			w.t.Errorf("comparison = %+v", c)
+		}
+	})
+}
