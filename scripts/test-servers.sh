@@ -30,7 +30,7 @@ run_part() {
 	case $part in
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
-		run ./internal/test/mysqltest ./internal/agent/mysql
+		run ./internal/test/mysqltest ./internal/agent/mysql ./internal/test/transitiontest
 		run ./participant ./internal/test/reservations -run MySQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^TestDatabase(Failover|Restore)/mysql'
