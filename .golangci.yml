@@ -97,6 +97,7 @@ linters:
             - github.com/assent-tx/assent/internal/auth/signature # likewise
             - github.com/assent-tx/assent/internal/unanswered # likewise
             - github.com/assent-tx/assent/internal/batch # likewise
+            - github.com/assent-tx/assent/internal/evidence # likewise
             - github.com/assent-tx/assent/internal/outcome # likewise
             - github.com/assent-tx/assent/internal/agentlink # likewise, and outcome
           deny:
@@ -202,7 +203,7 @@ linters:
       - std-error-handling
     rules:
       # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|batch|cluster/([^/]+\.go|peer)|conformance|console|demo/(bench|ledger|localserver|serveproc|shop)|driver|findings/(cache|snapshot)|history|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed)|participant|discovery|rm|[^/]+\.go)
+      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|batch|cluster/([^/]+\.go|peer)|conformance|console|demo/(bench|ledger|localserver|serveproc|shop)|driver|findings/(cache|snapshot)|history|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed|verify)|participant|discovery|rm|[^/]+\.go)
         linters: [forbidigo]
         text: outside the edges
       - path: _test\.go$

@@ -35,7 +35,7 @@ SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|keys|order|sessions|si
 
 # The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
 # start few goroutines or are expensive with it.
-CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|test/(client|own|reservations)
+CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|verify|test/(client|own|reservations)
 CONCURRENT  = /assent/(assenttest|discovery|participant(/internal/.*)?|internal/($(CONCURRENT_INTERNAL)))$$
 OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|console|demo/.*|typed))$$
 

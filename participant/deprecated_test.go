@@ -1,4 +1,3 @@
-//nolint:staticcheck // these tests keep the deprecated functions working
 package participant_test
 
 import (

@@ -21,10 +21,10 @@ const (
 	// minQueueingUs is the shortest wait that is taken for queueing rather than jitter.
 	minQueueingUs = 20_000
 
-	// paceDoublesUs is how long a backlog counts as overloaded after a rejection.
+	// overloadLastsUs is how long a backlog counts as overloaded after a rejection.
 	overloadLastsUs = 2_000_000
 	// paceDoublesUs is the time in which the pace doubles while the queue stays short.
-	paceDoublesUs = 3_000_000
+	paceDoublesUs = 2_000_000
 )
 
 // These are the percentages of its time that a transaction may be predicted to wait. The first is generous, so that
@@ -252,7 +252,7 @@ func (b *backlog) judge(nowUs, budgetUs int64, u user) (waitUs, limitUs int64) {
 // rate that was measured too low corrects itself.
 func (b *backlog) accepted(nowUs, budgetUs int64) {
 	if b.overloadedFor(nowUs, budgetUs) {
-		doublings := (nowUs - b.overflowedUs) / overloadLastsUs
+		doublings := (nowUs - b.overflowedUs) / paceDoublesUs
 		b.pacedUntilUs = max(b.pacedUntilUs, nowUs) + b.paceUs>>doublings
 	}
 }

@@ -80,8 +80,8 @@ func TestOldestOutcomesMakeRoomForNewWork(t *testing.T) {
 	d := newSteady(t, 1)
 	d.step(memoryOf(d.s, budget))
 	first := d.newActions(txn.Undoable, 10, "healthy")
-	d.offer(first)
-	d.fillMemory(txn.Undoable, "healthy")
+	_ = d.offer(first)
+	_ = d.fillMemory(txn.Undoable, "healthy")
 	d.step(memoryOf(d.s, budget))
 	if d.s.State().Get(first.ID) == nil || d.s.State().Aside() > 0 {
 		t.Fatal("a saga is forgotten as soon as it has ended")
@@ -108,7 +108,7 @@ func TestIdempotencyKeysAreForgottenEarlyOnlyIntoAHistory(t *testing.T) {
 		d := newSteady(t, 1)
 		keyed := d.newActions(txn.Undoable, 10, "healthy")
 		keyed.Claim = KeyClaim{Key: "order-1", AbsentBelow: 1}
-		d.offer(keyed)
+		_ = d.offer(keyed)
 		d.pass(txn.WatermarkLagMs + 100)
 		report := memoryOf(d.s, 1)
 		report.Nodes = append(report.Nodes, NodeMemory{Name: "follower", BudgetBytes: 1 << 30, NoHistory: noHistory})
@@ -183,7 +183,7 @@ func TestMemoryEstimateCoversTheHeap(t *testing.T) {
 	} {
 		d, before := newSteady(t, 1), liveHeap()
 		for range 5000 {
-			d.offer(d.newActions(c.kind, c.payloadBytes, c.services...))
+			_ = d.offer(d.newActions(c.kind, c.payloadBytes, c.services...))
 		}
 		heap := liveHeap() - before
 		use := d.s.State().Memory()

@@ -192,7 +192,7 @@ func outcomeOf(status int, body []byte, failure error) (outcome, error) {
 	case t.State == "aborted", t.State == "aborting":
 		return outcomeAborted, nil
 	}
-	return outcomeUnknown, nil
+	return outcomeUnknown, nil //nolint:nilerr // under load, a failed request is a result
 }
 
 // Print writes the report in human-readable form.
