@@ -10,6 +10,9 @@
 // end transactions. Retries have their own queues and a bounded share of the slots, so that calls which
 // keep failing cannot starve first attempts. All shards of a node share a service's queues.
 //
+// Under overload, slots go to the calls that can still lead to a commit; see the classes in service.go.
+// latency.go keeps calls from piling up inside a service.
+//
 // A service's actions have a separate queue and slots, with some reserved for undo. After-commit actions
 // (messages) have a third set. Among those, messages that have timed out before have the lowest priority
 // and get at most half of the slots.

@@ -141,6 +141,42 @@ func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
 	})
 }
 
+// ID_EXPIRED is what makes the driver look for the outcome in the history.
+func TestForgottenIDIsNotTakenForNewWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, func(cfg *shard.Config) { cfg.RetentionMs = 1000 })
+		w.register("stock", busyService())
+		s := wire.Submission{Operations: at("stock", "old")(0)}
+		s.ID = w.begin(0, s.Operations...)
+		time.Sleep(time.Minute)
+		w.offer(submits(at("stock", "")), phase{10, 80})
+		time.Sleep(4 * time.Second)
+		if got := outcome(w.driver.Submit(t.Context(), s)); got != string(reason.IDExpired) {
+			t.Error(got)
+		}
+	})
+}
+
+func TestStepThatAbortsAFailedJoinIsNotRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("stock", busyService())
+		w.offer(takesSteps(at("stock", "")), phase{10, 80})
+		time.Sleep(4 * time.Second)
+		begun, err := w.driver.Begin(t.Context(), wire.Beginning{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		join := func(key string) string {
+			own := wire.StepOperation{Own: true, Operation: wire.Operation{Service: "stock", Locks: []wire.DeclaredLock{{Key: key}}}}
+			return outcome(w.driver.Enlist(t.Context(), begun.ID, wire.Step{Key: key, Operations: []wire.StepOperation{own}}))
+		}
+		if joined, aborted := join("own/stock"), join("own/stock/abort"); joined != overloaded || aborted != "active" {
+			t.Errorf("the join got %s, and the step after its failure %s", joined, aborted)
+		}
+	})
+}
+
 func TestVitalsNameTheOverloadedService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)

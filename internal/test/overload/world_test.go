@@ -124,7 +124,8 @@ func (w *world) register(name string, s *service) *service {
 	w.services.Store(name, s)
 	url := "http://" + name + ".invalid/"
 	_, err := w.driver.PutService(w.t.Context(), wire.ServiceSpec{
-		Name: name, PrepareURL: url, CommitURL: url, RollbackURL: url, ExecuteURL: url, MaxInFlight: s.maxInFlight,
+		Name: name, PrepareURL: url, CommitURL: url, RollbackURL: url, ExecuteURL: url, VoteURL: url,
+		Identity: name, MaxInFlight: s.maxInFlight,
 		Actions: []wire.Action{{Name: "charge", DoURL: url, UndoURL: url}, {Name: "book", DoURL: url, UndoURL: url}, {Name: "send", DoURL: url}},
 	})
 	if err != nil {
