@@ -100,6 +100,9 @@ func TestNormalLoadCommitsSoonAfterABurst(t *testing.T) {
 		if failed := l.failures(25); len(failed) > 0 {
 			t.Errorf("failures from 5 s after the burst: %v", failed)
 		}
+		if l.slowest(25) > 4 {
+			t.Error("the burst's queue has not drained 5 s after it")
+		}
 	})
 }
 
