@@ -110,14 +110,14 @@ func TestDocumentedPermissionsSuffice(t *testing.T) {
 	}
 	f.allow(ids(), kadm.OpCreate) // meaningless for a transactional id, but ends the default permission
 	f.allow(topicACL(f.markerTopic()), kadm.OpDescribe, kadm.OpCreate)
+	_, err := f.tryOpen(s)
+	wantError(t, err, "Write on the transactional id")
+	f.allow(ids(), kadm.OpWrite)
 	for _, permission := range []kadm.ACLOperation{kadm.OpDescribeConfigs, kadm.OpWrite, kadm.OpRead} {
 		_, err := f.tryOpen(s)
 		wantError(t, err, "Read, Write and DescribeConfigs on the marker topic")
 		f.allow(topicACL(f.markerTopic()), permission)
 	}
-	_, err := f.tryOpen(s)
-	wantError(t, err, "Write on the transactional id")
-	f.allow(ids(), kadm.OpWrite)
 	a, err := f.tryOpen(s)
 	f.must(err)
 
