@@ -40,7 +40,7 @@ func (c *Cluster) checkIsolation() {
 			reaches[member] = h.status.Reaches
 		}
 	}
-	isolated := !c.removed.Load() && placement.Isolated(c.self.Member, reaches) // nobody calls a removed node
+	isolated := !c.removed.Load() && placement.Isolated(c.self.Member, reaches) // no peer calls a removed node
 	c.isolation = c.isolation.after(isolated, time.Now())
 }
 

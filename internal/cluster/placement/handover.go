@@ -47,7 +47,7 @@ func Isolated(member string, reaches map[string][]string) bool {
 	failing := 0
 	// order does not matter: the members are counted
 	for _, reached := range reaches {
-		// A member that reaches nobody is more likely to have the fault itself.
+		// A member that reaches no peer is more likely to have the fault itself.
 		if len(reached) > 0 && !slices.ContainsFunc(reached, leadsToMember) {
 			failing++
 		}

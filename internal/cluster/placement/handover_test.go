@@ -65,7 +65,7 @@ func TestMemberIsIsolatedIfMostCannotCallIt(t *testing.T) {
 		{"all reach it", reaches{"b": {"a", "c"}, "c": {"a", "b"}}, false},
 		{"a relay reaches it", reaches{"b": {"c"}, "c": {"a", "b"}}, false},
 		{"none reaches it", reaches{"b": {"c"}, "c": {"b"}}, true},
-		{"the others reach nobody", reaches{"b": nil, "c": nil}, false},
+		{"the others reach no peer", reaches{"b": nil, "c": nil}, false},
 		{"only an isolated member reaches it", reaches{"b": {"a"}, "c": {"d", "e"}, "d": {"c", "e"}, "e": {"c", "d"}}, true},
 		{"a minority is cut off", reaches{"b": {"a"}, "c": {"a"}, "d": {"e"}, "e": {"d"}}, false},
 	} {
