@@ -30,7 +30,11 @@ func TestServiceWakeTriggersAnImmediateRetry(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
-		_, _ = io.WriteString(w, `{"vote":"yes"}`) // fails only if the client has disconnected
+		response := `{"vote":"yes"}`
+		if r.URL.Path == "/status" { // a wake probes this if ordinary retries have already ended every branch
+			response = `{"outcome":"unknown"}`
+		}
+		_, _ = io.WriteString(w, response) // fails only if the client has disconnected
 	}))
 	t.Cleanup(shop.Close)
 	assent := func(args ...string) string {
@@ -52,13 +56,20 @@ func TestServiceWakeTriggersAnImmediateRetry(t *testing.T) {
 		t.Errorf("too few committing transactions:\n%s", out)
 	}
 	mended.Store(true)
-	if out := assent("service", "wake", "shop"); !strings.Contains(out, "shop is responding") {
-		t.Errorf("wake after recovery:\n%s", out)
+	woken := assent("service", "wake", "shop")
+	for strings.Contains(woken, "503") && ctx.Err() == nil { // a call from before the recovery was still in flight
+		woken = assent("service", "wake", "shop")
+	}
+	if !strings.Contains(woken, "shop is responding") {
+		t.Errorf("wake after recovery:\n%s", woken)
 	}
 	for out := ""; !strings.Contains(out, ", 0 open transactions"); out = assent("service", "get", "shop") {
 		if ctx.Err() != nil {
 			t.Fatal(out)
 		}
+	}
+	if out := assent("service", "wake", "shop"); !strings.Contains(out, "shop is responding") {
+		t.Errorf("wake without pending calls:\n%s", out)
 	}
 	if out := assent("service", "get", "shop"); !strings.Contains(out, "responding, last response at") {
 		t.Errorf("its health at the end:\n%s", out)
