@@ -18,16 +18,7 @@ import (
 type agentSDK struct {
 	*backend.Backend
 	p          *Participant
-	driver     backend.AgentDriver      // nil without prepared transactions
-	scripts    *postgres.PreparedDriver // nil without a fast path
-	firstCheck sharedRun                // see CanGroup
-}
-
-func newAgentSDK(p *Participant) *agentSDK {
-	a := &agentSDK{Backend: p.branches.Backend, p: p}
-	a.driver, _ = a.Driver.(backend.AgentDriver)
-	a.scripts, _ = a.Driver.(*postgres.PreparedDriver)
-	return a
+	firstCheck sharedRun // see CanGroup
 }
 
 // admits reports, without querying the database, whether checkCall would accept the call. If so, it notes its watermark.
@@ -49,23 +40,23 @@ func (a *agentSDK) isCurrent(c *Call) bool {
 // go through Prepare instead: it is the first call of its cluster or incarnation, it is one-phase, its
 // operations do not match or were executed earlier, or its branch is already prepared or forgotten.
 func (a *agentSDK) Script(c *Call) (agentlink.Script, bool) {
-	if a.scripts == nil || c.OnePhase || c.Executed > 0 || c.Mismatch() != "" || !a.isCurrent(c) || a.Holds(keyOf(c)) {
+	if c.OnePhase || c.Executed > 0 || c.Mismatch() != "" || !a.isCurrent(c) || a.Holds(keyOf(c)) {
 		return agentlink.Script{}, false
 	}
-	return a.scripts.Script(c.as(outcome.Prepare)), true
+	return a.Driver.Script(c.as(outcome.Prepare))
 }
 
 // Prepared records that a Script has prepared the branch.
-func (a *agentSDK) Prepared(c *Call) { a.scripts.Prepared(c.as(outcome.Prepare)) }
+func (a *agentSDK) Prepared(c *Call) { a.Driver.Prepared(c.as(outcome.Prepare)) }
 
 // CommitScript returns the single statement that performs the commit c of a branch that this process
 // prepared. It returns false if the call must go through Finish instead. If the statement succeeds, the
 // outcome is OutcomeCommitted. Otherwise call Finish.
 func (a *agentSDK) CommitScript(c *Call) (string, bool) {
-	if a.scripts == nil || c.Phase != PhaseCommit || !a.admits(c) {
+	if c.Phase != PhaseCommit || !a.admits(c) {
 		return "", false
 	}
-	return a.scripts.CommitScript(keyOf(c))
+	return a.Driver.CommitScript(keyOf(c))
 }
 
 // reservation is the work of a prepare that reserves.
@@ -109,7 +100,11 @@ func (s *sharedRun) do(ctx context.Context, f func()) {
 
 // NewGroup returns the script of one local transaction.
 func (a *agentSDK) NewGroup() agentlink.Group[Call, Vote] {
-	return &group{driver: a.driver, lowest: map[protocol.Home]string{}}
+	driver, ok := a.Driver.(backend.GroupDriver)
+	if !ok { // SQLite has no agent, but the deprecated NewGroupScript accepts it
+		driver = postgres.Groups(a.Backend)
+	}
+	return &group{driver: driver, lowest: map[protocol.Home]string{}}
 }
 
 type group struct {
@@ -162,14 +157,9 @@ func (g *group) Closing() []agentlink.Statement {
 // sdk/sql. It has the same row and name as any other branch, so commit, rollback and the sweep need nothing new.
 // Only the vote differs: instead of executing operations, it looks for the prepared transaction.
 
-var errNoOwnBranches = errors.New("own branches require PostgreSQLPrepared or MySQLPrepared")
-
 // AllowOwnBranches lets applications prepare own branches of this service. On MariaDB the error wraps errors.ErrUnsupported.
 func (a *agentSDK) AllowOwnBranches(ctx context.Context) error {
-	if a.driver == nil {
-		return errNoOwnBranches
-	}
-	return a.driver.AllowOwn(ctx)
+	return a.AllowOwn(ctx)
 }
 
 const notPreparedReason = "the application did not prepare its own branch: it failed or stopped after the step"
@@ -178,20 +168,17 @@ const notPreparedReason = "the application did not prepare its own branch: it fa
 // which the application can no longer begin it. While the application's local transaction is open, neither is
 // possible, and the error wraps ErrOverloaded.
 func (a *agentSDK) VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error) {
-	if a.driver == nil {
-		return Vote{}, errNoOwnBranches
-	}
 	own := *c.as(outcome.Prepare)
 	own.Content = outcome.Content{} // as its row describes it
 	v, err := carryChecked(ctx, a.p, c, func(ctx context.Context) (backend.Vote, error) {
-		if v, found, err := a.driver.VoteOnOwn(ctx, own); err != nil || found {
+		if v, found, err := a.VoteOnOwn(ctx, own); err != nil || found {
 			return v, err
 		}
 		step, err := a.Apply(ctx, own.WithVerdict(noVote(notPreparedReason, false)))
 		if !errors.Is(err, store.ErrBranchBusy) {
 			return step.Vote(), err
 		}
-		if v, found, err := a.driver.VoteOnOwn(ctx, own); err != nil || found {
+		if v, found, err := a.VoteOnOwn(ctx, own); err != nil || found {
 			return v, err
 		}
 		return backend.Vote{}, store.ErrOwnBranchOpen

@@ -108,13 +108,13 @@ func (cfg *Config) complete() error {
 		return errors.New("Config.DB is nil")
 	case cfg.Dialect.spec.Name == "":
 		return errors.New("Config.Dialect is not set")
-	case cfg.Dialect.spec.Prepared && cfg.Handler != nil:
+	case cfg.Dialect.native && cfg.Handler != nil:
 		return errors.New("Config.Handler is set, but with PostgreSQLPrepared and MySQLPrepared the database commits and rolls back: set Config.Preparer, which has no Commit and Rollback")
-	case cfg.Dialect.spec.Prepared && cfg.Preparer == nil:
+	case cfg.Dialect.native && cfg.Preparer == nil:
 		return errors.New("Config.Preparer is nil")
-	case !cfg.Dialect.spec.Prepared && cfg.Preparer != nil:
+	case !cfg.Dialect.native && cfg.Preparer != nil:
 		return errors.New("Config.Preparer is set, but requires PostgreSQLPrepared or MySQLPrepared: with other dialects the service commits and rolls back through Config.Handler")
-	case !cfg.Dialect.spec.Prepared && cfg.Handler == nil:
+	case !cfg.Dialect.native && cfg.Handler == nil:
 		return errors.New("Config.Handler is nil")
 	}
 	if err := checkActions(cfg.Actions); err != nil {
@@ -154,7 +154,7 @@ func (cfg *Config) complete() error {
 
 // setWork sets Preparer or Handler, whichever the dialect takes.
 func (cfg *Config) setWork(work Handler) {
-	if cfg.Dialect.spec.Prepared {
+	if cfg.Dialect.native {
 		cfg.Preparer = work
 	} else {
 		cfg.Handler = work

@@ -7,9 +7,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/internal/outcome"
-	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/postgres"
-	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
 // Earlier versions exported these for Assent's own agents, which now use internal/agentlink. They keep working.
@@ -87,16 +85,10 @@ func (p *Participant) Definition(ctx context.Context, tx *sql.Tx, version string
 func (p *Participant) CanGroup(ctx context.Context, c *Call) bool { return p.agent.CanGroup(ctx, c) }
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
-func (p *Participant) NewGroupScript() *GroupScript {
-	driver, ok := p.branches.Driver.(backend.GroupDriver)
-	if !ok {
-		driver = postgres.Groups(p.branches.Backend)
-	}
-	return &GroupScript{group{driver: driver, lowest: map[protocol.Home]string{}}}
-}
+func (p *Participant) NewGroupScript() *GroupScript { return &GroupScript{p.agent.NewGroup()} }
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
-type GroupScript struct{ group group }
+type GroupScript struct{ group agentlink.Group[Call, Vote] }
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (g *GroupScript) Accept(c *Call, results []json.RawMessage) Vote {

@@ -18,7 +18,7 @@ func Unavailable(cause error) error { return protocol.Unavailable(cause) }
 // if the cause is not known. It recognizes Unavailable, failed connections, and a database's errors about its state,
 // privileges and schema. The HTTP binding responds with 503 and that text instead of an internal error.
 func Diagnose(err error) error {
-	return diagnose.Cause(err, store.ErrTxEndedEarly, errNothingPrepared, errNoOwnBranches)
+	return diagnose.Cause(err, store.ErrTxEndedEarly, errNothingPrepared, store.ErrNoOwnBranches)
 }
 
 // Redact returns the text of err in a form that is safe to log. It removes the call's payloads, the values

@@ -13,6 +13,7 @@ import (
 type Dialect struct {
 	spec    store.Dialect
 	connect backend.Connector
+	native  bool // the database holds prepared branches; only the check of a Config depends on it
 }
 
 // SQLite returns the dialect for SQLite 3.35 or later, with any driver that accepts ? placeholders.
@@ -29,7 +30,7 @@ type Dialect struct {
 // relies on the connection's commit hook, which this package takes over; modernc.org/sqlite and
 // github.com/mattn/go-sqlite3 provide one. With any other driver, or a wrapped one, the vote is also
 // no, but the later writes persist. In that case the service must return every statement's error.
-func SQLite() Dialect { return Dialect{sqlite.Dialect(), backend.ConnectPlain} }
+func SQLite() Dialect { return Dialect{spec: sqlite.Dialect(), connect: backend.ConnectPlain} }
 
 // PostgreSQL returns the dialect for PostgreSQL 13 or later, for a service that reserves, confirms and
 // cancels with a Handler. It needs a database/sql driver that accepts $n placeholders and whose errors
@@ -55,7 +56,7 @@ func SQLite() Dialect { return Dialect{sqlite.Dialect(), backend.ConnectPlain} }
 //			c.Close(ended) // an already canceled context, to close immediately
 //		}
 //	}
-func PostgreSQL() Dialect { return Dialect{postgres.Dialect(), postgres.Connect} }
+func PostgreSQL() Dialect { return Dialect{spec: postgres.Dialect(), connect: postgres.Connect} }
 
 // PostgreSQLPrepared returns the dialect for PostgreSQL 13 or later, for a service that implements
 // Preparer and lets the database hold its branches. The package ends the *sql.Tx with PREPARE
@@ -94,7 +95,9 @@ func PostgreSQL() Dialect { return Dialect{postgres.Dialect(), postgres.Connect}
 // SET without LOCAL. A role or search path that it sets with SET LOCAL applies only to its own work,
 // including deferred constraints and triggers. The package's statements run after those, as the role
 // that began the transaction.
-func PostgreSQLPrepared() Dialect { return Dialect{postgres.PreparedDialect(), postgres.Connect} }
+func PostgreSQLPrepared() Dialect {
+	return Dialect{spec: postgres.PreparedDialect(), connect: postgres.ConnectPrepared, native: true}
+}
 
 // MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // reserves, confirms and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN
@@ -118,7 +121,7 @@ func PostgreSQLPrepared() Dialect { return Dialect{postgres.PreparedDialect(), p
 //
 // These servers cannot reject a commit outside an XA transaction. If a Handler or an action commits, explicitly
 // or implicitly, its work so far persists and counts as a success, even if it then returns an error.
-func MySQL() Dialect { return Dialect{mysql.Dialect(), mysql.Connect} }
+func MySQL() Dialect { return Dialect{spec: mysql.Dialect(), connect: mysql.Connect} }
 
 // MySQLPrepared returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // implements Preparer and lets the database hold its branches as XA transactions. The notes at MySQL
@@ -152,7 +155,9 @@ func MySQL() Dialect { return Dialect{mysql.Dialect(), mysql.Connect} }
 //
 // Prefer sql.LevelReadCommitted in Config.Isolation where lock keys protect the data. At higher levels
 // a prepared branch also locks the gaps between rows, and blocks unrelated inserts until it ends.
-func MySQLPrepared() Dialect { return Dialect{mysql.PreparedDialect(), mysql.Connect} }
+func MySQLPrepared() Dialect {
+	return Dialect{spec: mysql.PreparedDialect(), connect: mysql.ConnectPrepared, native: true}
+}
 
 // XAStats describes a participant with the dialect MySQLPrepared.
 type XAStats struct {
@@ -163,8 +168,6 @@ type XAStats struct {
 
 // XAStats returns the participant's current figures. They are zero with other dialects.
 func (p *Participant) XAStats() (s XAStats) {
-	if xa, ok := p.branches.Driver.(*mysql.XADriver); ok {
-		s.HeldConnections, s.LostDecisions, s.ServerChanges = xa.Stats()
-	}
+	s.HeldConnections, s.LostDecisions, s.ServerChanges = p.branches.Stats()
 	return s
 }

@@ -65,8 +65,10 @@ func NewInbox(ctx context.Context, cfg InboxConfig) (*Inbox, error) {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	// Handlers have no time limits.
-	b := backend.New(backend.Config{Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Consumer), CallTimeout: defaultCallTimeout})
-	if err := cfg.Dialect.connect(ctx, b); err != nil {
+	b, err := backend.New(ctx, backend.Config{
+		Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Consumer), CallTimeout: defaultCallTimeout,
+	}, cfg.Dialect.connect)
+	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	in := &Inbox{cfg: cfg, queries: b.Dialect.Inbox, db: b.DB, stopped: make(chan struct{})}

@@ -83,13 +83,13 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	p.executor, _ = p.preparer.(Executor)
 	_, rejectsCommits := p.preparer.(commitRejecter)
 	link := agentlink.Of[Call, Vote](p.preparer)
-	b := backend.New(backend.Config{
+	b, err := backend.New(ctx, backend.Config{
 		Service: cfg.Service, Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Service),
 		Isolation: cfg.Isolation, Timeouts: store.Timeouts{Lock: cfg.LockTimeout, Statement: cfg.StatementTimeout},
 		CallTimeout: cfg.Limits.CallTimeout, MinIdle: jobTimeoutFactor * cfg.Limits.CallTimeout,
 		Reservations: cfg.Reservations.or(link.Reservations), RejectsCommits: rejectsCommits,
-	})
-	if err = cfg.Dialect.connect(ctx, b); err == nil {
+	}, cfg.Dialect.connect)
+	if err == nil {
 		err = b.Open(ctx, len(cfg.Actions) > 0)
 	}
 	if err != nil {
@@ -99,7 +99,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	p.actions = p.startTable(b.ForActions())
 	p.open.start(p)
 	p.evidenceSource = evidence.NewSource(p.readEvidence)
-	p.agent = newAgentSDK(p)
+	p.agent = &agentSDK{Backend: b, p: p}
 	link.SDK = p.agent
 	return p, nil
 }

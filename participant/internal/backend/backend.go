@@ -4,6 +4,7 @@
 //	Enter ──► BeginWork ──► (the service's work) ──► Conclude ──► … ──► Finish
 //
 // Packages postgres and mysql have two drivers each. They build on Plain, which is the driver for SQLite.
+// Those with prepared transactions add Native.
 package backend
 
 import (
@@ -55,21 +56,20 @@ type Backend struct {
 	binding fence.ClusterBinding
 }
 
-// maxPrepareAttempts bounds the attempts within one call if the conflict may be with a prepared transaction.
-const maxPrepareAttempts = 5
+// New returns a backend with the driver that connect returns.
+func New(ctx context.Context, cfg Config, connect Connector) (b *Backend, err error) {
+	b = withoutDriver(cfg)
+	b.Driver, err = connect(ctx, b)
+	return b, err
+}
 
-// New returns a backend without a driver. A Connector adds that.
-func New(cfg Config) *Backend {
-	b := &Backend{
+func withoutDriver(cfg Config) *Backend {
+	return &Backend{
 		Config: cfg, DB: localtx.New(cfg.Pool, cfg.Dialect, cfg.MinIdle),
 		Queries: cfg.Dialect.Queries(cfg.Timeouts), Table: store.OutcomeTable, FirstScope: firstScope(cfg.Service),
 		Working:     localtx.Policy{Options: cfg.Dialect.Options(cfg.Isolation), MaxAttempts: localtx.MaxAttempts},
 		Bookkeeping: localtx.Policy{Options: cfg.Dialect.Options(sql.LevelReadCommitted), MaxAttempts: localtx.MaxAttempts},
 	}
-	if cfg.Dialect.Prepared {
-		b.Working.MaxAttempts = maxPrepareAttempts
-	}
-	return b
 }
 
 // Open checks the server, creates the missing tables and starts the driver. Unless it fails, call Close.
@@ -103,13 +103,14 @@ func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 	return b.Start(ctx)
 }
 
-// ActionTable returns a backend for the service's actions, without a driver. They have a table of their own. A
+// ActionTable returns a backend for the service's actions. They have a table of their own. A
 // prepared branch is forgotten before the actions of its transaction are, and older versions without actions would
 // delete all rows by the earlier watermark.
-func (b *Backend) ActionTable(dialect store.Dialect) *Backend {
+func (b *Backend) ActionTable(dialect store.Dialect, driver func(Plain) Driver) *Backend {
 	cfg := b.Config
 	cfg.Dialect, cfg.RejectsCommits = dialect, false
-	a := New(cfg)
+	a := withoutDriver(cfg)
+	a.Driver = driver(Plain{a})
 	a.DB = b.DB.WithDialect(dialect)
 	a.Table, a.Actions = store.ActionTable, true
 	a.FirstScope += actionScopeOffset

@@ -12,14 +12,15 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// Connector sets the Driver of a new backend. It changes nothing in the database.
-type Connector func(context.Context, *Backend) error
+// Connector returns the Driver of a new backend. It changes nothing in the database.
+type Connector func(context.Context, *Backend) (Driver, error)
 
 // Driver is one database in one mode.
 type Driver interface {
 	rowDriver
 	workDriver
 	preparedDriver
+	agentDriver
 
 	// CheckServer rejects a configuration that could lose votes, and warns of one that is harmful.
 	CheckServer(ctx context.Context) error
@@ -64,6 +65,12 @@ type workDriver interface {
 }
 
 type preparedDriver interface {
+	// Bind binds a database with prepared transactions to the first cluster that calls, whose sweep may end them. It
+	// rejects calls from any other. BoundTo returns that cluster, or "".
+	Bind(ctx context.Context, cluster, transaction string) error
+	BoundTo(ctx context.Context) (string, error)
+	// HidesRow reports whether the branch's row is invisible until the branch commits.
+	HidesRow(c *Call) bool
 	// Holds reports, without a query, whether this process made the branch a prepared transaction and has not seen it end.
 	Holds(key protocol.BranchKey) bool
 	// IsPrepared reports whether the branch is a prepared transaction. If not, its row is visible or absent.
@@ -76,12 +83,19 @@ type preparedDriver interface {
 	InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]InDoubt, error)
 }
 
-// AgentDriver is what the drivers with prepared transactions add for agents; see package agentlink.
-type AgentDriver interface {
+// agentDriver is what only agents use; see package agentlink.
+type agentDriver interface {
+	// Script returns the statements for the first prepare of a two-phase branch, if the driver has a fast path.
+	Script(c *Call) (agentlink.Script, bool)
+	// Prepared records that a Script or an application has prepared the branch.
+	Prepared(c *Call)
+	// CommitScript returns the statement that commits a branch, if this process has prepared it.
+	CommitScript(key protocol.BranchKey) (string, bool)
+	// Stats returns the figures of participant.XAStats.
+	Stats() (held int, lost, changes uint64)
 	AllowOwn(ctx context.Context) error
 	// VoteOnOwn returns the vote of an own branch that is prepared.
 	VoteOnOwn(ctx context.Context, c Call) (v Vote, found bool, err error)
-	GroupDriver
 }
 
 // GroupDriver provides the statements of a group of reservations.

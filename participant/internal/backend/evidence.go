@@ -55,14 +55,8 @@ func (b *Backend) preparedBranches(ctx context.Context) (map[evidence.Branch]boo
 	}
 }
 
-// session is a transaction or a connection.
-type session interface {
-	store.Querier
-	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
-}
-
 func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) (report evidence.Report, err error) {
-	read := func(s session) (err error) {
+	read := func(s store.Querier) (err error) {
 		report.Run, err = b.readRun(ctx, s)
 		if err == nil {
 			err = b.checkLoaded(ctx, s)
@@ -84,19 +78,19 @@ func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) 
 }
 
 // checkLoaded fails if the identity is missing. So are the watermarks then, and deleted rows would look lost.
-func (b *Backend) checkLoaded(ctx context.Context, s session) error {
-	var stored sql.NullString
-	if err := s.QueryRowContext(ctx, b.Queries.ReadForgotten, store.IdentityRow, 0, 0).Scan(&stored); err != nil {
+func (b *Backend) checkLoaded(ctx context.Context, s store.Querier) error {
+	stored, err := b.readStored(ctx, s, store.IdentityRow, 0)
+	if err != nil {
 		return fmt.Errorf("read the identity of the database: %w", err)
 	}
-	if stored.String != b.Identity {
+	if stored != b.Identity {
 		return fmt.Errorf("%w: assent_watermark lacks the identity; a dump may still be loading", protocol.ErrIdentity)
 	}
 	return nil
 }
 
 // readRun fails on a standby, where a missing row proves nothing.
-func (b *Backend) readRun(ctx context.Context, s session) (string, error) {
+func (b *Backend) readRun(ctx context.Context, s store.Querier) (string, error) {
 	var description string
 	var standby bool
 	if err := s.QueryRowContext(ctx, b.Dialect.ReadRun).Scan(&description, &standby); err != nil {
@@ -121,24 +115,17 @@ func (b *Backend) checkRun(ctx context.Context, tx *sql.Tx) error {
 	return err
 }
 
-func (b *Backend) readOutcomes(ctx context.Context, s session, branches []evidence.Branch) ([]string, error) {
+func (b *Backend) readOutcomes(ctx context.Context, s store.Querier, branches []evidence.Branch) ([]string, error) {
 	ids := make([]any, evidence.MaxBranches) // padded, so that one statement serves all requests
 	for i := range ids {
 		ids[i] = branches[min(i, len(branches)-1)].Transaction
 	}
-	rows, err := s.QueryContext(ctx, b.Queries.ReadMany, ids...)
-	if err != nil {
-		return nil, fmt.Errorf("read outcome rows: %w", err)
-	}
-	defer rows.Close()
 	found := make(map[evidence.Branch]outcome.Row, len(branches))
-	for rows.Next() {
-		var branch evidence.Branch
-		var row outcome.Row
-		if err := rows.Scan(&branch.Transaction, &branch.Branch, &row.State, &row.OnePhase); err != nil {
-			return nil, fmt.Errorf("read outcome rows: %w", err)
-		}
-		found[branch] = row
+	var key evidence.Branch
+	var row outcome.Row
+	columns := []any{&key.Transaction, &key.Branch, &row.State, &row.OnePhase}
+	if err := store.ForEachRow(ctx, s, b.Queries.ReadMany, ids, columns, func() { found[key] = row }); err != nil {
+		return nil, fmt.Errorf("read outcome rows: %w", err)
 	}
 	outcomes := make([]string, len(branches))
 	for i, branch := range branches {
@@ -148,21 +135,17 @@ func (b *Backend) readOutcomes(ctx context.Context, s session, branches []eviden
 		}
 		outcomes[i] = step.Response.Value
 	}
-	return outcomes, rows.Err()
+	return outcomes, nil
 }
 
-func (b *Backend) readWatermarks(ctx context.Context, s session) (list []evidence.Watermark, err error) {
-	rows, err := s.QueryContext(ctx, b.Queries.Watermarks, b.FirstScope, b.FirstScope+protocol.MaxShards-1)
+func (b *Backend) readWatermarks(ctx context.Context, s store.Querier) (list []evidence.Watermark, err error) {
+	var m mark
+	scopes := []any{b.FirstScope, b.FirstScope + protocol.MaxShards - 1}
+	err = store.ForEachRow(ctx, s, b.Queries.Watermarks, scopes, []any{&m.shards, &m.shard, &m.below}, func() {
+		list = append(list, evidence.Watermark{Shard: uint32(m.shard % m.shards), Shards: uint32(m.shards), Below: m.below})
+	})
 	if err != nil {
 		return nil, fmt.Errorf("read watermarks: %w", err)
 	}
-	defer rows.Close()
-	for rows.Next() {
-		var m mark
-		if err := rows.Scan(&m.shards, &m.shard, &m.below); err != nil {
-			return nil, fmt.Errorf("read watermarks: %w", err)
-		}
-		list = append(list, evidence.Watermark{Shard: uint32(m.shard % m.shards), Shards: uint32(m.shards), Below: m.below})
-	}
-	return list, rows.Err()
+	return list, nil
 }

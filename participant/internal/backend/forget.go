@@ -63,11 +63,11 @@ func (b *Backend) DeleteForgotten(ctx context.Context, h protocol.Home, from, be
 	place, old := b.ShardScope(h), int64(h.Shard)
 	err := step(func(ctx context.Context, tx *sql.Tx) error {
 		if from == fence.UnknownProgress {
-			var gone sql.NullString
-			if err := tx.QueryRowContext(ctx, b.Queries.ReadForgotten, store.ProgressRows, place, place).Scan(&gone); err != nil {
+			gone, err := b.readStored(ctx, tx, store.ProgressRows, place)
+			if err != nil {
 				return err
 			}
-			from = gone.String
+			from = gone
 		}
 		marks := []mark{{int64(h.Shards), place, below}, {store.ProgressRows, place, from}}
 		var alone bool // no other service stores its outcomes in the database

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/localtx"
 	"github.com/assent-tx/assent/participant/internal/protocol"
@@ -19,10 +20,7 @@ import (
 type Plain struct{ B *Backend }
 
 // ConnectPlain is the Connector of Plain.
-func ConnectPlain(_ context.Context, b *Backend) error {
-	b.Driver = Plain{b}
-	return nil
-}
+func ConnectPlain(_ context.Context, b *Backend) (Driver, error) { return Plain{b}, nil }
 
 func (d Plain) CheckServer(ctx context.Context) error            { return sqlite.Check(ctx, d.B.Pool) }
 func (Plain) Start(context.Context) error                        { return nil }
@@ -34,6 +32,18 @@ func (Plain) Postpone(context.Context, *Call, error) error       { return nil }
 func (Plain) Confirm(context.Context, *Call, string) error       { return nil }
 func (Plain) Holds(protocol.BranchKey) bool                      { return false }
 func (Plain) IsPrepared(context.Context, *Call) (bool, error)    { return false, nil }
+func (Plain) HidesRow(*Call) bool                                { return false }
+func (Plain) Bind(context.Context, string, string) error         { return nil }
+func (Plain) BoundTo(context.Context) (string, error)            { return "", nil }
+func (Plain) Stats() (held int, lost, changes uint64)            { return 0, 0, 0 }
+func (Plain) Script(*Call) (agentlink.Script, bool)              { return agentlink.Script{}, false }
+func (Plain) Prepared(*Call)                                     {}
+func (Plain) CommitScript(protocol.BranchKey) (string, bool)     { return "", false }
+func (Plain) AllowOwn(context.Context) error                     { return store.ErrNoOwnBranches }
+
+func (Plain) VoteOnOwn(context.Context, Call) (Vote, bool, error) {
+	return Vote{}, false, store.ErrNoOwnBranches
+}
 
 func (Plain) Repeat(context.Context, *Call, func() (Vote, error)) (Vote, bool, error) {
 	return Vote{}, false, nil
@@ -44,9 +54,7 @@ func (d Plain) CreateTables(ctx context.Context, schema []string) error {
 }
 
 func (d Plain) ForActions() *Backend {
-	a := d.B.ActionTable(d.B.Dialect)
-	a.Driver = Plain{a}
-	return a
+	return d.B.ActionTable(d.B.Dialect, func(a Plain) Driver { return a })
 }
 
 func (d Plain) Insert(ctx context.Context, tx *sql.Tx, args []any) (claim Claim, err error) {
@@ -155,21 +163,12 @@ func (d Plain) InDoubt(ctx context.Context, after protocol.BranchKey, limit int)
 func (b *Backend) preparedRows(ctx context.Context, query string, args ...any) ([]InDoubt, error) {
 	var list []InDoubt
 	err := b.DB.OnPrimary(ctx, func(conn *sql.Conn) error {
-		rows, err := conn.QueryContext(ctx, query, args...)
-		if err != nil {
-			return err
-		}
-		defer rows.Close()
 		list = nil // discard rows read over a connection that broke
-		for rows.Next() {
-			var branch InDoubt
-			if err := rows.Scan(&branch.Transaction, &branch.Branch, &branch.SinceMs, &branch.Cluster); err != nil {
-				return err
-			}
-			branch.AgeMs = AgeMs(branch.SinceMs)
-			list = append(list, branch)
-		}
-		return rows.Err()
+		var row InDoubt
+		return store.ForEachRow(ctx, conn, query, args, []any{&row.Transaction, &row.Branch, &row.SinceMs, &row.Cluster}, func() {
+			row.AgeMs = AgeMs(row.SinceMs)
+			list = append(list, row)
+		})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list in-doubt branches: %w", err)

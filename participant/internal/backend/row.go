@@ -43,7 +43,7 @@ func (b *Backend) FirstRow(c *Call) store.Row {
 	r := store.Row{Row: c.FirstStep().Row, Results: c.Results, Cluster: c.Cluster}
 	switch {
 	case r.State != outcome.Prepared: // no handler needs the operations again, and they may be too large for one statement
-	case b.Dialect.Prepared && !c.Reserves: // a prepared transaction's row is invisible until it commits
+	case b.HidesRow(c):
 		r.State = outcome.Committed
 	default:
 		r.Operations = c.Operations

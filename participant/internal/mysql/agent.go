@@ -73,7 +73,7 @@ func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agen
 
 var errOwnOnMariaDB = fmt.Errorf("own branches on MariaDB, which can confirm a commit from another session without making it: %w", errors.ErrUnsupported)
 
-func (d *XADriver) AllowOwn(ctx context.Context) error {
+func (d *xaDriver) AllowOwn(ctx context.Context) error {
 	if d.server.MariaDB {
 		return errOwnOnMariaDB
 	}
@@ -87,9 +87,9 @@ func (d *XADriver) AllowOwn(ctx context.Context) error {
 		store.QualifierRows, d.B.FirstScope, value, value)
 }
 
-// VoteOnOwn implements backend.AgentDriver. A yes also requires the outcome row, which is the
+// VoteOnOwn implements backend.Driver. A yes also requires the outcome row, which is the
 // branch's first write, so work that the server has rolled back in part never gets one.
-func (d *XADriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
+func (d *xaDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
 	if v, found, err = d.Repeat(ctx, &c, nil); err != nil || found {
 		return v, found, err
 	}
@@ -98,7 +98,7 @@ func (d *XADriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vot
 
 // checkOwnNotOpen returns store.ErrOwnBranchOpen if an application holds the branch's row. The shortest lock wait is a
 // second, so calls that waited for applications could take all connections.
-func (d *XADriver) checkOwnNotOpen(ctx context.Context, c *backend.Call) error {
+func (d *xaDriver) checkOwnNotOpen(ctx context.Context, c *backend.Call) error {
 	if d.server.MariaDB {
 		return nil
 	}

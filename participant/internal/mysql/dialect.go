@@ -36,7 +36,7 @@ func Dialect() store.Dialect {
 // PreparedDialect implements participant.MySQLPrepared.
 func PreparedDialect() store.Dialect {
 	d := Dialect()
-	d.Name, d.Prepared = "MySQL with XA transactions", true
+	d.Name = "MySQL with XA transactions"
 	d.MayEndTxEarly = false // after a deadlock the transaction rejects every statement but XA ROLLBACK
 	d.LocksHiddenRows = true
 	d.RefusalReason = xaRefusalReason
@@ -114,21 +114,12 @@ func txOpen(ctx context.Context, tx *sql.Tx, table string, key protocol.BranchKe
 // Remove deletes the rows whose keys Queries.Remove returns. A DELETE over a range would wait for every
 // locked row in it, including the uncommitted rows of prepared branches.
 func (d driver) Remove(ctx context.Context, tx *sql.Tx, args []any) error {
-	rows, err := tx.QueryContext(ctx, d.B.Queries.Remove, args...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
 	var keys []string
-	for rows.Next() {
-		var transaction string
-		var branch int64
-		if err := rows.Scan(&transaction, &branch); err != nil {
-			return err
-		}
-		keys = append(keys, fmt.Sprintf("SELECT X'%x' AS txn, %d AS branch", transaction, branch))
-	}
-	if err := rows.Err(); err != nil || len(keys) == 0 {
+	var key protocol.BranchKey
+	err := store.ForEachRow(ctx, tx, d.B.Queries.Remove, args, []any{&key.Transaction, &key.Branch}, func() {
+		keys = append(keys, fmt.Sprintf("SELECT X'%x' AS txn, %d AS branch", key.Transaction, key.Branch))
+	})
+	if err != nil || len(keys) == 0 {
 		return err
 	}
 	// With a condition instead of the join, the optimizer may still prefer a scan. The comments turn

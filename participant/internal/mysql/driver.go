@@ -19,11 +19,19 @@ type driver struct {
 	server *Server
 }
 
-// Connect is the backend.Connector for both dialects.
-func Connect(ctx context.Context, b *backend.Backend) error {
+// Connect is the backend.Connector for Dialect.
+func Connect(ctx context.Context, b *backend.Backend) (backend.Driver, error) { return connect(ctx, b) }
+
+// ConnectPrepared is the backend.Connector for PreparedDialect.
+func ConnectPrepared(ctx context.Context, b *backend.Backend) (backend.Driver, error) {
+	d, err := connect(ctx, b)
+	return &xaDriver{driver: d, Native: backend.NewNative(b)}, err
+}
+
+func connect(ctx context.Context, b *backend.Backend) (driver, error) {
 	server, err := newServer(ctx, b.Pool, b.Log, b.Timeouts, b.CallTimeout)
 	if err != nil {
-		return err
+		return driver{}, err
 	}
 	b.DB.Begin = func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*localtx.Tx, error) {
 		t, err := server.Begin(ctx, level, idle, "")
@@ -32,12 +40,7 @@ func Connect(ctx context.Context, b *backend.Backend) error {
 		}
 		return t.local(ctx, true)
 	}
-	plain := driver{backend.Plain{B: b}, server}
-	b.Driver = plain
-	if b.Dialect.Prepared {
-		b.Driver = &XADriver{driver: plain}
-	}
-	return nil
+	return driver{backend.Plain{B: b}, server}, nil
 }
 
 // local returns the transaction as a localtx.Tx. Unless start is set, a pending start is left to Claim.
@@ -62,13 +65,18 @@ func (d driver) CheckServer(ctx context.Context) error {
 }
 
 func (d driver) Start(ctx context.Context) error {
-	xa := &XADriver{driver: d, txs: newXA(d.server, d.B.Identity)}
+	xa := &xaDriver{driver: d, txs: newXA(d.server, d.B.Identity)}
 	switch prepared, err := xa.list(ctx); {
-	case err != nil && (d.B.Dialect.Prepared || !IsError(err, xaFatal)): // a Handler's account need not list
+	case err != nil && !IsError(err, xaFatal): // a Handler's account need not list
 		return err
-	case len(prepared) > 0 && !d.B.Dialect.Prepared:
+	case len(prepared) > 0:
 		return fmt.Errorf("%d branches are prepared in this database by MySQLPrepared: run the service with it until they have ended", len(prepared))
 	}
+	return d.useServer(ctx)
+}
+
+// useServer is the last step of Start.
+func (d driver) useServer(ctx context.Context) error {
 	if err := d.checkSameServer(ctx); err != nil {
 		return err
 	}
@@ -78,9 +86,7 @@ func (d driver) Start(ctx context.Context) error {
 func (d driver) Close() { d.server.Close() }
 
 func (d driver) ForActions() *backend.Backend {
-	a := d.B.ActionTable(Dialect())
-	a.Driver = driver{backend.Plain{B: a}, d.server}
-	return a
+	return d.B.ActionTable(Dialect(), func(a backend.Plain) backend.Driver { return driver{a, d.server} })
 }
 
 func (d driver) Insert(ctx context.Context, tx *sql.Tx, args []any) (claim backend.Claim, err error) {

@@ -62,7 +62,7 @@ func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) erro
 	})
 }
 
-func (d *XADriver) Confirm(ctx context.Context, c *backend.Call, state string) error {
+func (d *xaDriver) Confirm(ctx context.Context, c *backend.Call, state string) error {
 	if state == outcome.Prepared && !c.Reserves {
 		if r, err := d.confirmPrepared(ctx, c); err != nil || r.State == outcome.Committed {
 			return err
@@ -73,7 +73,7 @@ func (d *XADriver) Confirm(ctx context.Context, c *backend.Call, state string) e
 
 // confirmPrepared returns the row of a prepared XA transaction, once the replica has that. The row's state is None if
 // the branch is not prepared. One local transaction does all this, so that it happens on one server.
-func (d *XADriver) confirmPrepared(ctx context.Context, c *backend.Call) (r *store.Row, err error) {
+func (d *xaDriver) confirmPrepared(ctx context.Context, c *backend.Call) (r *store.Row, err error) {
 	r = new(store.Row)
 	err = d.readUncommitted(ctx, func(tx *sql.Tx) error {
 		list, err := d.txs.Recover(ctx, tx)

@@ -82,22 +82,12 @@ func newServer(ctx context.Context, db *sql.DB, log *slog.Logger, work store.Tim
 
 // readVariables uses SHOW, which omits the variables that a server does not have.
 func (m *Server) readVariables(ctx context.Context) error {
-	rows, err := m.db.QueryContext(ctx, `SHOW SESSION VARIABLES WHERE Variable_name IN ('autocommit', 'binlog_format', 'completion_type',
+	const query = `SHOW SESSION VARIABLES WHERE Variable_name IN ('autocommit', 'binlog_format', 'completion_type',
 		'innodb_flush_log_at_trx_commit', 'innodb_read_only', 'log_bin', 'lower_case_table_names', 'max_connections', 'read_only', 'sql_mode', 'sync_binlog',
-		'transaction_read_only', 'tx_read_only', 'wsrep_provider', 'group_replication_single_primary_mode')`)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		var name string
-		var value sql.NullString
-		if err := rows.Scan(&name, &value); err != nil {
-			return err
-		}
-		m.Variables[name] = value.String
-	}
-	return rows.Err()
+		'transaction_read_only', 'tx_read_only', 'wsrep_provider', 'group_replication_single_primary_mode')`
+	var name string
+	var value sql.NullString
+	return store.ForEachRow(ctx, m.db, query, nil, []any{&name, &value}, func() { m.Variables[name] = value.String })
 }
 
 func (m *Server) olderThan(version ...int) bool { return slices.Compare(m.version, version) < 0 }

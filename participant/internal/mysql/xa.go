@@ -14,6 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // xaFormat is the formatID of this package's XIDs: "ASNT". MariaDB requires it to be below 2^31.
@@ -116,29 +117,15 @@ func (x *XA) preparesEarly(tx *sql.Tx) bool {
 	return ok && t.(*Tx).logging.earlyPrepare
 }
 
-// querier is a connection or a transaction.
-type querier interface {
-	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
-}
-
 // Recover returns this database's prepared branches, without their ages.
-func (x *XA) Recover(ctx context.Context, conn querier) ([]backend.InDoubt, error) {
-	rows, err := conn.QueryContext(ctx, `XA RECOVER`)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	var list []backend.InDoubt
-	for rows.Next() {
-		var format int64
-		var gtridLength, bqualLength int
-		var data string
-		if err := rows.Scan(&format, &gtridLength, &bqualLength, &data); err != nil {
-			return nil, err
-		}
+func (x *XA) Recover(ctx context.Context, conn store.Querier) (list []backend.InDoubt, err error) {
+	var format int64
+	var gtridLength, bqualLength int
+	var data string
+	err = store.ForEachRow(ctx, conn, `XA RECOVER`, nil, []any{&format, &gtridLength, &bqualLength, &data}, func() {
 		if b, ours := x.parseXID(format, gtridLength, data); ours {
 			list = append(list, b)
 		}
-	}
-	return list, rows.Err()
+	})
+	return list, err
 }

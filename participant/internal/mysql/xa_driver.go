@@ -16,7 +16,7 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// XADriver holds branches as XA transactions.
+// xaDriver holds branches as XA transactions.
 //
 //	XA START; INSERT row "committed"; work; XA END; XA PREPARE ──► in XA RECOVER
 //	                     │                                          │         │
@@ -26,28 +26,31 @@ import (
 //
 // The responses of XA statements prove little: "unknown XID" is also the response for a transaction that
 // is active, committed or attached to another session. The outcome row decides.
-type XADriver struct {
+type xaDriver struct {
 	driver
+	backend.Native
 	txs  *XA
 	lost atomic.Uint64
 }
 
-func (d *XADriver) Start(ctx context.Context) error {
+func (d *xaDriver) Start(ctx context.Context) error {
 	d.txs = newXA(d.server, d.B.Identity)
-	return d.driver.Start(ctx)
+	if _, err := d.list(ctx); err != nil { // the account needs the privilege
+		return err
+	}
+	return d.useServer(ctx)
 }
 
-func (d *XADriver) Close() {
+func (d *xaDriver) Close() {
 	d.txs.Attached.Close()
 	d.driver.Close()
 }
 
-// Stats returns the figures of participant.XAStats.
-func (d *XADriver) Stats() (held int, lost, changes uint64) {
+func (d *xaDriver) Stats() (held int, lost, changes uint64) {
 	return d.txs.Attached.Count(), d.lost.Load(), d.server.Changes.Load()
 }
 
-func (d *XADriver) Beginner(c *backend.Call) localtx.BeginFunc {
+func (d *xaDriver) Beginner(c *backend.Call) localtx.BeginFunc {
 	return func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*localtx.Tx, error) {
 		t, err := d.txs.Begin(ctx, level, idle, c)
 		if err != nil {
@@ -57,14 +60,14 @@ func (d *XADriver) Beginner(c *backend.Call) localtx.BeginFunc {
 	}
 }
 
-func (d *XADriver) Claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (backend.Claim, error) {
+func (d *xaDriver) Claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (backend.Claim, error) {
 	claim, err := d.claim(ctx, tx, c)
 	claim.Durable = c.OnePhase || !d.txs.preparesEarly(tx)
 	return claim, err
 }
 
 // claim joins its statements to the start of the transaction, if that is pending.
-func (d *XADriver) claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (claim backend.Claim, err error) {
+func (d *xaDriver) claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (claim backend.Claim, err error) {
 	t := d.txs.Unstarted(tx)
 	if t == nil {
 		return d.driver.Claim(ctx, tx, c)
@@ -94,7 +97,7 @@ func (d *XADriver) claim(ctx context.Context, tx *sql.Tx, c *backend.Call) (clai
 	return claim, err
 }
 
-func (d *XADriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
+func (d *xaDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
 	if end.Changed {
 		err = d.B.Settle(ctx, tx, c, &end.Row)
 	}
@@ -104,11 +107,11 @@ func (d *XADriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, en
 	return false, d.txs.Prepare(ctx, tx)
 }
 
-func (d *XADriver) Holds(key protocol.BranchKey) bool { return d.txs.Attached.Has(key) }
+func (d *xaDriver) Holds(key protocol.BranchKey) bool { return d.txs.Attached.Has(key) }
 
 // Repeat returns the vote of a branch that is already prepared. A one-phase branch is prepared only if its
 // commit was interrupted, and Repeat then completes that.
-func (d *XADriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
+func (d *xaDriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
 	r, err := d.confirmPrepared(ctx, c)
 	switch {
 	case err == nil && r.OnePhase && c.OnePhase:
@@ -127,13 +130,13 @@ func (d *XADriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (
 }
 
 // readUncommitted runs f in a transaction that sees the rows of active and prepared branches.
-func (d *XADriver) readUncommitted(ctx context.Context, f func(*sql.Tx) error) error {
+func (d *xaDriver) readUncommitted(ctx context.Context, f func(*sql.Tx) error) error {
 	policy := localtx.Policy{Options: &sql.TxOptions{Isolation: sql.LevelReadUncommitted}, MaxAttempts: 1}
 	return d.B.DB.Transact(ctx, policy, func(tx *sql.Tx) (bool, error) { return true, f(tx) })
 }
 
 // list returns this database's prepared branches, without their ages.
-func (d *XADriver) list(ctx context.Context) (list []backend.InDoubt, err error) {
+func (d *xaDriver) list(ctx context.Context) (list []backend.InDoubt, err error) {
 	err = d.B.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
 		list, err = d.txs.Recover(ctx, conn)
 		return err
@@ -142,7 +145,7 @@ func (d *XADriver) list(ctx context.Context) (list []backend.InDoubt, err error)
 }
 
 // explainRecover returns the error to report for one of XA RECOVER.
-func (d *XADriver) explainRecover(err error) error {
+func (d *xaDriver) explainRecover(err error) error {
 	switch {
 	case IsError(err, xaFatal) && d.B.Reservations.Only:
 		return nil // this account cannot have prepared any
@@ -154,7 +157,7 @@ func (d *XADriver) explainRecover(err error) error {
 	return nil
 }
 
-func (d *XADriver) isListed(ctx context.Context, c *backend.Call) (bool, error) {
+func (d *xaDriver) isListed(ctx context.Context, c *backend.Call) (bool, error) {
 	list, err := d.list(ctx)
 	return contains(list, c), err
 }
@@ -165,7 +168,7 @@ func contains(list []backend.InDoubt, c *backend.Call) bool {
 
 // IsPrepared implements backend.Driver. XA RECOVER omits a branch whose decision the server has lost.
 // For such a branch it returns an error, because the caller would otherwise report it as unknown.
-func (d *XADriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error) {
+func (d *xaDriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error) {
 	if listed, err := d.isListed(ctx, c); err != nil || listed {
 		return listed, err
 	}
@@ -180,7 +183,7 @@ func (d *XADriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error
 	return false, err
 }
 
-func (d *XADriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]backend.InDoubt, error) {
+func (d *xaDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]backend.InDoubt, error) {
 	cluster, err := d.B.BoundTo(ctx)
 	if err != nil {
 		return nil, err

@@ -33,7 +33,7 @@ const maxXAFinishAttempts = 2
 var errDecisionLost = errors.New("the branch holds its locks, but the server no longer lists it in XA RECOVER: " +
 	"restart the server, after which the branch is prepared again and ends as decided")
 
-func (d *XADriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFunc) (string, error) {
+func (d *xaDriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFunc) (string, error) {
 	statement := "XA COMMIT " + d.txs.XID(c)
 	if c.Kind == outcome.Rollback {
 		statement = "XA ROLLBACK " + d.txs.XID(c)
@@ -80,7 +80,7 @@ func (d *XADriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFun
 
 // interrupt kills the session that is working on a branch that c rolls back. If its client has vanished,
 // the server would keep it and its locks until wait_timeout, which is eight hours by default.
-func (d *XADriver) interrupt(ctx context.Context, c *backend.Call) error {
+func (d *xaDriver) interrupt(ctx context.Context, c *backend.Call) error {
 	owner, err := d.owner(ctx, c)
 	if err != nil || !owner.Alive {
 		return err
@@ -96,7 +96,7 @@ func (d *XADriver) interrupt(ctx context.Context, c *backend.Call) error {
 
 // endDetached runs statement for a prepared branch that is not attached to a connection of this process.
 // It reports whether the branch is then known to be committed.
-func (d *XADriver) endDetached(ctx context.Context, c *backend.Call, statement string) (committed bool, err error) {
+func (d *xaDriver) endDetached(ctx context.Context, c *backend.Call, statement string) (committed bool, err error) {
 	ended := false
 	end := func(conn *sql.Conn) error {
 		switch _, err := conn.ExecContext(ctx, statement); {
@@ -132,7 +132,7 @@ func (d *XADriver) endDetached(ctx context.Context, c *backend.Call, statement s
 
 // detach ends the session that prepared a branch, and waits until the server has let go of it. That
 // session may belong to another process, or to a client whose disappearance the server has not noticed.
-func (d *XADriver) detach(ctx context.Context, c *backend.Call) error {
+func (d *xaDriver) detach(ctx context.Context, c *backend.Call) error {
 	owner, err := d.owner(ctx, c)
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ func (d *XADriver) detach(ctx context.Context, c *backend.Call) error {
 	}
 }
 
-func (d *XADriver) owner(ctx context.Context, c *backend.Call) (o rowOwner, err error) {
+func (d *xaDriver) owner(ctx context.Context, c *backend.Call) (o rowOwner, err error) {
 	err = d.readUncommitted(ctx, func(tx *sql.Tx) (err error) {
 		o, err = readOwner(ctx, tx, c.BranchKey)
 		return err
@@ -170,7 +170,7 @@ func (d *XADriver) owner(ctx context.Context, c *backend.Call) (o rowOwner, err 
 
 // explainLock returns the error for a branch whose row stays locked. It raises the alarm if neither a
 // session nor a listed transaction accounts for the lock.
-func (d *XADriver) explainLock(ctx context.Context, c *backend.Call) error {
+func (d *xaDriver) explainLock(ctx context.Context, c *backend.Call) error {
 	owner, err := d.owner(ctx, c)
 	if err != nil || !owner.Orphaned() {
 		return errors.Join(store.ErrBranchBusy, err)

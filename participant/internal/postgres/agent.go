@@ -40,20 +40,17 @@ func newScript(b *backend.Backend) (s agentlink.Script) {
 	return s
 }
 
-// Script returns the statements for the first prepare of a two-phase branch.
-func (d *PreparedDriver) Script(c *backend.Call) agentlink.Script {
+func (d *preparedDriver) Script(c *backend.Call) (agentlink.Script, bool) {
 	s := d.script
 	s.Insert = d.bindInsert(s.Insert.SQL, c)
 	s.Settle = bind(s.Settle.SQL, int64(c.Home.Shards), int64(c.Home.Shard), c.Transaction, d.B.Scope(c))
 	s.End = "PREPARE TRANSACTION '" + gidOf(c) + "'"
-	return s
+	return s, true
 }
 
-// Prepared records that a Script or an application has prepared the branch.
-func (d *PreparedDriver) Prepared(c *backend.Call) { d.held.Add(c.BranchKey, gidOf(c), nil) }
+func (d *preparedDriver) Prepared(c *backend.Call) { d.held.Add(c.BranchKey, gidOf(c), nil) }
 
-// CommitScript returns the statement that commits a branch, if this process has prepared it.
-func (d *PreparedDriver) CommitScript(key protocol.BranchKey) (string, bool) {
+func (d *preparedDriver) CommitScript(key protocol.BranchKey) (string, bool) {
 	if gid := d.held.Take(key); gid != "" {
 		return endStatement(outcome.Commit, gid), true
 	}
@@ -120,12 +117,12 @@ func bind(query string, args ...any) agentlink.Statement {
 }
 
 // AllowOwn records the participant's role, because only that role or a superuser can end a prepared transaction.
-func (d *PreparedDriver) AllowOwn(ctx context.Context) error {
+func (d *preparedDriver) AllowOwn(ctx context.Context) error {
 	return d.B.Write(ctx, "record the role that ends own branches", `INSERT INTO assent_watermark AS w VALUES ($1, $2, current_user)
 			ON CONFLICT (shards, shard) DO UPDATE SET forgotten = excluded.forgotten WHERE w.forgotten <> excluded.forgotten`, store.RoleRows, d.B.FirstScope)
 }
 
-func (d *PreparedDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
+func (d *preparedDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
 	c.Digest = strings.Repeat("0", gidDigestBytes)
 	var durable bool
 	var canEnd sql.NullBool

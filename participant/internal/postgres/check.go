@@ -38,7 +38,7 @@ func (d driver) CheckServer(ctx context.Context) error {
 	return nil
 }
 
-func (d *PreparedDriver) CheckServer(ctx context.Context) error {
+func (d *preparedDriver) CheckServer(ctx context.Context) error {
 	if err := d.driver.CheckServer(ctx); err != nil || d.B.Reservations.Only {
 		return err
 	}

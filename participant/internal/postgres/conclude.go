@@ -28,7 +28,7 @@ const ownRole = `set_config('session_authorization', current_setting('assent.ses
 const failIfMadeReadOnly = `SELECT 1 / (current_setting('default_transaction_read_only') = 'off')::int`
 
 // Conclude takes one round trip. Deferred constraints and triggers run first, under the work's own settings.
-func (d *PreparedDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
+func (d *preparedDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
 	text := `SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL search_path = pg_catalog, pg_temp; ` +
 		`SELECT 1 / (pg_current_xact_id()::xid = '` + end.LocalID + `'::xid)::int, ` + ownRole + `, ` + keepDurable
 	if end.Open {
@@ -59,7 +59,7 @@ func (d *PreparedDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Ca
 // statement before it must fail in those cases, and the one after it must find the prepared
 // transaction. BEGIN gives tx's rollback a transaction to end, so the connection returns to the pool
 // clean.
-func (d *PreparedDriver) prepare(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion, statements string) error {
+func (d *preparedDriver) prepare(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion, statements string) error {
 	gid := gidOf(c)
 	res, err := tx.ExecContext(ctx, statements+`; PREPARE TRANSACTION '`+gid+`'; BEGIN; `+
 		`SELECT 1 FROM pg_prepared_xact() WHERE gid = '`+gid+`' AND transaction = '`+end.LocalID+`'::xid`)

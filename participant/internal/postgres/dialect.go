@@ -39,7 +39,7 @@ func Dialect() store.Dialect {
 // PreparedDialect implements participant.PostgreSQLPrepared.
 func PreparedDialect() store.Dialect {
 	d := Dialect()
-	d.Name, d.Prepared = "PostgreSQL with prepared transactions", true
+	d.Name = "PostgreSQL with prepared transactions"
 	d.Queries = func(b store.Timeouts) store.Queries { return queries(min(b.Lock, duplicateWait), b, rememberRole) }
 	d.RefusalReason = preparedRefusalReason
 	d.ShortInsertWait = true

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,23 +18,21 @@ import (
 // driver is the backend.Driver that holds branches as rows.
 type driver struct{ backend.Plain }
 
-// Connect is the backend.Connector for both dialects.
-func Connect(_ context.Context, b *backend.Backend) error {
-	plain := driver{backend.Plain{B: b}}
-	b.Driver = plain
-	if b.Dialect.Prepared {
-		b.Driver = &PreparedDriver{driver: plain, script: newScript(b)}
-	}
-	return nil
+// Connect is the backend.Connector for Dialect.
+func Connect(_ context.Context, b *backend.Backend) (backend.Driver, error) {
+	return driver{backend.Plain{B: b}}, nil
+}
+
+// ConnectPrepared is the backend.Connector for PreparedDialect.
+func ConnectPrepared(_ context.Context, b *backend.Backend) (backend.Driver, error) {
+	return &preparedDriver{driver: driver{backend.Plain{B: b}}, Native: backend.NewNative(b), script: newScript(b)}, nil
 }
 
 func (d driver) ForActions() *backend.Backend {
-	a := d.B.ActionTable(Dialect())
-	a.Driver = driver{backend.Plain{B: a}}
-	return a
+	return d.B.ActionTable(Dialect(), func(a backend.Plain) backend.Driver { return driver{a} })
 }
 
-// PreparedDriver holds branches as PostgreSQL prepared transactions.
+// preparedDriver holds branches as PostgreSQL prepared transactions.
 //
 //	prepare: INSERT row "committed"; work; PREPARE TRANSACTION ──► in pg_prepared_xacts
 //	                     │                                             │          │
@@ -45,15 +42,16 @@ func (d driver) ForActions() *backend.Backend {
 //
 // A transaction leaves pg_prepared_xacts only after its row has become visible, so a reader that checks
 // pg_prepared_xacts first and the row second cannot miss both.
-type PreparedDriver struct {
+type preparedDriver struct {
 	driver
+	backend.Native
 	settle string           // Queries.Settle with the table's qualified name
 	script agentlink.Script // the parts that are the same for every branch
 	held   preparedCache
 }
 
 // Start resolves the outcome table's qualified name, so that it is found under any search path.
-func (d *PreparedDriver) Start(ctx context.Context) error {
+func (d *preparedDriver) Start(ctx context.Context) error {
 	var table string
 	err := d.B.Pool.QueryRowContext(ctx, `SELECT quote_ident(s.nspname) || '.assent_outcome' FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
 		WHERE t.oid = to_regclass('assent_outcome')`).Scan(&table)
@@ -64,9 +62,9 @@ func (d *PreparedDriver) Start(ctx context.Context) error {
 	return nil
 }
 
-func (d *PreparedDriver) Holds(key protocol.BranchKey) bool { return d.held.Has(key) }
+func (d *preparedDriver) Holds(key protocol.BranchKey) bool { return d.held.Has(key) }
 
-func (d *PreparedDriver) Repeat(ctx context.Context, c *backend.Call, _ func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
+func (d *preparedDriver) Repeat(ctx context.Context, c *backend.Call, _ func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
 	gid, err := d.find(ctx, c)
 	if err != nil || gid == "" {
 		return v, false, err
@@ -84,7 +82,7 @@ func (d *PreparedDriver) Repeat(ctx context.Context, c *backend.Call, _ func() (
 
 const maxFinishAttempts = 10 // attempts while another session is preparing or ending the branch
 
-func (d *PreparedDriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFunc) (string, error) {
+func (d *preparedDriver) Finish(ctx context.Context, c *backend.Call, _ backend.EndFunc) (string, error) {
 	backoff := localtx.InitialBackoff
 	for attempt := 1; ; attempt++ {
 		result, err := d.finishOnce(ctx, c)
@@ -105,7 +103,7 @@ func (d *PreparedDriver) Finish(ctx context.Context, c *backend.Call, _ backend.
 	}
 }
 
-func (d *PreparedDriver) finishOnce(ctx context.Context, c *backend.Call) (string, error) {
+func (d *preparedDriver) finishOnce(ctx context.Context, c *backend.Call) (string, error) {
 	gid := d.held.Take(c.BranchKey)
 	ended, err := d.end(ctx, c.Kind, gid)
 	if err == nil && !ended {
@@ -129,7 +127,7 @@ func (d *PreparedDriver) finishOnce(ctx context.Context, c *backend.Call) (strin
 }
 
 // end commits or rolls back a prepared transaction, and reports false if it does not exist.
-func (d *PreparedDriver) end(ctx context.Context, phase outcome.Kind, gid string) (bool, error) {
+func (d *preparedDriver) end(ctx context.Context, phase outcome.Kind, gid string) (bool, error) {
 	if gid == "" {
 		return false, nil
 	}
@@ -150,13 +148,13 @@ func endStatement(phase outcome.Kind, gid string) string {
 	return "COMMIT PREPARED '" + gid + "'"
 }
 
-func (d *PreparedDriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error) {
+func (d *preparedDriver) IsPrepared(ctx context.Context, c *backend.Call) (bool, error) {
 	gid, err := d.find(ctx, c)
 	return gid != "", err
 }
 
 // find returns the gid of the branch's prepared transaction, or "" if there is none.
-func (d *PreparedDriver) find(ctx context.Context, c *backend.Call) (string, error) {
+func (d *preparedDriver) find(ctx context.Context, c *backend.Call) (string, error) {
 	list, err := d.list(ctx, branchPrefix(c.Cluster, c.BranchKey))
 	if err != nil || len(list) == 0 {
 		return "", err
@@ -164,7 +162,7 @@ func (d *PreparedDriver) find(ctx context.Context, c *backend.Call) (string, err
 	return list[0].GID, nil
 }
 
-func (d *PreparedDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]backend.InDoubt, error) {
+func (d *preparedDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]backend.InDoubt, error) {
 	cluster, err := d.B.BoundTo(ctx)
 	var all []preparedBranch
 	if cluster != "" {
@@ -181,20 +179,6 @@ func (d *PreparedDriver) InDoubt(ctx context.Context, after protocol.BranchKey, 
 	return d.B.WithReservations(ctx, backend.PageAfter(list, after, limit), after, limit)
 }
 
-// list returns this database's prepared transactions whose gid is ours and begins
-// with prefix. There are at most max_prepared_transactions.
-func (d *PreparedDriver) list(ctx context.Context, prefix string) ([]preparedBranch, error) {
-	var list []preparedBranch
-	err := d.B.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
-		list, err = listPrepared(ctx, conn, prefix)
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("look for prepared transactions: %w", err)
-	}
-	return list, nil
-}
-
 // Postpone handles work that keeps failing with a serialization failure or a deadlock.
 //
 // At SERIALIZABLE, PostgreSQL cannot cancel a prepared transaction, so work that conflicts with one
@@ -206,7 +190,7 @@ func (d *PreparedDriver) list(ctx context.Context, prefix string) ([]preparedBra
 // with the other transaction in the other one. No database sees that cycle. Every cycle contains a
 // transaction that waits for a younger one, so that transaction gives up with a retryable no. It does
 // so right after its quick attempts: while it waits, its other prepared branches block others.
-func (d *PreparedDriver) Postpone(ctx context.Context, c *backend.Call, conflict error) error {
+func (d *preparedDriver) Postpone(ctx context.Context, c *backend.Call, conflict error) error {
 	if !Retryable(conflict) {
 		return nil
 	}

@@ -3,11 +3,13 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 const (
@@ -47,25 +49,23 @@ type preparedBranch struct {
 	GID string
 }
 
-// listPrepared returns the branches in this database whose gid begins with prefix.
-func listPrepared(ctx context.Context, conn *sql.Conn, prefix string) ([]preparedBranch, error) {
-	rows, err := conn.QueryContext(ctx, `SELECT gid, (extract(epoch FROM prepared) * 1000)::bigint,
+// list returns this database's branches whose gid begins with prefix. There are at most max_prepared_transactions.
+func (d *preparedDriver) list(ctx context.Context, prefix string) (list []preparedBranch, err error) {
+	const query = `SELECT gid, (extract(epoch FROM prepared) * 1000)::bigint,
 			greatest((extract(epoch FROM clock_timestamp() - prepared) * 1000)::bigint, 0) FROM pg_prepared_xacts
-			WHERE database = current_database() AND starts_with(gid, $1)`, prefix)
+			WHERE database = current_database() AND starts_with(gid, $1)`
+	err = d.B.DB.OnPrimary(ctx, func(conn *sql.Conn) error {
+		list = nil // discard rows read over a connection that broke
+		var row preparedBranch
+		return store.ForEachRow(ctx, conn, query, []any{prefix}, []any{&row.GID, &row.SinceMs, &row.AgeMs}, func() {
+			if transaction, branch, ours := parseGID(row.GID); ours {
+				row.Transaction, row.Branch = transaction, branch
+				list = append(list, row)
+			}
+		})
+	})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("look for prepared transactions: %w", err)
 	}
-	defer rows.Close()
-	var list []preparedBranch
-	for rows.Next() {
-		var h preparedBranch
-		if err := rows.Scan(&h.GID, &h.SinceMs, &h.AgeMs); err != nil {
-			return nil, err
-		}
-		var ours bool
-		if h.Transaction, h.Branch, ours = parseGID(h.GID); ours {
-			list = append(list, h)
-		}
-	}
-	return list, rows.Err()
+	return list, nil
 }

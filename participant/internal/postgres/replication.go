@@ -68,7 +68,7 @@ func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) erro
 	return d.confirm(ctx, hasRow, c.Transaction, int64(c.Branch), strings.Join(backend.Confirming(state), ","))
 }
 
-func (d *PreparedDriver) Confirm(ctx context.Context, c *backend.Call, state string) error {
+func (d *preparedDriver) Confirm(ctx context.Context, c *backend.Call, state string) error {
 	if state == outcome.Prepared && !c.Reserves {
 		if err := d.confirm(ctx, isPrepared, gidOf(c)); !errors.Is(err, store.ErrUnconfirmed) {
 			return err
@@ -79,6 +79,6 @@ func (d *PreparedDriver) Confirm(ctx context.Context, c *backend.Call, state str
 
 // confirmCommit follows a COMMIT PREPARED. The standbys had the branch before it voted, so a server that no longer lists
 // it has its commit. The row is not read, because a VACUUM FULL that waits for other branches would block that.
-func (d *PreparedDriver) confirmCommit(ctx context.Context, gid string) error {
+func (d *preparedDriver) confirmCommit(ctx context.Context, gid string) error {
 	return d.confirm(ctx, `NOT `+isPrepared, gid)
 }

@@ -15,7 +15,6 @@ type Dialect struct {
 	Schema          []string
 	SingleWriter    bool // one write transaction at a time: queue in the process instead of polling for the lock
 	MayEndTxEarly   bool // the database may end a local transaction in the middle of the work; see package sqlite
-	Prepared        bool // branches are held by the database's own prepared transactions
 	ShortInsertWait bool // Queries.Insert shortens the lock timeout, and Queries.ReadForgotten resets it
 	LocksHiddenRows bool // Queries.Lock waits for the uncommitted row of a prepared transaction
 	ReservedConns   int  // connections that the driver keeps for itself

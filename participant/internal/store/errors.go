@@ -14,6 +14,8 @@ var (
 	ErrOwnBranchOpen = fmt.Errorf("%w: the application's local transaction is still open", protocol.ErrOverloaded)
 	// ErrUnconfirmed means that the server which waited for its standbys lacks what a call was about to report.
 	ErrUnconfirmed = fmt.Errorf("%w: the branch has changed during the call, or the database has failed over", protocol.ErrOverloaded)
+	// ErrNoOwnBranches means that the driver has no prepared transactions.
+	ErrNoOwnBranches = errors.New("own branches require PostgreSQLPrepared or MySQLPrepared")
 	// ErrRaced means that another call changed the branch between two statements. The local
 	// transaction had no effect and is retried.
 	ErrRaced = errors.New("the branch changed concurrently")

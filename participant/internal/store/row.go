@@ -54,6 +54,23 @@ func (r *Row) Columns(list func([]byte) any) ([]any, error) {
 // Querier is a pool, a connection or a transaction.
 type Querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// ForEachRow runs a query. It scans each row into columns, and then calls visit.
+func ForEachRow(ctx context.Context, q Querier, query string, args, columns []any, visit func()) error {
+	rows, err := q.QueryContext(ctx, query, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := rows.Scan(columns...); err != nil {
+			return err
+		}
+		visit()
+	}
+	return rows.Err()
 }
 
 // ReadRow returns the branch's row, whose state is None if there is none. query is Queries.Read, or
