@@ -52,3 +52,10 @@ func (d *Driver) StepDown(ctx context.Context) error {
 	r := d.home(NewID())
 	return r.run(ctx, func(*shard.Shard) { r.proposalFailed(errors.New("the test steps down")) })
 }
+
+// DescribeHome prints the home shard of a valid id. It returns nothing if ctx ends first.
+func (d *Driver) DescribeHome(ctx context.Context, id string) (text string) {
+	parsed, _ := parseID(id)
+	_ = d.home(parsed).run(ctx, func(sh *shard.Shard) { text = sh.String() })
+	return text
+}

@@ -88,6 +88,10 @@ func (s *Shard) awaitHolder(ev *AwaitHolder) {
 	s.attachFresh(t, waiter{token: ev.Token, kind: waitHolder, mode: ev.Wait, differs: ev.Differs})
 }
 
+// fromOwnClient reports whether a request shows that the transaction's client is alive. One that waits for its
+// idempotency key does not: it is often the retry that follows that client's crash.
+func fromOwnClient(w waiter) bool { return w.kind != waitHolder }
+
 // holderReached reports whether the wait of an AwaitHolder is over.
 func (w *waiter) holderReached(t *txn.Txn, decided, ended bool) bool {
 	if t.Abort != nil { // only the log releases the key

@@ -475,7 +475,7 @@ func (s *Shard) checkIdle(r *run) {
 	if r.t.Status != txn.Active || r.deciding {
 		return
 	}
-	if len(r.waiters)+len(r.heldSteps) > 0 || len(s.requests.steps[r.t.ID]) > 0 {
+	if slices.ContainsFunc(r.waiters, fromOwnClient) || len(r.heldSteps) > 0 || len(s.requests.steps[r.t.ID]) > 0 {
 		r.clientActiveUs = s.now.MonoUs
 	}
 	if s.now.MonoUs < r.clientActiveUs+int64(r.t.IdleMs)*1000 {

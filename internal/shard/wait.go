@@ -300,7 +300,9 @@ func (s *Shard) cancel(ev *Cancel) {
 		for i, w := range r.waiters {
 			if w.token == ev.Token {
 				r.waiters = append(r.waiters[:i:i], r.waiters[i+1:]...)
-				r.clientActiveUs = s.now.MonoUs
+				if fromOwnClient(w) {
+					r.clientActiveUs = s.now.MonoUs
+				}
 				s.cancelWaiter(ev.Token, ev.ID, w.kind)
 				return
 			}
