@@ -285,30 +285,44 @@ func TestGroupsShareSyncs(t *testing.T) {
 }
 
 func TestProposalsAreLimitedInSizeAndNumber(t *testing.T) {
-	m := newRecorder()
-	cfg := config(t.TempDir(), m)
-	cfg.MaxEntryBytes = 10
-	cfg.MaxPendingProposals = 3
-	cfg.MaxPendingBytes = 15
-	l := open(t, cfg)
-	lead(t, l.Group(0))
-	if err := propose(l.Group(0), "eleven byte"); !errors.Is(err, ErrTooLarge) || !errors.Is(err, ErrNotAppended) {
-		t.Errorf("too large: %v", err)
-	}
-	var wg sync.WaitGroup
-	for range 100 {
-		wg.Add(1)
-		l.Group(0).Propose([]byte("ten bytes!"), func(err error) {
-			defer wg.Done()
-			if err != nil {
-				t.Error(err)
+	for name, limit := range map[string]struct{ proposals, bytes, want int }{
+		"number": {proposals: 3, bytes: 1000, want: 3},
+		"bytes":  {proposals: 100, bytes: 25, want: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newRecorder()
+			cfg := config(t.TempDir(), m)
+			cfg.MaxEntryBytes = 10
+			cfg.MaxPendingProposals = limit.proposals
+			cfg.MaxPendingBytes = limit.bytes
+			l := open(t, cfg)
+			lead(t, l.Group(0))
+			if err := propose(l.Group(0), "eleven byte"); !errors.Is(err, ErrTooLarge) || !errors.Is(err, ErrNotAppended) {
+				t.Errorf("too large: %v", err)
+			}
+			var wg sync.WaitGroup
+			var finished atomic.Int64
+			mostPending := 0
+			for accepted := 1; accepted <= 100; accepted++ {
+				wg.Add(1)
+				l.Group(0).Propose([]byte("ten bytes!"), func(err error) {
+					defer wg.Done()
+					finished.Add(1)
+					if err != nil {
+						t.Error(err)
+					}
+				})
+				mostPending = max(mostPending, accepted-int(finished.Load()))
+			}
+			wg.Wait()
+			closeLog(t, l)
+			if mostPending > limit.want {
+				t.Errorf("%d proposals were pending at once, want at most %d", mostPending, limit.want)
+			}
+			if n := len(m.stream()); n != 100 {
+				t.Errorf("%d applied", n)
 			}
 		})
-	}
-	wg.Wait()
-	closeLog(t, l)
-	if n := len(m.stream()); n != 100 {
-		t.Errorf("%d applied", n)
 	}
 }
 
