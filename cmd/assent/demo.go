@@ -286,7 +286,7 @@ func (d *demoCmd) nodes(dir string) ([]*serveproc.Process, error) {
 func (d *demoCmd) injectFaults(ctx context.Context, nodes []*serveproc.Process, load *ledger.Load, killing *atomic.Bool, done <-chan error, logf func(string, ...any)) (kills int, err error) {
 	kill := time.NewTicker(d.Every)
 	defer kill.Stop()
-	progress := time.NewTicker(500 * time.Millisecond)
+	progress := time.NewTicker(progressInterval(os.Stdout, 500*time.Millisecond))
 	defer progress.Stop()
 	for {
 		select {
@@ -310,6 +310,14 @@ func (d *demoCmd) injectFaults(ctx context.Context, nodes []*serveproc.Process, 
 			killing.Store(kills < d.Kills)
 		}
 	}
+}
+
+// progressInterval returns the time between progress lines. In a file or a pipe, frequent ones would bury the events.
+func progressInterval(out *os.File, onTerminal time.Duration) time.Duration {
+	if info, err := out.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+		return onTerminal
+	}
+	return 10 * time.Second
 }
 
 // killLeader kills the leader, and restarts it once another node, if there is one, has taken over.

@@ -139,7 +139,7 @@ func (d *demoCmd) loadShop(ctx context.Context, s *shop.Shop, logf func(string, 
 	if killing.Store(false); killErr != nil {
 		stop()
 	}
-	progress := time.NewTicker(2 * time.Second)
+	progress := time.NewTicker(progressInterval(os.Stdout, 2*time.Second))
 	defer progress.Stop()
 	for {
 		select {

@@ -17,47 +17,35 @@ import (
 	"github.com/assent-tx/assent/internal/typed"
 )
 
-// cli is the command line. Each command lives in a file of its own.
+// cli is the command line. Each command lives in a file of its own. The tag "task" is its group in the help.
 type cli struct {
-	Serve     serveCmd     `cmd:"" help:"Run a coordinator."`
-	Status    statusCmd    `cmd:"" help:"Show current problems and how to fix them."`
-	Service   serviceCmd   `cmd:"" help:"Register and inspect services."`
-	Txn       txnCmd       `cmd:"" help:"Submit and inspect transactions."`
-	History   historyCmd   `cmd:"" help:"Inspect and export the archive of past transactions."`
-	Locks     locksCmd     `cmd:"" help:"Show lock holders and waiters."`
-	Deadlocks deadlocksCmd `cmd:"" help:"Show recent deadlocks and their victims."`
-	Cluster   clusterCmd   `cmd:"" help:"Inspect and manage the cluster's nodes and shards."`
-	Audit     auditCmd     `cmd:"" help:"Show what operators did, and why."`
-	Secure    secureCmd    `cmd:"" help:"Secure a cluster with TLS and authentication."`
-	Backup    backupCmd    `cmd:"" help:"Write the state of the whole cluster to a file."`
-	Restore   restoreCmd   `cmd:"" help:"Restore a cluster from a backup."`
-	Token     tokenCmd     `cmd:"" help:"Create and revoke API tokens."`
-	Demo      demoCmd      `cmd:"" help:"Run a self-contained demo: transfers, node kills and an audit."`
-	Ledger    ledgerCmd    `cmd:"" help:"Run an example service."`
-	Agent     agentCmd     `cmd:"" help:"Run an agent that makes a database a participant."`
-	Schema    schemaCmd    `cmd:"" help:"Print the SQL that the SDKs install in a database."`
-	Bench     benchCmd     `cmd:"" help:"Measure transaction throughput and latency against a baseline."`
-	Version   versionCmd   `cmd:"" help:"Print the version."`
+	Demo   demoCmd   `cmd:"" task:"Try it" help:"Run a self-contained demo: transfers, node kills and an audit."`
+	Ledger ledgerCmd `cmd:"" task:"Try it" help:"Run an example service."`
 
-	Conformance conformanceCmd `cmd:"" help:"Test a participant or a client, written in any language."`
+	Serve   serveCmd   `cmd:"" task:"Run it" help:"Run a coordinator."`
+	Agent   agentCmd   `cmd:"" task:"Run it" help:"Run an agent that makes a database a participant."`
+	Schema  schemaCmd  `cmd:"" task:"Run it" help:"Print the SQL that the SDKs install in a database."`
+	Service serviceCmd `cmd:"" task:"Run it" help:"Register and inspect services."`
+	Txn     txnCmd     `cmd:"" task:"Run it" help:"Submit and inspect transactions."`
+
+	Status    statusCmd    `cmd:"" task:"Investigate" help:"Show current problems and how to fix them."`
+	Locks     locksCmd     `cmd:"" task:"Investigate" help:"Show lock holders and waiters."`
+	Deadlocks deadlocksCmd `cmd:"" task:"Investigate" help:"Show recent deadlocks and their victims."`
+	History   historyCmd   `cmd:"" task:"Investigate" help:"Inspect and export the archive of past transactions."`
+	Audit     auditCmd     `cmd:"" task:"Investigate" help:"Show what operators did, and why."`
+
+	Cluster clusterCmd `cmd:"" task:"Operate" help:"Inspect and manage the cluster's nodes and shards."`
+	Backup  backupCmd  `cmd:"" task:"Operate" help:"Write the state of the whole cluster to a file."`
+	Restore restoreCmd `cmd:"" task:"Operate" help:"Restore a cluster from a backup."`
+	Secure  secureCmd  `cmd:"" task:"Operate" help:"Secure a cluster with TLS and authentication."`
+	Token   tokenCmd   `cmd:"" task:"Operate" help:"Create and revoke API tokens."`
+
+	Conformance conformanceCmd `cmd:"" task:"Develop" help:"Test a participant or a client, written in any language."`
+	Bench       benchCmd       `cmd:"" task:"Develop" help:"Measure transaction throughput and latency against a baseline."`
+	Version     versionCmd     `cmd:"" task:"Develop" help:"Print the version."`
 
 	BenchParticipants benchParticipantsCmd `cmd:"" hidden:""`
 }
-
-const description = `Assent runs operations on several services as one atomic, durable transaction.
-
-  assent demo                                 watch it survive kills
-  assent serve --data ./data                  run a coordinator
-  assent ledger --name bank-a                 run an example service, which registers itself
-  assent txn submit --op bank-a='{"transfer":"t1","account":1,"amount":-30}' --lock bank-a=accounts/1
-
-Every flag of serve can also be set as an environment variable: --max-keys is ASSENT_MAX_KEYS.
-The other commands find their coordinator through --url or ASSENT_ENDPOINTS.
-
-Exit codes: 0 success; 1 the transaction aborted, the audit failed, or the command
-failed; 2 invalid usage; 3 the coordinator cannot be reached, or the outcome is
-not known yet; 4 the coordinator rejected the request. assent status also exits with 1
-for a warning, and with 2 if something is critical.`
 
 // The exit codes of every command.
 const (
@@ -98,7 +86,7 @@ func runWith(ctx context.Context, args []string, std *streams, databases config.
 	exited := -1
 	std = &streams{std.in, escapingWriter{std.out}, escapingWriter{std.err}}
 	parser, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}},
-		kong.Name("assent"), kong.Description(description),
+		kong.Name("assent"), kong.Help(printHelp),
 		config.Flags(databases...), config.Groups,
 		kong.Writers(std.out, std.err), kong.Exit(func(code int) { exited = code }),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, WrapUpperBound: 100}),

@@ -81,7 +81,7 @@ func commandReference(t *testing.T) string {
 	shared := sharedFlags(commands)
 
 	var page strings.Builder
-	fmt.Fprintf(&page, "%s\n```text\n%s\n```\n", referenceIntro, description)
+	fmt.Fprintf(&page, "%s\n```text\n%s\n```\n", referenceIntro, description+"\n\n"+conventions)
 	page.WriteString("\n| command | purpose |\n|---|---|\n")
 	for _, c := range commands {
 		name := commandName(c)

@@ -87,7 +87,7 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 		}
 		label = "What to do"
 		for _, w := range f.Ways {
-			line(label, quoteIfNeeded(w.Case+": "+w.Advice))
+			line(label, quoteIfNeeded(findings.Way{Case: w.Case}.Condition()+": "+w.Advice))
 			command(quoteIfNeeded(w.Command))
 			label = ""
 		}

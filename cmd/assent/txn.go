@@ -394,6 +394,9 @@ func transactionTable(out io.Writer, list *rest.TransactionList) {
 		if t.WaitsFor != nil {
 			notes = append(notes, "waits for "+quoteIfNeeded(t.WaitsFor.Key))
 		}
+		if note := failureNote(t); note != "" {
+			notes = append(notes, note)
+		}
 		began := ""
 		if !t.BeganAt.IsZero() {
 			began = t.BeganAt.Format(time.RFC3339)
@@ -404,6 +407,17 @@ func transactionTable(out io.Writer, list *rest.TransactionList) {
 	if pending {
 		fmt.Fprintln(out, "\nassent txn get ID shows what the actions are waiting for, and the command that ends them")
 	}
+}
+
+// failureNote returns the beginning of the error of the first branch that is still being retried, or "".
+func failureNote(t *rest.Transaction) string {
+	for _, b := range t.Branches {
+		ended := slices.Contains([]string{"committed", "rolled_back", "done", "undone"}, b.State)
+		if b.LastError != "" && !ended {
+			return b.Service + ": " + quoteIfNeeded(fmt.Sprintf("%.160s", b.LastError))
+		}
+	}
+	return ""
 }
 
 type txnRollbackCmd struct {

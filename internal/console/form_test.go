@@ -286,7 +286,7 @@ func TestNewWorkForALostServiceIsStoppedBeforeSettling(t *testing.T) {
 	}
 	b.click("If you are not sure")
 	b.confirm("fire")
-	b.see("The locks are released", "Check the data")
+	b.see("The locks are released", "If the data has not been checked")
 
 	b.open(w.console + "remove?service=bank-a&back=settle%3Fservice%3Dbank-a")
 	b.confirm("retired")

@@ -126,7 +126,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 		var page string
 		eventually(t, "there is a finding", func() bool {
 			page = w.request("", nil, "Cookie", w.cookieOf(role)).body
-			return strings.Contains(page, "It is permanently gone")
+			return strings.Contains(page, "If it is permanently gone")
 		})
 		for i, text := range []string{"Settle manually…", "Change address…", "secret-answer"} {
 			if strings.Contains(page, text) != sees[i] {

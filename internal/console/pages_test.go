@@ -144,7 +144,7 @@ func TestPagesShowFailuresWaitsAndHazards(t *testing.T) {
 	must(t, err)
 	b := newTab(t)
 	for _, page := range [][]string{
-		{"transactions", "transactions", "Open 31 Active 29 Preparing 0 Not confirmed 2 Hazards 1", "Committed, but bank-b has not acknowledged it", "Waiting for a key bank-b/" + hostile},
+		{"transactions", "transactions", "Open 31 Active 29 Preparing 0 In doubt 2 Hazards 1", "Committed, but bank-b has not acknowledged it", "Waiting for a key bank-b/" + hostile},
 		{"in-doubt", "transaction?id=" + d.inDoubt, "secret-words", "Blocks 29 transactions", "Attempts", "Next retry", "so far", "Settle manually"},
 		{"undoing", "transaction?id=" + d.undoing, longName + " has not undone its action", "book, before the commit", "undo " + longName + "/book", "down for maintenance"},
 		{"hazard", "transaction?id=" + d.hazard, "stock rolled back instead of committing", "Resolve"},
@@ -176,7 +176,7 @@ func TestBrowsingWithoutScriptBehindPrefix(t *testing.T) {
 	b.listed(open[:25]...)
 	b.click("Next page")
 	b.listed(open[25:]...)
-	b.click("Not confirmed")
+	b.click("In doubt")
 	b.listed(slices.Sorted(slices.Values([]string{d.inDoubt, d.undoing}))...)
 	b.fill("service", "bank-b")
 	b.click("Apply")

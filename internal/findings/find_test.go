@@ -146,7 +146,7 @@ var cases = []struct {
 		w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}})
 		w.has("hazard", "h", wire.Branch{Hazard: "unknown"})
 	}},
-	{"settled is not yet checked", "warning hazard a", "Check the data", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
+	{"settled is not yet checked", "warning hazard a", "has not been checked", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
 	{"hazard behind a page of settled ones", "critical hazard a", "resolve h ", func(w *world) {
 		for i := range maxHazards {
 			w.has("hazard", fmt.Sprint(i), wire.Branch{Settlement: &wire.Settlement{}})

@@ -40,7 +40,7 @@ func (s *Snapshot) restored() []Finding {
 			{Text: "Until you resolve them, aborted ones stay in the state aborting, and after-commit actions are on hold unless a check has confirmed them."},
 		},
 		Ways: []Way{{
-			Case:    "Compare the services",
+			Case:    "The services have not been compared",
 			Advice:  "End any orphans first. Look up each transaction in the databases' assent_outcome tables, and each action's Idempotency-Keys, ID/BRANCH/do and ID/BRANCH/undo, at its provider. Complete or revert what was only partly done, then resolve.",
 			Command: "assent txn list --state restored", Action: ResolveRestored,
 		}},

@@ -1,0 +1,17 @@
+package findings
+
+import (
+	"strings"
+	"unicode"
+)
+
+// Condition returns the remedy's case as it is shown, such as "If it is down". Without the "If", an operator would
+// take the case for a diagnosis, and the advice for an order.
+func (w Way) Condition() string {
+	first, _, _ := strings.Cut(w.Case, " ")
+	isName := first == "Assent" || strings.LastIndexFunc(first, unicode.IsUpper) > 0
+	if isName {
+		return "If " + w.Case
+	}
+	return "If " + strings.ToLower(first) + w.Case[len(first):]
+}
