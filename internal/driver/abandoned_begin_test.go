@@ -62,7 +62,9 @@ func TestRollbackOfBeginThatWaitsForKeySparesHolder(t *testing.T) {
 	s.wantBegin(t, holder, "active")
 	var waiter sync.WaitGroup
 	waiter.Go(func() { s.wantBegin(t, abandoned, "aborted") })
-	s.eventually("the begin waits", func() bool { return strings.Contains(s.driver.DescribeHome(t.Context(), holder.ID), " 1 requests wait") })
+	s.eventually("the begin waits", func() bool {
+		return strings.Contains(s.driver.DescribeHome(t.Context(), holder.ID), " 1 requests wait")
+	})
 	s.wantRollback(t, abandoned.ID)
 	s.wantBegin(t, holder, "active")
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -60,7 +61,13 @@ func (w digestInput) operation(op *wire.Operation) digestInput {
 
 // submissionDigest identifies the exact decoded request. See shard.Work for which other requests count
 // as equivalent. It depends only on the request, because defaults may change between attempts.
+//
+// With an idempotency key it is canonicalWork instead. Version 0.5.0 stores the exact digest for those, too. Each
+// version recognizes a retry of the other's record by its shard.Work.
 func submissionDigest(s *wire.Submission) [32]byte {
+	if s.IdempotencyKey != "" {
+		return canonicalWork(s)
+	}
 	w := make(digestInput, 0, digestInputBytes).millis(s.Timeout)
 	for i := range s.Operations {
 		op := &s.Operations[i]
@@ -70,6 +77,17 @@ func submissionDigest(s *wire.Submission) [32]byte {
 		}
 	}
 	return sha256.Sum256(w)
+}
+
+// canonicalWork returns the Work that a submission would have with canonical payloads. Participants still receive
+// the payloads as submitted.
+func canonicalWork(s *wire.Submission) shard.Work {
+	operations := slices.Clone(s.Operations)
+	for i := range operations {
+		operations[i].Payload = wire.CanonicalPayload(operations[i].Payload)
+	}
+	branches, _ := branchesOf(&wire.Submission{Operations: operations}, nil)
+	return shard.WorkOf(branches)
 }
 
 // actionDigest returns the digest of an action's branch. Participants never see it; it only

@@ -28,7 +28,7 @@ type forgottenTxn txn.Txn
 func (f *forgottenTxn) Record(r *history.Record) {
 	t := (*txn.Txn)(f)
 	r.ID, r.Transaction, r.Work, r.NeverBegun = t.ID, convert(shard.FinalView(t)), archivedWork(shard.RecordedWork(t)), t.NeverBegun
-	r.HoldsKey = t.HoldsKey()
+	r.HoldsKey, r.Digest = t.HoldsKey(), keyedDigest(t)
 }
 
 func archivedWork(w shard.Work) workHash { return workHash(w[:]) }
@@ -171,24 +171,8 @@ func archivedCommit(ctx context.Context, r *history.Record) (wire.Transaction, *
 
 func archivedSubmit(s *wire.Submission) archivedReply {
 	return func(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
-		return archivedReplay(ctx, r, hasWork(s, operationsOf(&r.Transaction), r.Work))
+		return archivedReplay(ctx, r, storedInArchive(r).matches(s))
 	}
-}
-
-// hasWork reports whether a submission has the given work. It compares the numbers of operations first; see repeats.
-func hasWork(s *wire.Submission, operations int, work workHash) bool {
-	if operations != len(s.Operations) {
-		return false
-	}
-	branches, _ := branchesOf(s, nil)
-	return archivedWork(shard.WorkOf(branches)) == work
-}
-
-func operationsOf(t *wire.Transaction) (n int) {
-	for i := range t.Branches {
-		n += int(t.Branches[i].Operations)
-	}
-	return n
 }
 
 func archivedBegin(check *txn.CheckBack) archivedReply {

@@ -16,9 +16,6 @@ import (
 // Compile-time check that any valid key fits into a record.
 const _ = uint(txn.MaxIdempotencyKeyBytes - wire.MaxIdempotencyKeyBytes)
 
-// workHash is as much of a shard.Work as the archive keeps.
-type workHash = [history.WorkBytes]byte
-
 // keyedRequest is a submission or a begin that may have an idempotency key.
 type keyedRequest struct {
 	id   txnid.ID
@@ -26,8 +23,8 @@ type keyedRequest struct {
 	wait shard.WaitMode // for the key's holder
 	// send makes one attempt.
 	send func(shard.KeyClaim) (wire.Transaction, *reason.Error)
-	// repeats reports whether the request has the same work as a transaction with that many operations.
-	repeats func(operations int, work workHash) bool
+	// repeats reports whether the request has the same work as a transaction.
+	repeats func(storedWork) bool
 }
 
 // sendKeyed sends a request once its key is free, or responds from the transaction that holds the key. See
@@ -50,7 +47,7 @@ func (d *Driver) sendKeyed(ctx context.Context, q *keyedRequest) (wire.Transacti
 			return t, rejected
 		}
 		if archived != nil {
-			return fromHolder(archived.Transaction, true, q.repeats(operationsOf(&archived.Transaction), archived.Work))
+			return fromHolder(archived.Transaction, true, q.repeats(storedInArchive(archived)))
 		}
 		switch holder, same, err := d.awaitHolder(ctx, q); {
 		case err != nil:
@@ -128,11 +125,11 @@ func historyIncomplete(why string) *reason.Error {
 // same work. It returns nil if there is none, or if the request must start again.
 func (d *Driver) awaitHolder(ctx context.Context, q *keyedRequest) (holder *shard.View, same bool, _ *reason.Error) {
 	var id txnid.ID
-	var work shard.Work
-	r, operations := d.home(q.id), 0
+	var work storedWork
+	r := d.home(q.id)
 	if err := r.run(ctx, func(sh *shard.Shard) {
 		if t := sh.State().KeyHolder(wire.CallerOf(ctx).Name, q.key); t != nil && t.ID != q.id {
-			id, work, operations = t.ID, shard.RecordedWork(t), recordedOperations(t)
+			id, work = t.ID, storedInMemory(t)
 		}
 	}); err != nil {
 		return nil, false, asReason(err)
@@ -140,7 +137,7 @@ func (d *Driver) awaitHolder(ctx context.Context, q *keyedRequest) (holder *shar
 	if id.IsZero() {
 		return nil, false, nil
 	}
-	same = q.repeats(operations, archivedWork(work))
+	same = q.repeats(work)
 	token := shard.Token(d.tokens.Add(1))
 	switch rep := r.do(ctx, token, &shard.AwaitHolder{Token: token, ID: id, Wait: q.wait, Differs: !same}, &shard.Cancel{ID: id}); {
 	case rep.Err == nil && rep.View.Txn.HoldsKey():
@@ -162,7 +159,7 @@ func fromHolder(t wire.Transaction, permanent, same bool) (wire.Transaction, *re
 		err = reason.New(reason.IdempotencyKeyHazard, "find out what took effect with assent txn get "+t.ID+"; work that is still missing needs a new key",
 			"transaction %s has this idempotency key, and aborted with a hazard", t.ID)
 	case t.Abort == nil && !same:
-		err = reason.New(reason.IdempotencyKeyConflict, "repeat the first request unchanged, with JSON members in the same order; use a new key only if this is new work",
+		err = reason.New(reason.IdempotencyKeyConflict, "repeat the first request unchanged; use a new key only if this is new work",
 			"transaction %s has this idempotency key and different operations, and is %s", t.ID, t.State)
 	case t.State == txn.Committing.String() || t.State == txn.Committed.String():
 		t.Replayed = true

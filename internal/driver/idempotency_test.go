@@ -198,3 +198,33 @@ func TestIdempotencyKeyMustMatchItsID(t *testing.T) {
 	_, err = s.driver.Submit(t.Context(), keyed(id, orderKey))
 	wantCode(t, err, reason.IDConflict)
 }
+
+func TestKeyedRetryMayReorderJSONMembers(t *testing.T) {
+	payment := func(id, payload string) wire.Submission {
+		s := keyed(id, orderKey)
+		s.Operations[0].Payload = []byte(payload)
+		return s
+	}
+	const first = `{"c":9007199254740993,"b":2,"a":1}`
+	retry := func(t *testing.T, d *driver.Driver, firstID string) {
+		for _, id := range []string{"", firstID} {
+			got, err := d.Submit(t.Context(), payment(id, `{"b":2,"a":1,"c":9007199254740993}`))
+			if err != nil || got.ID != firstID || !got.Replayed {
+				t.Errorf("with the id %q: got %+v, %v; want a replay", id, got, err)
+			}
+		}
+		_, err := d.Submit(t.Context(), payment("", `{"b":2,"a":1,"c":9007199254740992}`))
+		wantCode(t, err, reason.IdempotencyKeyConflict)
+	}
+	t.Run("in memory", func(t *testing.T) {
+		s, _ := startWithServices(t)
+		retry(t, s.driver, s.submit(payment("", first)).ID)
+	})
+	t.Run("archived", func(t *testing.T) {
+		s := startArchiving(t, 1, true)
+		id := s.submit(payment(s.oldIDFor(orderKey), first)).ID
+		s.awaitArchived(id)
+		s.restart()
+		retry(t, s.driver, id)
+	})
+}

@@ -56,7 +56,7 @@ func (d *Driver) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction,
 			}
 			return d.open(ctx, &c, claim)
 		},
-		repeats: func(_ int, work workHash) bool { return work == archivedWork(shard.Interactive) },
+		repeats: func(w storedWork) bool { return w.work == archivedWork(shard.Interactive) },
 	})
 	return t, asError(refused)
 }

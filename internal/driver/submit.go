@@ -26,9 +26,8 @@ func (d *Driver) Submit(ctx context.Context, s wire.Submission) (wire.Transactio
 	t, refused := d.sendKeyed(ctx, &keyedRequest{
 		id: id, key: s.IdempotencyKey, wait: waitMode(s.Wait),
 		send: func(claim shard.KeyClaim) (wire.Transaction, *reason.Error) { return d.submit(ctx, id, &s, claim) },
-		repeats: func(operations int, work workHash) bool {
-			same := func(s *wire.Submission) bool { return hasWork(s, operations, work) }
-			return same(&s) || slices.ContainsFunc(respelledSubmissions(&s), same)
+		repeats: func(w storedWork) bool {
+			return w.matches(&s) || slices.ContainsFunc(respelledSubmissions(&s), w.matches)
 		},
 	})
 	return t, asError(refused)

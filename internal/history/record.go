@@ -23,13 +23,16 @@ type Record struct {
 	Transaction wire.Transaction
 	// Work is the start of the hash of the transaction's operations, by which a retry is recognized.
 	Work [WorkBytes]byte
+	// Digest is the start of the request's digest, by which a retry with reordered JSON members is recognized. It is
+	// zero unless a submission had an idempotency key.
+	Digest [WorkBytes]byte
 	// NeverBegun is true if the id was rolled back before any request began it.
 	NeverBegun bool
 	// HoldsKey is true if no other transaction of its owner may use its idempotency key.
 	HoldsKey bool
 }
 
-// WorkBytes is the length of Record.Work.
+// WorkBytes is the length of Record.Work and Record.Digest.
 const WorkBytes = 16
 
 // A record is encoded in the wire format of Protocol Buffers. Nodes exchange records in this form, so a field
@@ -54,6 +57,7 @@ const (
 	fieldIdleTimeout
 	fieldAbort
 	fieldIdempotencyKey
+	fieldDigest
 )
 
 // words are frequent strings, which are stored as their index. The list must never change: an older node could
@@ -134,6 +138,9 @@ func (r *Record) appendTo(dst []byte) []byte {
 	e.bytes(fieldID, r.ID[:])
 	e.time(fieldArchived, time.UnixMilli(int64(r.ArchivedMs)))
 	e.bytes(fieldWork, r.Work[:])
+	if r.Digest != [WorkBytes]byte{} {
+		e.bytes(fieldDigest, r.Digest[:])
+	}
 	var flags uint64
 	for i, flag := range r.flags() {
 		if *flag {
@@ -266,6 +273,8 @@ func decodeRecord(b []byte) (*Record, error) {
 			r.ArchivedMs = uint64(max(d.time(v).UnixMilli(), 0))
 		case fieldWork:
 			copy(r.Work[:], v.bytes)
+		case fieldDigest:
+			copy(r.Digest[:], v.bytes)
 		case fieldFlags:
 			for i, flag := range r.flags() {
 				*flag = v.uint>>i&1 != 0

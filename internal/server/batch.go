@@ -65,6 +65,8 @@ type batch struct {
 	meter *meter
 	began time.Time
 
+	idempotency idempotencyHeader
+
 	wait    time.Duration  // the request's timeout, which is the default for its lines
 	trace   string         // likewise, its trace context
 	ids     map[string]int // the line that submitted each id
@@ -102,6 +104,7 @@ func (b *batch) serve(m *method, w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	b.wait, b.trace = req.wait, traceOf(r.Header)
+	b.idempotency = r.Header[rest.IdempotencyHeader]
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	readLines(body, &b.s.limits, func(n int, line []byte, err error) {
@@ -185,7 +188,7 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 		defer cancel()
 		ctx, forwarding := wire.WithForwarding(ctx)
 		result.response, result.err = s.responses.build(ctx, false, func() (any, error) {
-			out, err := s.submit(ctx, &sub)
+			out, err := s.submit(ctx, &sub, b.idempotency.ignored(sub.IdempotencyKey, warnHeaderOnBatch))
 			if err != nil {
 				return nil, err
 			}

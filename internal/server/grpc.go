@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // newGRPC creates the gRPC server with the API, health and reflection services.
@@ -108,6 +109,7 @@ func (s *Server) call(ctx context.Context, m *method, message proto.Message) (an
 	}
 	if m.work == submission {
 		p.traceParent = traceOfCall(ctx)
+		p.idempotency = header(rest.IdempotencyHeader)
 	}
 	ctx, cancel := s.limits.deadline(ctx, timeout)
 	defer cancel()

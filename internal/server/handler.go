@@ -108,7 +108,9 @@ type params struct {
 	node              string
 	shard             uint32
 
-	traceParent string // set only for a submission
+	// These are set only for a submission or a begin.
+	traceParent string
+	idempotency idempotencyHeader
 }
 
 // params validates the path parameters of a request. value returns the text of a wildcard.

@@ -63,6 +63,7 @@ func (s *Server) process(m *method, w http.ResponseWriter, r *http.Request) (any
 	}
 	if m.work == submission {
 		p.traceParent = traceOf(r.Header)
+		p.idempotency = r.Header[rest.IdempotencyHeader]
 	}
 	// Leave the read deadline alone. net/http clears it at the end of the body, so it does not limit the wait.
 	// If part of the body is missing, net/http tries to read that before it responds, and needs the deadline.

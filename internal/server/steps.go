@@ -23,7 +23,7 @@ type stepCoordinator interface {
 var stepMethods = []method{
 	{
 		name: "BeginTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions:begin", work: submission,
-		serve: bind(optionalBody, beginBody, (*Server).beginTransaction, oneTransactionJSON, transactionProto),
+		serve: bind(optionalBody, beginBody, (*Server).beginTransaction, submittedJSON, submittedProto),
 	},
 	{
 		name: "EnlistOperations", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/operations", work: step,
@@ -66,12 +66,16 @@ func optional(text string) *string {
 	return &text
 }
 
-func (s *Server) beginTransaction(ctx context.Context, p params, b *rest.BeginBody) (wire.Transaction, error) {
+func (s *Server) beginTransaction(ctx context.Context, p params, b *rest.BeginBody) (submitted, error) {
 	begin, err := s.limits.beginning(b, p.traceParent)
 	if err != nil {
-		return wire.Transaction{}, err
+		return submitted{}, err
 	}
-	return s.coordinator.Begin(ctx, begin)
+	t, err := s.coordinator.Begin(ctx, begin)
+	if err != nil {
+		return submitted{}, withTransaction(&t, err)
+	}
+	return submitted{Transaction: t, warnings: p.idempotency.ignored(begin.IdempotencyKey, warnHeaderOnBegin)}, nil
 }
 
 func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginning, error) {

@@ -71,21 +71,22 @@ func (s *Server) submitTransaction(ctx context.Context, p params, b *rest.Submit
 	if err != nil {
 		return submitted{}, err
 	}
-	return s.submit(ctx, &sub)
+	return s.submitWithHeader(ctx, &sub, p.idempotency)
 }
 
-// submitted is the response to a submission.
+// submitted is the response to a submission or a begin.
 type submitted struct {
 	wire.Transaction
 	partitions map[string]uint32 // of the submission's services that have several
+	warnings   []string
 }
 
-func (s *Server) submit(ctx context.Context, sub *wire.Submission) (submitted, error) {
+func (s *Server) submit(ctx context.Context, sub *wire.Submission, warnings []string) (submitted, error) {
 	t, err := s.coordinator.Submit(ctx, *sub)
 	if err != nil {
 		return submitted{}, withTransaction(&t, err)
 	}
-	out := submitted{Transaction: t}
+	out := submitted{Transaction: t, warnings: warnings}
 	for i := range sub.Operations {
 		s.warnOfEmptyOrder(t.ID, &sub.Operations[i])
 		service := sub.Operations[i].Service
@@ -104,13 +105,13 @@ func (g *guard) LockPartitions(service string) uint32 { return g.next.LockPartit
 
 func submittedJSON(s *submitted) *rest.Transaction {
 	out := oneTransactionJSON(&s.Transaction)
-	out.LockPartitions = s.partitions
+	out.LockPartitions, out.Warnings = s.partitions, s.warnings
 	return out
 }
 
 func submittedProto(s *submitted) *assentv1.Transaction {
 	out := transactionProto(&s.Transaction)
-	out.LockPartitions = s.partitions
+	out.LockPartitions, out.Warnings = s.partitions, s.warnings
 	return out
 }
 

@@ -1,8 +1,11 @@
 package wire
 
 import (
+	"slices"
 	"time"
 	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/reason"
 )
@@ -23,6 +26,17 @@ func CheckIdempotencyKey(key string) error {
 		return reason.New(reason.InvalidField, "encode binary data as hexadecimal or base64", "the idempotency key is not valid UTF-8").About(field)
 	}
 	return nil
+}
+
+// CanonicalPayload returns a copy of a JSON payload with sorted members, minimal escapes and no white space. Unlike
+// RFC 8785, it leaves numbers as written, because rounding would make different amounts or ids equal. Hashes of the
+// result are stored, so it must never change. A payload that is not valid JSON is returned as it is.
+func CanonicalPayload(payload []byte) []byte {
+	v := jsontext.Value(slices.Clone(payload))
+	if v.Canonicalize(jsontext.CanonicalizeRawInts(false), jsontext.CanonicalizeRawFloats(false)) != nil {
+		return payload
+	}
+	return v
 }
 
 // KeysKeptFor returns how far back the archive knows idempotency keys, or will once it has reached MaxAge. It is 0

@@ -3702,8 +3702,11 @@ type Transaction struct {
 	LockPartitions map[string]uint32 `protobuf:"bytes,24,rep,name=lock_partitions,proto3" json:"lock_partitions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The idempotency key that it began with. Only its owner and the role read see it.
 	IdempotencyKey string `protobuf:"bytes,25,opt,name=idempotency_key,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only in the response to a submission or a begin: text for developers about parts of the request
+	// that had no effect, such as an Idempotency-Key header.
+	Warnings      []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
@@ -3909,6 +3912,13 @@ func (x *Transaction) GetIdempotencyKey() string {
 		return x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *Transaction) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // Why a transaction aborted.
@@ -7784,7 +7794,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xcc\t\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xe8\t\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -7815,7 +7825,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\fkeys_omitted\x18\x16 \x01(\bR\fkeys_omitted\x12\x1a\n" +
 	"\barchived\x18\x17 \x01(\bR\barchived\x12T\n" +
 	"\x0flock_partitions\x18\x18 \x03(\v2*.assent.v1.Transaction.LockPartitionsEntryR\x0flock_partitions\x12(\n" +
-	"\x0fidempotency_key\x18\x19 \x01(\tR\x0fidempotency_key\x1a9\n" +
+	"\x0fidempotency_key\x18\x19 \x01(\tR\x0fidempotency_key\x12\x1a\n" +
+	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +

@@ -11,6 +11,9 @@ const (
 	// ForwardedHeader names the node that executed a request, if the request was forwarded.
 	ForwardedHeader = "Assent-Forwarded"
 
+	// IdempotencyHeader makes equal submissions commit once. In gRPC it is metadata.
+	IdempotencyHeader = "Idempotency-Key"
+
 	// ReasonHeader holds an operator's justification, in percent-encoded UTF-8. In gRPC it is metadata.
 	ReasonHeader = "Assent-Reason"
 )

@@ -73,6 +73,7 @@ type Transaction struct {
 	Archived    bool              `json:"archived,omitzero"`
 
 	LockPartitions map[string]uint32 `json:"lock_partitions,omitempty"` // only in the response to a submission
+	Warnings       []string          `json:"warnings,omitempty"`        // only in the response to a submission or a begin
 }
 
 // Abort says why a transaction aborted.
