@@ -122,134 +122,38 @@ func (c *benchCmd) Run() error {
 	if err != nil {
 		return err
 	}
-	if err := c.checkArrivals(); err != nil {
+	mode, err := c.selectMode()
+	if err != nil {
 		return &exitError{exitUsage, err}
 	}
-	if c.Actions && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || len(c.DSN) > 0 || c.Participants != "http") {
-		return &exitError{exitUsage, errors.New("--actions is a separate measurement: omit --suite, --scaling, --contention, --by-hand, --dsn and --participants")}
-	}
-	if c.Viewers < 0 || c.Viewers > 0 && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.TLS || c.Token) {
-		return &exitError{exitUsage, errors.New("--viewers must be greater than 0 and is a separate measurement: omit --suite, --scaling, --contention, --by-hand, --tls and --token")}
-	}
-	if c.NodeCPU != 0 && (!c.Scaling && len(c.Rate) == 0 || c.Suite || c.URL != "") {
-		return &exitError{exitUsage, errors.New("--node-cpu applies only to --scaling and --rate: add --scaling --tables scale-out, and omit --url and other measurements")}
-	}
-	if c.NodeCPU != 0 && !(c.NodeCPU >= serveproc.MinCores && c.NodeCPU <= float64(runtime.NumCPU())) {
-		return &exitError{exitUsage, fmt.Errorf("--node-cpu must be a number of cores from %v to %d, such as 0.2", serveproc.MinCores, runtime.NumCPU())}
-	}
-	if err := c.checkBatching(); err != nil {
-		return &exitError{exitUsage, err}
-	}
-	if c.History && c.Idempotency || (c.History || c.Idempotency) && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.TLS || c.Token || c.Viewers > 0 || c.Actions || c.Batching) {
-		return &exitError{exitUsage, errors.New("--history and --idempotency are each a separate measurement: omit the other, --suite, --scaling, --contention, --by-hand, --tls, --token, --viewers, --actions and --batching")}
-	}
-	if err := c.checkProtection(); err != nil {
-		return err
-	}
-	if err := c.checkQueue(); err != nil {
-		return &exitError{exitUsage, err}
-	}
-	if err := c.checkPayments(); err != nil {
-		return &exitError{exitUsage, err}
-	}
-	if c.Suite {
-		return c.print(bench.RunSuite(ctx, self, c.Dir, os.Stderr))
-	}
-	if c.Scaling {
-		scaling, err := bench.RunScaling(ctx, self, c.Dir, c.Tables, c.NodeCPU, os.Stderr)
-		if c.Output == "json" {
-			return errors.Join(err, printJSON(scaling))
+	for _, check := range []func() error{c.checkArrivals, c.checkNodeCPU, c.checkBatching, c.checkProtection, c.checkQueue, c.checkPayments} {
+		if err := check(); err != nil {
+			return &exitError{exitUsage, err}
 		}
-		if len(scaling.Rows) > 0 {
-			scaling.Print(os.Stdout)
-		}
-		return err
 	}
-	if c.Contention {
-		if err := c.checkStandalone("--contention"); err != nil {
-			return err
+	cfg := c.config(self)
+	if cfg.Agent == "postgres" && !c.Suite && !c.Scaling { // the benchmark parses the DSNs of other servers
+		for i := range cfg.DSNs {
+			if err := readDSN("--dsn", &cfg.DSNs[i]); err != nil {
+				return err
+			}
 		}
-		cfg := bench.Config{Binary: self, Dir: c.Dir, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Duration: c.Duration}
-		contention, err := bench.RunContention(ctx, cfg, c.Tables, os.Stderr)
-		if c.Output == "json" {
-			return errors.Join(err, printJSON(contention))
-		}
-		if len(contention.Rows) > 0 { // print partial results even after an error
-			contention.Print(os.Stdout)
-		}
-		return err
 	}
+	return mode.run(ctx, cfg)
+}
+
+func (c *benchCmd) config(binary string) bench.Config {
 	kind := c.Participants
 	if kind == "http" || kind == "postgres-agents" {
 		kind = "postgres"
 	}
-	for i := range c.DSN {
-		if kind != "postgres" {
-			break // the benchmark parses the others
-		}
-		if err := readDSN("--dsn", &c.DSN[i]); err != nil {
-			return err
-		}
+	return bench.Config{
+		Binary: binary, Dir: c.Dir, URL: c.URL, Credentials: c.Credentials, Nodes: c.Nodes, Shards: c.Shards, NodeCPU: c.NodeCPU,
+		Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0), Payload: max(c.Payload, 0),
+		Services: max(c.Services, 0), Open: max(c.Open, 0), Actions: c.Actions,
+		Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup,
+		DSNs: c.DSN, Agent: kind, Apart: c.Participants == "postgres-agents",
 	}
-	cfg := bench.Config{
-		Binary: self, Dir: c.Dir, URL: c.URL, Nodes: c.Nodes, Shards: c.Shards, Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0),
-		Payload: max(c.Payload, 0), Services: max(c.Services, 0), Open: max(c.Open, 0), Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup, DSNs: c.DSN,
-		Agent: kind, Apart: c.Participants == "postgres-agents", Actions: c.Actions, Credentials: c.Credentials, NodeCPU: c.NodeCPU,
-	}
-	if len(c.Payments) > 0 {
-		payments := bench.PaymentsConfig{Config: cfg, Forms: c.Payments, Hot: c.Hot, Delay: c.Delay, Refuse: c.Refuse, ReadEvery: c.ReadEvery}
-		if err := payments.Validate(); err != nil {
-			return &exitError{exitUsage, err}
-		}
-		return c.print(bench.RunPayments(ctx, payments, os.Stderr))
-	}
-	if c.Batching {
-		return c.print(bench.RunBatching(ctx, cfg, os.Stderr))
-	}
-	if c.TLS || c.Token {
-		return c.print(bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr))
-	}
-	if c.Idempotency {
-		if err := c.checkStandalone("--idempotency"); err != nil {
-			return err
-		}
-		return c.print(bench.RunIdempotency(ctx, cfg, c.Records, os.Stderr))
-	}
-	if c.History {
-		if err := c.checkStandalone("--history"); err != nil {
-			return err
-		}
-		return c.print(bench.RunHistory(ctx, cfg, c.Records, os.Stderr))
-	}
-	if c.Viewers > 0 {
-		if err := c.checkStandalone("--viewers"); err != nil {
-			return err
-		}
-		return c.print(bench.RunViewers(ctx, cfg, c.Viewers, os.Stderr))
-	}
-	if c.ByHand != "" {
-		if err := c.checkStandalone("--by-hand"); err != nil {
-			return err
-		}
-		if err := readDSN("--by-hand", &c.ByHand); err != nil {
-			return err
-		}
-		return c.print(bench.RunByHand(ctx, cfg, c.ByHand, os.Stderr))
-	}
-	switch {
-	case bench.IsQueue(kind):
-		if err := readDSN("--outbox", &c.Outbox); err != nil {
-			return err
-		}
-		// The flag's parser splits a list of hosts at its commas.
-		cfg.DSNs = []string{strings.Join(c.DSN, ",")}
-		return c.print(bench.RunQueue(ctx, bench.QueueConfig{Config: cfg, Outbox: c.Outbox, Update: c.Update, PollInterval: c.PollInterval}, os.Stderr))
-	case c.Participants != "http" && len(c.DSN) == 0:
-		return &exitError{exitUsage, errors.New("--participants " + c.Participants + " needs databases: specify --dsn once for each participant")}
-	case len(c.Rate) > 0:
-		return c.runArrivals(ctx, cfg)
-	}
-	return c.print(bench.Run(ctx, cfg, os.Stderr))
 }
 
 // print prints a benchmark's report in the selected format, or returns err if it is not nil.
@@ -264,18 +168,28 @@ func (c *benchCmd) print(report interface{ Print(w io.Writer) }, err error) erro
 	return nil
 }
 
+func (c *benchCmd) checkNodeCPU() error {
+	applies := (c.Scaling || len(c.Rate) > 0) && !c.Suite && c.URL == ""
+	inRange := c.NodeCPU >= serveproc.MinCores && c.NodeCPU <= float64(runtime.NumCPU())
+	switch {
+	case c.NodeCPU == 0:
+		return nil
+	case !applies:
+		return errors.New("--node-cpu applies only to --scaling and --rate: add --scaling --tables scale-out, and omit --url and other measurements")
+	case !inRange:
+		return fmt.Errorf("--node-cpu must be a number of cores from %v to %d, such as 0.2", serveproc.MinCores, runtime.NumCPU())
+	}
+	return nil
+}
+
 func (c *benchCmd) checkProtection() error {
 	switch {
 	case c.URL == "" && c.Credentials != discovery.Credentials{}:
-		return &exitError{exitUsage, errors.New("--token-file, --cert, --cert-key and --ca are for the coordinator at --url; --tls and --token generate their own")}
-	case !c.TLS && !c.Token:
-		return nil
-	case c.Suite || c.Scaling || c.Contention || c.ByHand != "":
-		return &exitError{exitUsage, errors.New("--tls and --token are a separate measurement: omit --suite, --scaling, --contention and --by-hand")}
-	case c.Nodes > 1 && !c.TLS:
-		return &exitError{exitUsage, errors.New("authentication in a cluster requires TLS between its nodes: add --tls")}
+		return errors.New("--token-file, --cert, --cert-key and --ca are for the coordinator at --url; --tls and --token generate their own")
+	case c.Token && c.Nodes > 1 && !c.TLS:
+		return errors.New("authentication in a cluster requires TLS between its nodes: add --tls")
 	}
-	return c.checkStandalone("--tls or --token")
+	return nil
 }
 
 // checkBatching rejects the flags that are missing from, or do not apply to, a comparison with unbatched calls.
@@ -283,8 +197,6 @@ func (c *benchCmd) checkBatching() error {
 	switch databases := strings.HasPrefix(c.Participants, "postgres"); {
 	case !c.Batching:
 		return nil
-	case c.Suite || c.Scaling || c.Contention || c.Actions || c.ByHand != "" || c.TLS || c.Token || c.Viewers > 0 || c.URL != "":
-		return errors.New("--batching is a separate measurement with its own coordinator: omit --suite, --scaling, --contention, --actions, --by-hand, --tls, --token, --viewers and --url")
 	case !databases && c.Participants != "http":
 		return errors.New("--batching supports --participants http, postgres and postgres-agents")
 	case databases && len(c.DSN) == 0:
@@ -300,8 +212,6 @@ func (c *benchCmd) checkPayments() error {
 		return errors.New("--hot needs a workload: add --payments reservations,statements or --rate 3x")
 	case !payments && (c.Delay != 0 || c.Refuse != 0 || c.ReadEvery != 0):
 		return errors.New("--delay, --refuse and --read-every are for payments: add --payments reservations,statements")
-	case payments && (c.Suite || c.Scaling || c.Contention || c.ByHand != "" || c.Batching || c.History || c.Idempotency || c.Viewers > 0 || c.URL != "" || c.Keys != 1):
-		return errors.New("--payments is a separate measurement with its own coordinator: omit --suite, --scaling, --contention, --by-hand, --batching, --history, --idempotency, --viewers, --url and --keys")
 	}
 	return nil
 }
@@ -317,8 +227,6 @@ func (c *benchCmd) checkQueue() error {
 		return nil
 	case len(c.DSN) == 0 || c.Outbox == "":
 		return errors.New("--participants " + c.Participants + " needs the broker in --dsn, and a PostgreSQL database in --outbox")
-	case c.Suite || c.Scaling || c.URL != "":
-		return errors.New("--participants " + c.Participants + " is a separate measurement with its own coordinator: omit --suite, --scaling and --url")
 	case c.PollInterval <= 0:
 		return errors.New("--poll-interval must be greater than 0")
 	}
@@ -349,12 +257,4 @@ func (c *benchParticipantsCmd) Run() error {
 	defer stop()
 	go keepHeapFloor(ctx) // match the GC settings of the clients
 	return bench.ServeParticipants(os.Stdout, os.Stdin, c.ParticipantFiles)
-}
-
-// checkStandalone rejects the flags that do not apply to a benchmark that starts its own processes.
-func (c *benchCmd) checkStandalone(flag string) error {
-	if c.URL != "" || len(c.DSN) > 0 || c.Participants != "http" {
-		return &exitError{exitUsage, errors.New(flag + " starts its own coordinator and participants: omit --url, --dsn and --participants")}
-	}
-	return nil
 }

@@ -19,27 +19,6 @@ func (c *benchCmd) checkArrivals() error {
 		}
 		return nil
 	}
-	for _, other := range []struct {
-		flag string
-		set  bool
-	}{
-		{"--suite", c.Suite},
-		{"--scaling", c.Scaling},
-		{"--contention", c.Contention},
-		{"--by-hand", c.ByHand != ""},
-		{"--tls", c.TLS},
-		{"--token", c.Token},
-		{"--batching", c.Batching},
-		{"--viewers", c.Viewers != 0},
-		{"--history", c.History},
-		{"--idempotency", c.Idempotency},
-		{"--payments", len(c.Payments) > 0},
-		{"--participants " + c.Participants, bench.IsQueue(c.Participants)},
-	} {
-		if other.set {
-			return fmt.Errorf("--rate and %s are separate measurements: omit one", other.flag)
-		}
-	}
 	switch {
 	case c.Duration <= 0:
 		return errors.New("--duration must be greater than 0")
