@@ -58,6 +58,8 @@ class Participant(Generic[DB]):
             WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one. External
             actions do not count.
         lock_timeout: How long a handler waits for a database lock before the branch votes a retryable no.
+        decimals: Give the untyped fields of a model, such as a plain dict, a Decimal for each fraction. By default
+            they get a float, and a call that then fails with a TypeError or AttributeError is repeated with Decimal.
         endpoints, token, tls: As for `Client`.
     """
 
@@ -72,6 +74,7 @@ class Participant(Generic[DB]):
         instance: str | None = None,
         max_concurrency: int | None = None,
         lock_timeout: Duration = 2,
+        decimals: bool = False,
         endpoints: Iterable[str] | None = None,
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
@@ -80,6 +83,7 @@ class Participant(Generic[DB]):
         self._database, self._keys, self._unsigned = database.dedicated(), keys, unsigned
         self._instance = instance or instance_name(self.url)
         self._max_concurrency, self._lock_timeout = max_concurrency, seconds(lock_timeout)
+        self._decimals = decimals
         self._settings = functools.partial(Settings, endpoints, token, tls)  # a migration needs no credentials
         self._operations: dict[str, Handler] = {}
         self._declarations: dict[str, View] = {}
@@ -230,6 +234,7 @@ class Participant(Generic[DB]):
             limit,
             self._lock_timeout,
             local_only=not (verifier or self._unsigned),
+            decimals=self._decimals,
         )
 
     def _register(self, setup: View, listen: str | None = None) -> None:

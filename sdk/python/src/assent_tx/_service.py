@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl
 from . import _json
 from ._database import EARLY_HOOKS, Database, Hook, inside, invoke, run_hooks, server_error
 from ._errors import Refusal, UsageError
+from ._fractions import Fractions, current_fractions
 from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
 from ._io import Coro, watch_forks
 from ._model import View
@@ -64,10 +65,11 @@ class Service:
         lock_timeout: float,
         *,
         local_only: bool,
+        decimals: bool,
     ):
         self._name, self._database, self._operations, self._actions = name, database, operations, actions
         self._verifier, self.max_concurrency, self._lock_timeout = verifier, max_concurrency, lock_timeout
-        self._local_only = local_only
+        self._local_only, self._decimals = local_only, decimals
         self._setup: View | None = None
         self._warned_at = -math.inf
         self.after_fork()
@@ -96,12 +98,21 @@ class Service:
         return self._setup
 
     async def serve(self, request: Request) -> Response:
-        response = await self._serve(request)
+        fractions = Fractions(as_decimal=self._decimals)
+        response = await self._serve(request, fractions)
+        if fractions.needs_decimal and response.status >= 500:
+            log.warning(
+                "%s repeats a failed call with Decimal instead of float in untyped fields: "
+                "if its handlers expect that, pass decimals=True to Participant",
+                self._name,
+            )
+            response = await self._serve(request, Fractions(as_decimal=True))
         return Response(response.status, response.body, self._setup["identity"] if self._setup else "")
 
-    async def _serve(self, request: Request) -> Response:
+    async def _serve(self, request: Request, fractions: Fractions) -> Response:
         try:
-            return await self._route(request)
+            with fractions.applied():
+                return await self._route(request)
         except HTTPError as error:
             # Anyone can cause these, so they must not flood the log.
             if error.response.status in (400, 401) and time.monotonic() - self._warned_at > 60:
@@ -261,7 +272,7 @@ class Service:
     async def _invoke(self, context: Call, handler: Handler, *arguments: Any) -> Any:
         previous = serving.set(context)
         try:
-            with inside(context.transaction):
+            with inside(context.transaction), current_fractions().observing():
                 return await invoke(self._database.is_async, handler.function, *arguments)
         finally:
             serving.reset(previous)
