@@ -19,13 +19,16 @@ Hook: TypeAlias = Callable[[], Any]
 class Local(ABC, Generic[DB]):
     """An open local transaction."""
 
+    driver: Any
+    """The driver's connection."""
+
     @abstractmethod
     async def call(self, function: str, argument: str | None) -> str:
         """Call a function of the schema assent_v1."""
 
     @abstractmethod
-    def start_work(self) -> DB:
-        """Return the user's handle. Until `end_work`, statements fail if the transaction has ended."""
+    def start_work(self, check: Hook | None = None) -> DB:
+        """Return the user's handle. Until `end_work`, statements need an open transaction, and call `check`."""
 
     @abstractmethod
     async def end_work(self) -> list[Hook]:
@@ -101,8 +104,10 @@ EARLY_HOOKS = (
 )
 
 
-def check_open(driver: Any) -> None:
+def check_open(driver: Any, check: Hook | None) -> None:
     """Fail if a driver's connection has left its transaction, because a statement might then commit by itself."""
+    if check:
+        check()
     if not (driver.is_in_transaction() if hasattr(driver, "is_in_transaction") else driver.info.transaction_status):
         raise WorkEnded
 

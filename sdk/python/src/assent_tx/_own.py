@@ -15,6 +15,8 @@ from ._tx import Attempt
 
 T = TypeVar("T")
 
+_TIMED_OUT = ("57014", "55P03", "25P03")  # in a statement, in a wait for a lock, and between statements
+
 
 class _Ended(Exception):
     """The distributed transaction ended before the local one began."""
@@ -39,6 +41,15 @@ class OwnBranch:
             return await self._run(operation, ticket, work)
         except _Ended as ended:
             raise await attempt.explain_end(str(ended)) from None
+        except Exception as error:
+            # The server's limits are the transaction's timeout, so they may end the work before a heartbeat does.
+            if (
+                server_error(error)[0] in _TIMED_OUT
+                and not attempt.stop.reason
+                and (abort := await attempt.find_abort())
+            ):
+                raise abort from error
+            raise
         finally:
             if admission:
                 admission.leave()
@@ -50,11 +61,13 @@ class OwnBranch:
                 ticket = await self._attempt.add_own_branch(operation)
             await _explained(local.call("enter_own", _json.dumps(ticket).decode()))
             self.entered = True
-            result = await work(local.start_work())
-            self.hooks = await local.end_work()
-            if self.hooks and self._attempt.joiner:
-                raise UsageError(EARLY_HOOKS)
-            reply = _json.loads(await _explained(local.call("seal", None)))
+            stop = self._attempt.stop
+            async with stop.enclosing(self._database.is_async, local.driver):
+                result = await work(local.start_work(stop.check))
+                self.hooks = await local.end_work()
+                if self.hooks and self._attempt.joiner:
+                    raise UsageError(EARLY_HOOKS)
+                reply = _json.loads(await _explained(local.call("seal", None)))
             self.maybe_prepared = True
             await local.prepare(reply["prepare"])
             return result

@@ -198,10 +198,7 @@ class Protocol:
             tries += 1
             scope = self._scope(seconds(timeout or _RUN_TIMEOUT) + _GRACE)
             scope.deadline = deadline or scope.deadline
-            try:
-                view = await self._open(scope, "/v1/transactions:begin", fields, None)
-            except Unanswered as error:  # if it has begun, it is empty and will time out
-                raise error.rejection from None
+            view = await self._begin(scope, fields)
             if view["id"] != fields["id"]:
                 view = await self._await_holder(scope.within(COMPLETION_WAIT), view)
                 raise Replayed(transaction_of(view, replayed=True))
@@ -227,6 +224,18 @@ class Protocol:
                     await own.run_hooks(deadline)
                 return result
 
+    async def _begin(self, scope: Scope, fields: View) -> View:
+        try:
+            return await self._open(scope, "/v1/transactions:begin", fields, None)
+        except Rejected:
+            raise
+        except BaseException as error:
+            if scope.sent:  # the rollback also rejects a begin that arrives after it
+                await Attempt(self._nodes, scope, fields["id"]).send_last("rollback")
+            if isinstance(error, Unanswered):
+                raise error.rejection from None
+            raise
+
     async def _work(self, attempt: Attempt, function: Callable[[Any], Any], db: Any) -> Any:
         attempt.db = db
         try:
@@ -242,15 +251,17 @@ class Protocol:
     ) -> Any:
         """Run the function and commit. After any failure but an unknown outcome, roll back."""
         work = functools.partial(self._work, attempt, function)
-        stop_heartbeats = self._io.every(idle / 3, attempt.heartbeat)
         try:
-            result = await (own.run(work) if own else work(None))
+            with attempt.watched(idle / 3):
+                if own:
+                    result = await own.run(work)
+                else:
+                    async with attempt.stop.enclosing(self._io.is_async):
+                        result = await work(None)
         except BaseException:
-            stop_heartbeats()
             if not attempt.abort():
                 await attempt.rollback()
             raise
-        stop_heartbeats()
         try:
             await attempt.commit()
         except Rejected:
@@ -271,7 +282,8 @@ class Protocol:
         attempt = Attempt(self._nodes, self._scope(deadline), ids[0], joiner=self._own.service)
         own = OwnBranch(self._own, locks, attempt)
         try:
-            return await own.run(functools.partial(self._work, attempt, function))
+            with attempt.watched():
+                return await own.run(functools.partial(self._work, attempt, function))
         except BaseException as error:
             # If only the local work failed, the branch votes no by itself, and a retry of the request may still join.
             if not attempt.abort() and (not own.entered or own.maybe_prepared or attempt.sent_step):

@@ -1,15 +1,17 @@
 """One attempt of an interactive transaction, and the handles through which its function takes steps."""
 
 import itertools
-from collections.abc import Callable, Iterable
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar
 
 from . import _json
 from ._database import DB
 from ._errors import Aborted, AlreadyJoined, OutcomeUnknown, Rejected, UsageError
-from ._io import Coro, block
+from ._io import Coro, block, in_thread, spawn
 from ._model import (
     Duration,
     Lock,
@@ -26,6 +28,7 @@ from ._model import (
 from ._nodes import Nodes, Scope, Unanswered
 from ._overload import NewWork
 from ._settings import log
+from ._stop import Stop
 
 T = TypeVar("T")
 
@@ -33,8 +36,11 @@ TRANSACTION_HEADER = "Assent-Transaction"
 _ROLLBACK_WAIT = 5.0  # after that, the coordinator times the transaction out
 COMPLETION_WAIT = 1.0  # a participant that is down must not block the callers
 _COMPLETED = b'{"wait":"completed"}'
+_NO_WAIT = b'{"wait":"none"}'
 _UNDO_WAIT = 90.0
-_CHECK_INTERVAL = 1.0  # how often a transaction that waits for a connection is looked up
+_CHECK_INTERVAL = 1.0  # how often a transaction is checked for an abort
+_STEP_GRACE = 1.0  # how long a function may handle the abort that a step raises, before it is stopped
+_CANCELED_WAIT = 1.0  # how long a canceled call waits for its last request
 _HOOK_WAIT = 60.0
 FORGOTTEN = ("NOT_FOUND", "ID_EXPIRED")
 _UNDONE = ("undone", "refused", "not_contacted", "dropped")
@@ -51,6 +57,9 @@ class Attempt:
         self._numbers = itertools.count(1)
         self._pending: set[int] = set()
         self._failure: Aborted | Rejected | None = None  # why the transaction can no longer commit
+        self.stop = Stop()
+        self.aborted = threading.Event()
+        self._stop_at = 0.0
 
     async def request(
         self,
@@ -67,6 +76,9 @@ class Attempt:
         view = response.get("transaction", response)
         if is_decided(view):
             self.view = view
+        if self.abort() and not self.aborted.is_set():
+            self._stop_at = time.monotonic() + (_STEP_GRACE if self._pending else 0)
+            self.aborted.set()
         return response
 
     def abort(self) -> Aborted | None:
@@ -78,7 +90,7 @@ class Attempt:
             raise UsageError(f"transaction {self.id} was used after its function had returned")
 
     def check_committable(self) -> None:
-        if failure := self.abort() or self._failure:
+        if failure := self.stop.reason or self.abort() or self._failure:
             raise failure
         if self._pending:
             raise UsageError(
@@ -104,7 +116,7 @@ class Attempt:
         return take()
 
     async def _take(self, verb: str, body: bytes, count: int) -> list[Any]:
-        if failure := self.abort() or self._failure:
+        if failure := self.stop.reason or self.abort() or self._failure:
             raise failure
         self.sent_step = True
         try:
@@ -162,9 +174,50 @@ class Attempt:
                 raise ended
         raise TimeoutError("no connection to the own database became available in time: the pool may be too small")
 
-    async def heartbeat(self) -> None:
+    @contextmanager
+    def watched(self, heartbeat_interval: float = _ROLLBACK_WAIT) -> Iterator[None]:
+        """Send heartbeats, and stop the work after an abort. A join only reads, because its caller may be dead."""
+        busy_until = 0.0
+
+        async def tick() -> None:
+            nonlocal busy_until
+            if not self.abort() and time.monotonic() >= busy_until:
+                busy_until = time.monotonic() + heartbeat_interval - _CHECK_INTERVAL  # a silent node gets fewer
+                await self._check()
+                busy_until = 0.0
+            if self.aborted.is_set() and time.monotonic() >= self._stop_at and (abort := self.abort()):
+                self.stop.request(abort)
+
+        cancel = self._nodes.io.every(min(heartbeat_interval, _CHECK_INTERVAL), tick)
+        try:
+            yield
+        finally:
+            cancel()
+
+    async def _check(self) -> None:
+        if self.open and not self.joiner and self._scope.remaining() <= 0:  # the commit would not be sent
+            self.stop.request(Rejected("UNAVAILABLE", "the deadline has passed"))
+            self.aborted.set()
+            await self.rollback()
+            return
         with suppress(Rejected, Unanswered):
-            await self.request("heartbeat", scope=self._scope.within(_ROLLBACK_WAIT))
+            await self.request("" if self.joiner else "heartbeat", scope=self._scope.within(_ROLLBACK_WAIT))
+
+    async def send_last(self, verb: str, body: bytes | None = None) -> None:
+        """End a transaction whose caller has given up on a request, so that it does not keep its idempotency key."""
+        sent: Future[None] = Future()
+
+        async def send() -> None:
+            try:
+                await self.request(verb, body, self._scope.within(_ROLLBACK_WAIT))
+            except (Rejected, Unanswered) as error:
+                log.debug("cannot send the %s of transaction %s: %s", verb, self.id, error)
+            finally:
+                sent.set_result(None)
+
+        start = spawn if self._nodes.io.is_async else in_thread
+        start(send())
+        await self._nodes.io.wait(sent, _CANCELED_WAIT)
 
     async def commit(self) -> None:
         # Waiting for completion here usually saves a request. If that times out, the response still has the decision.
@@ -173,9 +226,10 @@ class Attempt:
             await self.request("commit", _COMPLETED, until=is_decided)
         except Rejected:
             raise
-        except Exception as error:
-            raise OutcomeUnknown(self.id, str(error)) from None
         except BaseException as error:
+            await self.send_last("commit", _NO_WAIT)  # the request may not have arrived
+            if isinstance(error, Exception):
+                raise OutcomeUnknown(self.id, str(error)) from None
             error.add_note(f"the commit of transaction {self.id} was requested, and its outcome is unknown")
             raise
         if abort := self.abort():
@@ -236,9 +290,12 @@ class Attempt:
 
     async def explain_end(self, message: str) -> Aborted | Rejected:
         """Return the error for a transaction that the database reports as ended."""
+        return await self.find_abort() or Rejected("ALREADY_DECIDED", message)
+
+    async def find_abort(self) -> Aborted | None:
         with suppress(Rejected, Unanswered):
             await self.request("")
-        return self.abort() or Rejected("ALREADY_DECIDED", message)
+        return self.abort()
 
     async def await_undone(self, deadline: float | None) -> bool:
         """Wait until the actions of the aborted transaction are undone, and return whether a retry is safe."""
@@ -303,6 +360,11 @@ class Tx(_Handle[DB]):
     reason `OVERLOADED`, the transaction does not commit even if the function catches the error.
     """
 
+    @property
+    def aborted(self) -> threading.Event:
+        """Set once the transaction is known to have aborted. A thread cannot be canceled, so check it in long work."""
+        return self._attempt.aborted
+
     def now(self, service: str, payload: Any, *, locks: Locks = ()) -> Any:
         """Lock the keys, execute an operation and return its result. The service must support `execute`."""
         return block(self._do(_first, Operation(service, payload, locks=locks, when="now")))
@@ -332,7 +394,10 @@ class Tx(_Handle[DB]):
 
 
 class AsyncTx(_Handle[DB]):
-    """Like `Tx`, with steps that must be awaited. If one is not, the transaction is rolled back."""
+    """Like `Tx`, with steps that must be awaited. If one is not, the transaction is rolled back.
+
+    An abort cancels the function, as `asyncio.timeout` would.
+    """
 
     def now(self, service: str, payload: Any, *, locks: Locks = ()) -> Coro[Any]:
         """See `Tx.now`."""

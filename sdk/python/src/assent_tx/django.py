@@ -166,15 +166,14 @@ class _Local(Local[BaseDatabaseWrapper]):
     def __init__(self, connection: BaseDatabaseWrapper):
         self._connection, self._atomic, self._guard = connection, ExitStack(), ExitStack()
         self._atomic.enter_context(transaction.atomic(connection.alias, durable=True))
+        self.driver = connection.connection
 
     async def call(self, function: str, argument: str | None) -> str:
         return _call(self._connection, function, argument)
 
-    def start_work(self) -> BaseDatabaseWrapper:
-        driver = self._connection.connection
-
+    def start_work(self, check: Hook | None = None) -> BaseDatabaseWrapper:
         def guard(execute: Callable[..., Any], *arguments: Any) -> Any:
-            check_open(driver)
+            check_open(self.driver, check)
             return execute(*arguments)
 
         def reject(*_: Any) -> Any:

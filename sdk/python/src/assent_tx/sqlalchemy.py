@@ -9,10 +9,10 @@ from inspect import getmembers_static, iscoroutinefunction
 from typing import Any, Self, TypeVar
 
 from sqlalchemy import Connection, Engine, QueuePool, TextClause, __version__, event, inspect, text
-from sqlalchemy.engine.interfaces import IsolationLevel
+from sqlalchemy.engine.interfaces import ExceptionContext, IsolationLevel
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_sessionmaker
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin, sessionmaker
-from sqlalchemy.util import greenlet_spawn
+from sqlalchemy.util import await_only, greenlet_spawn
 
 from ._admission import admission_for
 from ._checkout import Wait, in_task, in_thread
@@ -27,6 +27,7 @@ __all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
 T = TypeVar("T")
 
 _MAX_FLUSHES = 100
+_CANCEL_WAIT = 5.0
 # These versions may return a branch's connection to the pool without autocommit, so later writes would be lost.
 _FORGETS_AUTOCOMMIT = __version__ in {f"2.0.{patch}" for patch in range(22)}
 _OTHER_BIND = (
@@ -50,12 +51,26 @@ def _call(connection: Connection, function: str, *arguments: str | None) -> str:
     return reply
 
 
-_working: dict[Connection, Any] = {}  # the driver's connection of each that the user's code holds
+_working: dict[Connection, "_Local[Any]"] = {}  # those that the user's code holds
 
 
 def _guard(connection: Connection, *_: Any) -> None:
-    if driver := _working.get(connection):
-        check_open(driver)
+    if local := _working.get(connection):
+        local.start_statement()
+
+
+def _end_statement(connection: Connection | None, *_: Any) -> None:
+    if connection and (local := _working.get(connection)):
+        local.executing.discard(asyncio.current_task())
+
+
+def _fail_statement(context: ExceptionContext) -> None:
+    _end_statement(context.connection)
+    local = _working.get(context.connection) if context.connection else None
+    if local and local.is_asyncpg and isinstance(context.original_exception, asyncio.CancelledError):
+        # Early versions of SQLAlchemy 2.0 would drop the connection before asyncpg has sent its cancel request.
+        with suppress(Exception):
+            await_only(local.driver.close(timeout=_CANCEL_WAIT))
 
 
 def _reject_early_hooks(session: Session) -> None:
@@ -194,6 +209,9 @@ class _Adapter(Database[DB]):
         event.listen(self._session_class, "after_begin", _check_connection)
         event.listen(self._session_class, "after_soft_rollback", _note_rollback)
         event.listen(engine, "before_cursor_execute", _guard)
+        if self.is_async:
+            event.listen(engine, "after_cursor_execute", _end_statement)
+            event.listen(engine, "handle_error", _fail_statement)
         watch_forks(self)
 
     def after_fork(self) -> None:
@@ -258,13 +276,23 @@ class _Local(Local[DB]):
         self._adapter, self._connection, self._run = adapter, connection, adapter._run
         self._session = adapter._session_class(connection, **adapter._session_options)
         self._session.coroutines = []
+        self.driver = connection.connection.driver_connection
+        self.is_asyncpg = connection.dialect.driver == "asyncpg"
+        self.executing: set[Any] = set()  # the tasks whose statements are in progress
+        self._check: Hook | None = None
 
     async def call(self, function: str, argument: str | None) -> str:
         return await self._run(lambda: _call(self._connection, function, argument))
 
-    def start_work(self) -> DB:
-        _working[self._connection] = self._connection.connection.driver_connection
+    def start_work(self, check: Hook | None = None) -> DB:
+        _working[self._connection] = self
+        self._check = check
         return self._adapter._handle(self._session)
+
+    def start_statement(self) -> None:
+        check_open(self.driver, self._check)
+        if self._adapter.is_async:
+            self.executing.add(asyncio.current_task())
 
     async def end_work(self) -> list[Hook]:
         session = self._session
@@ -315,8 +343,16 @@ class _Local(Local[DB]):
             self._session.close()  # leaves the objects readable, which a rollback would not
             self._session.flushed = True
 
+        async def run_async(caller: object) -> None:
+            # The rollback would wait for the statement of a task that the work has left behind, as gather() does.
+            if others := self.executing - {caller}:
+                for task in others:
+                    task.cancel()
+                await asyncio.wait(others, timeout=_CANCEL_WAIT)
+            await self._run(run)
+
         if self._adapter.is_async:
-            await asyncio.shield(spawn(self._run(run)))
+            await asyncio.shield(spawn(run_async(asyncio.current_task())))
         else:
             run()
 

@@ -36,7 +36,9 @@ class Loan(BaseModel):
 
 sessions = sessionmaker(create_engine(os.environ["DATABASE_URL"]))
 assent = Client(own=SQLAlchemy(sessions, service="readers"))
-books = Participant("books", SQLAlchemy(sessions), url=os.environ["APP_URL"] + "/assent")
+books = Participant(
+    os.environ.get("BOOKS_SERVICE", "books"), SQLAlchemy(sessions), url=os.environ["APP_URL"] + "/assent"
+)
 
 
 @books.operation(locks=["books/{book}"])
@@ -46,7 +48,7 @@ def lend(db: Session, loan: Loan) -> None:
 
 @assent.transactional(locks=lambda loan: f"readers/{loan.reader}")
 def borrow(tx: Tx[Session], loan: Loan) -> None:
-    tx.defer("books", {"op": "lend", **loan.model_dump()})
+    tx.defer(books.name, {"op": "lend", **loan.model_dump()})
     tx.db.get(Reader, loan.reader).loans += 1
 
 
