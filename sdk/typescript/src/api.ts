@@ -36,6 +36,8 @@ export interface Call<T> {
   /** The idempotency key in the body. */
   key?: string;
   adds?: NewWork;
+  /** Called before the call fails, if an attempt may have been accepted. */
+  onUnanswered?(): Promise<unknown>;
   /** Returns the call's value from the body of a 200, or undefined to repeat the request. */
   accept(body: Record<string, unknown>): T | undefined;
 }
@@ -99,6 +101,7 @@ export class Api {
       }
       await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
     }
+    if (maybeAccepted) await call.onUnanswered?.();
     const why = typeof last === "string" ? last : last.message;
     if (maybeAccepted && call.affects) throw new OutcomeUnknown(call.affects, call.key ? `${why}; ${REPEAT}` : why);
     const { signal } = scope.deadline;

@@ -1,8 +1,9 @@
 import { type Api, asTransaction, isForgotten, pathOf } from "./api.js";
 import { Calls } from "./awaited.js";
-import { backoffMs, Deadline, ignore } from "./deadline.js";
+import { backoffMs, Deadline, ignore, LONGEST_TIMER_MS } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import type { Scope } from "./nodes.js";
+import { Stop } from "./stop.js";
 import { isAborted, isDecided, type Transaction } from "./transaction.js";
 import type { Steps } from "./tx.js";
 
@@ -14,10 +15,13 @@ export const COMPLETION_MS = 1000;
 /** Longer than the minute after which the coordinator reports an undo as stuck. */
 const UNDO_MS = 90_000;
 const POLL_MS = 1000;
+/** How long a function that gets the abort from a step can still use its own branch, for example to build its error. */
+const STEP_GRACE_MS = 1000;
 
 /** One interactive transaction, from its first step to its end. */
 export class Attempt implements Steps {
   readonly id: string;
+  readonly stop = new Stop();
   readonly #api: Api;
   readonly #scope: Scope;
   readonly #calls = new Calls();
@@ -40,6 +44,10 @@ export class Attempt implements Steps {
 
   get deadline(): Deadline {
     return this.#scope.deadline;
+  }
+
+  get signal(): AbortSignal {
+    return this.stop.signal;
   }
 
   /** Whether the coordinator has reported the abort. */
@@ -121,43 +129,76 @@ export class Attempt implements Steps {
       this.#calls.assertAwaited("step");
       if (this.#doomed) throw this.#doomed;
       this.#scope.deadline.signal?.throwIfAborted();
+      this.stop.check();
       return value;
+    } catch (error) {
+      throw this.stop.caused(error) ? this.signal.reason : error;
     } finally {
       this.#closed = true;
     }
   }
 
-  /** Sends heartbeats until the returned function is called. */
-  keepAlive(everyMs: number): () => void {
+  /** Checks for an abort and for a cancellation, either of which stops the work, until the returned function is called. */
+  watch(heartbeatMs = POLL_MS): () => void {
     let sending: AbortController | undefined;
-    const timer = setInterval(() => {
-      if (sending || this.#aborted || this.#scope.deadline.passed) return;
-      sending = new AbortController();
-      const scope = { ...this.#scope, deadline: new Deadline(this.#scope.deadline.remainingMs, sending.signal) };
-      this.#api
-        .call(scope, { path: `${pathOf(this.id)}/heartbeat`, accept: (body) => asTransaction(body, this.id) })
-        .then((t) => isAborted(t) && this.#noteAbort(t), ignore)
-        .finally(() => (sending = undefined));
-    }, everyMs);
+    const timer = setInterval(
+      () => {
+        if (sending || this.signal.aborted) return;
+        sending = new AbortController();
+        this.poll({ ...this.#scope, deadline: new Deadline(LONGEST_TIMER_MS, sending.signal) })
+          .then((t) => isAborted(t) && this.#noteAbort(t), ignore)
+          .finally(() => (sending = undefined));
+      },
+      Math.min(heartbeatMs, POLL_MS),
+    );
+    const unwatch = this.watchCaller();
     return () => {
       clearInterval(timer);
       sending?.abort();
+      unwatch();
     };
+  }
+
+  protected poll(scope: Scope): Promise<Transaction> {
+    return this.#api.call(scope, { path: `${pathOf(this.id)}/heartbeat`, accept: (body) => asTransaction(body, this.id) });
+  }
+
+  /** Once the deadline has passed, the commit would not be sent. The rollback need not wait for the function. */
+  protected watchCaller(): () => void {
+    const { deadline } = this;
+    return deadline.watch(Infinity, () => {
+      this.stop.request(deadline.signal?.reason ?? new Rejected("UNREACHABLE", "the call's deadline has passed"));
+      if (!this.#aborted) void this.sendLast("rollback");
+    });
+  }
+
+  /** Looks the transaction up, and throws if it has aborted. */
+  async throwIfAborted(): Promise<void> {
+    const t = this.#aborted ?? (await this.#api.get(this.#within(ROLLBACK_MS), this.id).catch(ignore));
+    if (t && isAborted(t)) throw this.#noteAbort(t);
   }
 
   /** Requests the commit. Unless `wait` is `decided`, it then gives the participants a moment to apply it. */
   async commit(wait: "decided" | undefined): Promise<void> {
     const { id } = this;
-    const request = (scope: Scope, until: string | undefined): Promise<Transaction> =>
+    const request = (scope: Scope, until: string | undefined, onUnanswered?: () => Promise<void>): Promise<Transaction> =>
       this.#api.call(scope, {
         path: `${pathOf(id)}/commit`,
         body: { wait: until },
         affects: id,
+        onUnanswered,
         accept: (body) => asTransaction(body, id, isDecided),
       });
-    const t = await request(this.#scope, wait);
+    const t = await request(this.#scope, wait, () => this.sendLast("commit", { wait: "none" }));
     if (isAborted(t)) throw this.#noteAbort(t);
     if (t.state !== "committed" && !wait) await request(this.#within(COMPLETION_MS), "completed").catch(ignore);
+  }
+
+  /** Ends a transaction whose caller has given up, so that it does not keep its idempotency key. The caller waits only briefly. */
+  async sendLast(route: "commit" | "rollback", body?: object): Promise<void> {
+    const scope = { ...this.#scope, deadline: new Deadline(ROLLBACK_MS) };
+    const sent = this.#api.call(scope, { path: `${pathOf(this.id)}/${route}`, body, accept: () => true }).catch(ignore);
+    await new Deadline(CANCELED_ROLLBACK_MS).race(sent);
   }
 
   /** Rolls back, and returns the aborted transaction, or undefined if the coordinator did not confirm that. */
@@ -193,6 +234,9 @@ export class Attempt implements Steps {
 
   #noteAbort(t: Transaction): Aborted {
     this.#aborted = t;
-    return (this.#doomed = new Aborted(this.id, t.abort));
+    const error = new Aborted(this.id, t.abort);
+    this.#doomed = error;
+    this.stop.request(error, this.#calls.running ? STEP_GRACE_MS : 0);
+    return error;
   }
 }

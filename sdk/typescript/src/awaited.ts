@@ -26,6 +26,10 @@ export class Calls {
     };
   }
 
+  get running(): boolean {
+    return this.#running > 0;
+  }
+
   /** Throws unless every call has ended and was awaited. `what` is the name of one call. */
   assertAwaited(what: string): void {
     if (this.#running > 0 || this.#unobserved > 0) throw forgottenAwait(what);

@@ -160,17 +160,18 @@ export class Assent<Db = never> {
     for (let tried = 1; ; tried++) {
       const scope: Scope = { ...this.#scope((timeoutMs ?? RUN_TIMEOUT_MS) + GRACE_MS, options), cluster };
       const attempt = await this.#begin(scope, begin, previous?.id, options.wait);
-      const stopHeartbeats = attempt.keepAlive(idleTimeoutMs / 3);
+      const unwatch = attempt.watch(idleTimeoutMs / 3);
       let commitRequested = false;
       try {
         const perform = (db?: Db): Promise<T> => attempt.perform(() => inside(attempt.id, () => work(new Tx(attempt, db))));
-        const value = await (own ? own.prepare(attempt, locks, perform) : perform()).finally(stopHeartbeats);
+        const value = await (own ? own.prepare(attempt, locks, perform) : perform()).finally(unwatch);
         commitRequested = true;
         await attempt.commit(options.wait);
         return value;
       } catch (error) {
-        stopHeartbeats();
+        unwatch();
         if (commitRequested && error instanceof OutcomeUnknown) throw error;
+        attempt.stop.request(error); // for the calls that the function has left running
         // The function may have seen a conflict only as the failure of a service that it called.
         const t = await attempt.rollback();
         if (!t || !(t.abort?.retry || serverError(error)?.sqlstate === "AS003")) throw error;
@@ -199,6 +200,7 @@ export class Assent<Db = never> {
     const own = this.#ownBranches();
     const id = transactionIn(headers);
     const joined = new Joined(this.#api, this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options), id, own.service);
+    const unwatch = joined.watch();
     try {
       if (!Array.isArray(options.locks))
         throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
@@ -208,12 +210,15 @@ export class Assent<Db = never> {
         joined.perform(() => inside(id, () => work(db, new Tx(joined, db)))),
       );
     } catch (error) {
+      joined.stop.request(error);
       if (error instanceof MaybePrepared) {
         if (!(await joined.abort())) throw new OutcomeUnknown(id, error.message);
       } else if (!joined.retryable) {
         await joined.abort();
       }
       throw error;
+    } finally {
+      unwatch();
     }
   }
 
@@ -236,7 +241,6 @@ export class Assent<Db = never> {
     this.close();
   }
 
-  /** A begin that took effect unnoticed is harmless: it has no steps, and times out. */
   async #begin(
     scope: Scope,
     body: { idempotency_key?: string },
@@ -245,14 +249,16 @@ export class Assent<Db = never> {
   ): Promise<Attempt> {
     const key = body.idempotency_key;
     return this.#ids.use(key, retryOf, async (id) => {
+      const attempt = new Attempt(this.#api, scope, id);
       const t = await this.#api.call(scope, {
         path: "/v1/transactions:begin",
         adds: "transaction",
         body: { id, retry_of: retryOf, ...body },
         key,
+        onUnanswered: () => attempt.sendLast("rollback"), // which also rejects a begin that arrives after it
         accept: (response) => asTransaction(response, id) ?? asHolder(response, id, key),
       });
-      if (t.id === id) return new Attempt(this.#api, scope, id);
+      if (t.id === id) return attempt;
       const deadline = new Deadline(COMPLETION_MS, scope.deadline.signal);
       throw new Replayed(wait ? t : await awaitHolder(this.#api, { ...scope, deadline }, t));
     });

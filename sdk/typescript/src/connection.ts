@@ -1,30 +1,41 @@
 // One node-postgres client, for as long as the SDK holds it.
 import type { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers/promises";
-import type { PoolClient, QueryResult } from "pg";
+import type { Client, PoolClient, QueryResult } from "pg";
 import type { Adapter, Queryable } from "./adapter.js";
 import { Calls } from "./awaited.js";
+import { cancelStatement } from "./cancel.js";
 import { type Connection, isStatementError, lacksTables, noteServerError } from "./database.js";
-import { ignore } from "./deadline.js";
-import { TablesMissing, UsageError } from "./errors.js";
+import { Deadline, ignore } from "./deadline.js";
+import { messageOf, TablesMissing, UsageError } from "./errors.js";
+
+/** The waits before each cancel request. Most statements need none, and the server ignores one that arrives too early. */
+const CANCEL_AFTER_MS = [50, 500, 1000, 2000];
 
 export class PoolConnection<Db> implements Connection<Db> {
   readonly #client: PoolClient;
   readonly #isolation: string;
   readonly #adapter: Adapter<Db>;
   readonly #onRelease: () => void;
+  readonly #newClient: () => Client;
   readonly #isIdle: () => boolean;
   readonly #onError = (): boolean => (this.#broken = true);
   #broken = false;
   /** An error arrives before the new transaction status, which is therefore unknown until another statement succeeds. */
   #statusUnknown = false;
+  #released = false;
+  #interrupted: { reason: unknown } | undefined;
+  #failedByInterrupt = false;
+  /** Resolves when the latest statement has ended. */
+  #statement: Promise<unknown> = Promise.resolve();
 
-  constructor(client: PoolClient, isolation: string, adapter: Adapter<Db>, onRelease: () => void) {
+  constructor(client: PoolClient, isolation: string, adapter: Adapter<Db>, onRelease: () => void, newClient: () => Client) {
     this.#isIdle = watchIdle(client);
     this.#client = client.on("error", this.#onError); // the pool listens only while a connection is idle
     this.#isolation = isolation;
     this.#adapter = adapter;
     this.#onRelease = onRelease;
+    this.#newClient = newClient;
   }
 
   begin(enter: string, argument: string): Promise<string> {
@@ -35,11 +46,9 @@ export class PoolConnection<Db> implements Connection<Db> {
 
   async query(text: string, values?: (string | null)[]): Promise<string> {
     try {
-      const results: QueryResult<unknown[]> | QueryResult<unknown[]>[] = await this.#client.query({
-        text,
-        values,
-        rowMode: "array",
-      });
+      const results: QueryResult<unknown[]> | QueryResult<unknown[]>[] = await this.#send(() =>
+        this.#client.query({ text, values, rowMode: "array" }),
+      );
       this.#statusUnknown = false;
       return String([results].flat().at(-1)?.rows[0]?.[0] ?? "");
     } catch (error) {
@@ -55,7 +64,7 @@ export class PoolConnection<Db> implements Connection<Db> {
     let lent = true;
     // Statements are sent one at a time, so that each sees whether its predecessor ended the transaction.
     let queue: Promise<unknown> = Promise.resolve();
-    const send = (args: unknown[]): unknown => {
+    const send = (args: unknown[]): Promise<unknown> => {
       if (!lent) throw new UsageError("the statement was not sent, because its function has returned");
       if (this.#isIdle()) {
         throw new UsageError(
@@ -72,9 +81,9 @@ export class PoolConnection<Db> implements Connection<Db> {
       ) {
         throw new UsageError("db.query returns a promise, and supports neither callbacks nor cursors");
       }
-      const result = queue.then(() => send(args));
+      const result = queue.then(() => this.#send(() => send(args)));
       // An error arrives before the new transaction status. An empty statement waits for that.
-      queue = result.catch(() => (lent ? client.query("").catch(ignore) : undefined));
+      queue = result.catch(() => (lent && !this.#interrupted ? client.query("").catch(ignore) : undefined));
       return calls.track(result);
     };
     try {
@@ -84,6 +93,9 @@ export class PoolConnection<Db> implements Connection<Db> {
       calls.assertAwaited("query");
       return value;
     } catch (error) {
+      lent = false;
+      if (this.#failedByInterrupt) throw this.#interrupted?.reason; // without the ORM's wrapper
+      await this.#endStatement(); // such as one beside the call that made a Promise.all fail
       noteServerError(error, (cause) => this.#adapter.serverError?.(cause));
       throw error;
     } finally {
@@ -92,7 +104,47 @@ export class PoolConnection<Db> implements Connection<Db> {
     }
   }
 
+  interrupt(reason: unknown): void {
+    this.#interrupted = { reason };
+    this.#broken = true;
+    void this.#endStatement().then(() => this.release());
+  }
+
+  async #send<T>(start: () => Promise<T>): Promise<T> {
+    try {
+      if (this.#interrupted) throw this.#interrupted.reason;
+      const result = start();
+      this.#statement = result.then(ignore, ignore);
+      return await result;
+    } catch (error) {
+      if (!this.#interrupted) throw error;
+      this.#failedByInterrupt = true;
+      throw this.#interrupted.reason;
+    }
+  }
+
+  /** Cancels the running statement. The server would finish it even if the connection were closed. */
+  async #endStatement(): Promise<void> {
+    const ended = this.#statement.then(() => true);
+    let problem = "it is still running";
+    for (const ms of CANCEL_AFTER_MS) {
+      if (await new Deadline(ms).race(ended)) return;
+      this.#broken = true; // a late request must not cancel the statement of the connection's next user
+      try {
+        await cancelStatement(this.#client, this.#newClient());
+      } catch (error) {
+        problem = messageOf(error);
+      }
+    }
+    process.emitWarning(
+      `could not cancel the statement of a failed branch, so its keys stay locked: ${problem}`,
+      "AssentWarning",
+    );
+  }
+
   release(): void {
+    if (this.#released) return;
+    this.#released = true;
     const discard = this.#broken || this.#statusUnknown || !this.#isIdle();
     this.#client.release(discard);
     this.#client.off("error", this.#onError);

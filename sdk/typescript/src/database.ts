@@ -35,6 +35,8 @@ export interface Connection<Db> {
   query(sql: string, values?: (string | null)[]): Promise<string>;
   /** Calls `work` with a handle that is valid until it returns. */
   lend<T>(work: (db: Db) => T | PromiseLike<T>): Promise<T>;
+  /** Cancels the running statement and closes the connection, even if it is lent. Statements then fail with `reason`. */
+  interrupt?(reason: unknown): void;
   /** Returns the connection to its pool, or closes it if it is broken or still in a transaction. */
   release(): void;
 }

@@ -4,6 +4,7 @@ import { Deadline } from "./deadline.js";
 import { messageOf, Rejected, UsageError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 import type { Scope } from "./nodes.js";
+import type { Transaction } from "./transaction.js";
 
 /** A called service's part in a transaction. Its steps have keys instead of numbers, so a retried join adds no duplicates. */
 export class Joined extends Attempt {
@@ -42,6 +43,17 @@ export class Joined extends Attempt {
     const value = await super.perform(work);
     if (this.#conflict) throw this.#conflict; // an earlier join sent a different step, which would commit with this work
     return value;
+  }
+
+  /** A heartbeat would keep the transaction of a dead caller alive. */
+  protected override poll(scope: Scope): Promise<Transaction> {
+    return this.#api.get(scope, this.id);
+  }
+
+  /** Only the signal counts, because the caller's timeout may be longer than the deadline of a join's requests. */
+  protected override watchCaller(): () => void {
+    const { signal } = this.deadline;
+    return new Deadline(Infinity, signal).watch(Infinity, () => this.stop.request(signal?.reason));
   }
 
   /** The coordinator does not order steps that have keys, so they are sent one at a time. */

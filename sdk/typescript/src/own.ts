@@ -1,10 +1,23 @@
 import type { Attempt } from "./attempt.js";
-import { abandon, type Connection, type Database, explain, install, isStatementError, once, SPARE } from "./database.js";
+import {
+  abandon,
+  type Connection,
+  type Database,
+  explain,
+  install,
+  isStatementError,
+  once,
+  serverError,
+  SPARE,
+} from "./database.js";
 import { ignore } from "./deadline.js";
 import { messageOf, UsageError } from "./errors.js";
 import { Joined } from "./joined.js";
 import { stringify } from "./json.js";
 import { encodeLocks, type Lock } from "./transaction.js";
+
+/** The server's timeouts for a statement and for a lock. They may end the work before a heartbeat reports the abort. */
+const TIMED_OUT = ["57014", "55P03"];
 
 /** The connection failed during `PREPARE TRANSACTION`, so the agent may vote yes. */
 export class MaybePrepared extends Error {
@@ -47,17 +60,27 @@ export class OwnBranches<Db> {
     try {
       await this.#install(connection);
       ticket ??= await enlist();
-      return await this.#transact(connection, ticket, work);
+      return await this.#transact(attempt, connection, ticket, work);
+    } catch (error) {
+      if (TIMED_OUT.includes(serverError(error)?.sqlstate ?? "")) await attempt.throwIfAborted();
+      throw error;
     } finally {
       connection.release();
     }
   }
 
-  async #transact<T>(connection: Connection<Db>, ticket: unknown, work: (db: Db) => Promise<T>): Promise<T> {
+  async #transact<T>(attempt: Attempt, connection: Connection<Db>, ticket: unknown, work: (db: Db) => Promise<T>): Promise<T> {
     try {
       await connection.begin("enter_own", stringify(ticket)).catch(explain);
-      const value = await connection.lend(work);
-      const { prepare } = JSON.parse(await connection.query("SELECT assent_v1.seal()").catch(explain)) as { prepare: string };
+      const { value, sealed } = await attempt.stop.during(
+        (reason) => connection.interrupt?.(reason),
+        async () => ({
+          value: await connection.lend(work),
+          sealed: await connection.query("SELECT assent_v1.seal()").catch(explain),
+        }),
+      );
+      attempt.stop.check();
+      const { prepare } = JSON.parse(sealed) as { prepare: string };
       await connection.query(prepare).catch((error: unknown) => {
         throw isStatementError(error)
           ? error

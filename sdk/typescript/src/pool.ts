@@ -43,7 +43,7 @@ export function fromAdapter<Db>(pool: Pool, adapter: Adapter<Db>, options: Datab
     try {
       client = await source.connect();
       hasConnected = true;
-      return new PoolConnection(client, isolation, adapter, leave);
+      return new PoolConnection(client, isolation, adapter, leave, () => new (clientClass(pool))(pool.options));
     } catch (error) {
       client?.release();
       leave();

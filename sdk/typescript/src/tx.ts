@@ -5,6 +5,7 @@ import { encodeOperation, type Lock, type LockMode, type Operation } from "./tra
 export interface Steps {
   readonly id: string;
   readonly trace: Record<string, string> | undefined;
+  readonly signal: AbortSignal;
   /** Sends a step, and returns what `pick` makes of its results. */
   step<T>(
     route: "operations" | "locks",
@@ -36,6 +37,11 @@ export class Tx<Db = never> {
 
   get id(): string {
     return this.#steps.id;
+  }
+
+  /** Aborts when the transaction does, or the call's `signal`. Pass it to `fetch` and other slow calls; `db` needs none. */
+  get signal(): AbortSignal {
+    return this.#steps.signal;
   }
 
   /** The own branch. Work on any other connection is outside the transaction. */

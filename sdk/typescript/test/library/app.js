@@ -1,5 +1,5 @@
 // A lending library on Fastify and Drizzle. Its own branches, its participant and its ordinary queries share one default pool.
-import { Aborted, Assent, participant, Refusal } from "@assent-tx/sdk";
+import { Aborted, Assent, participant, Refusal, Replayed } from "@assent-tx/sdk";
 import { fromDrizzle } from "@assent-tx/sdk/drizzle";
 import { eq, sql } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
@@ -13,7 +13,7 @@ const increment = (db, table, column, id) =>
     .set({ [column]: sql`${table[column]} + 1` })
     .where(eq(table.id, id));
 
-export async function library({ dsn, url, endpoints }) {
+export async function library({ dsn, url, endpoints, timeouts }) {
   const db = drizzle(dsn);
   const database = fromDrizzle(db, { service: "library-db" });
   const assent = new Assent({ endpoints, own: database });
@@ -35,9 +35,12 @@ export async function library({ dsn, url, endpoints }) {
   const app = Fastify();
   app.register(desk.fastify, { prefix: "/assent" });
   app.post("/views", ({ body }) => increment(db, books, "views", body.book).returning());
-  app.post("/loans", async ({ body: loan }) => {
+  app.post("/loans", async ({ body: loan }, reply) => {
+    const left = new AbortController();
+    reply.raw.on("close", () => left.abort());
+    const options = { ...timeouts, locks: [`books/${loan.book}`], idempotencyKey: `loan/${loan.id}`, signal: left.signal };
     try {
-      await assent.run({ locks: [`books/${loan.book}`] }, async (tx) => {
+      await assent.run(options, async (tx) => {
         await increment(tx.db, books, "lent", loan.book);
         await tx.db.insert(loans).values(loan);
         await tx.defer("desk", { op: "borrow", reader: loan.reader });
@@ -45,6 +48,7 @@ export async function library({ dsn, url, endpoints }) {
       });
       return { outcome: "lent" };
     } catch (error) {
+      if (error instanceof Replayed) return { outcome: "lent" };
       if (!(error instanceof Aborted)) throw error;
       return { outcome: error.reason };
     }
