@@ -3,6 +3,7 @@
 package main
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/pgtest"
@@ -10,10 +11,28 @@ import (
 )
 
 func TestSchemaSufficesForRestrictedRole(t *testing.T) {
-	_, script, _ := assent(t, "", "schema", "postgres", "--role", `Shop, "EU"`)
-	const role = `"Shop, ""EU"""`
-	if err := pgtest.Start(t).SQL(t.Context(), "postgres", "CREATE ROLE "+role, "REVOKE CREATE ON SCHEMA public FROM PUBLIC", script, script,
-		"SET ROLE "+role, sdksql.PostgreSQL, `SELECT assent_v1.setup('{"service":"shop","actions":true}')`, "DELETE FROM assent_action"); err != nil {
+	script := func(flags ...string) string {
+		_, out, _ := assent(t, "", append([]string{"schema", "postgres"}, flags...)...)
+		return out
+	}
+	const (
+		role      = `"Shop, ""EU"""`
+		mayCreate = "GRANT CREATE ON SCHEMA public TO " + role
+	)
+	server, withRole := pgtest.Start(t), script("--role", `Shop, "EU"`)
+	if err := server.SQL(t.Context(), "postgres", "CREATE ROLE "+role+" LOGIN"); err != nil {
 		t.Fatal(err)
+	}
+	reset := []string{"DROP SCHEMA IF EXISTS public, assent_v1 CASCADE", "CREATE SCHEMA public", "GRANT USAGE ON SCHEMA public TO PUBLIC"}
+	use := []string{"SET ROLE " + role, sdksql.PostgreSQL, `SELECT assent_v1.setup('{"service":"shop","actions":true}')`, "DELETE FROM assent_action"}
+	for name, steps := range map[string][]string{
+		"the script names the role":           {withRole, withRole},
+		"the role may create tables":          {mayCreate, script(), script()},
+		"the administrator grants the tables": {script(), "GRANT ALL ON ALL TABLES IN SCHEMA public TO " + role},
+		"the role may create tables later":    {script("--no-tables"), mayCreate},
+	} {
+		if err := server.SQL(t.Context(), "postgres", slices.Concat(reset, steps, use)...); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
