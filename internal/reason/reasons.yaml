@@ -502,7 +502,7 @@ aborts:
   - code: LOCK_TIMEOUT
     retry: "yes"
     summary: timed out while waiting for a lock
-    doc: The timeout or `--max-lock-wait` expired while the transaction waited for a lock, or too little time was left to use a key that others wait for.
+    doc: The timeout or `--max-lock-wait` expired while the transaction waited for a lock, or too little time was left to use a key that others wait for. A wait for a stuck reservation also ends if it delays other reservations.
   - code: CLIENT_ROLLBACK
     summary: a client requested the rollback
     doc: A client requested the rollback, or a called service failed to join.

@@ -177,6 +177,9 @@ func (s *Shard) nextResendUs() int64 {
 // resumeForeign restarts every exchange with other shards that the replicated state still needs.
 func (s *Shard) resumeForeign(live []txnid.ID) {
 	if s.cfg.Shards <= 1 {
+		for _, id := range live {
+			s.scheduleInquiry(id)
+		}
 		return
 	}
 	for _, id := range live {
@@ -232,8 +235,14 @@ func (s *Shard) message(m *Message) {
 		}
 	case MessageRefused:
 		if r := s.runs[m.ID]; s.partOf(m) != nil && !r.deciding {
-			s.proposeAbort(r, txn.AbortCmd{Reason: reason.TooManyWaiters, Message: m.Text, Service: m.Service})
+			abort := txn.AbortCmd{Reason: reason.TooManyWaiters, Message: m.Text, Service: m.Service}
+			if m.Waiting {
+				abort.Reason = reason.LockTimeout
+			}
+			s.proposeAbort(r, abort)
 		}
+	case MessageStuck:
+		s.handleStuck(m)
 	case MessageRelease:
 		s.handleRelease(m)
 	case MessageReleased:
@@ -456,6 +465,7 @@ func (s *Shard) handleInquiry(m *Message) {
 		s.release(release{id: m.ID, shard: m.From})
 	default:
 		s.releaseReady(t)
+		s.reportStuck(m)
 	}
 }
 

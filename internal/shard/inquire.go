@@ -19,6 +19,8 @@ const sweepRounds = 8
 type watch struct {
 	inquiredUs int64 // time of the latest inquiry
 	sweepUs    int64 // time of the next periodic inquiry; sweeps with another time are stale
+	// stuckAt has the services at which the home has reported a stuck reservation.
+	stuckAt []string
 }
 
 type sweep struct {
@@ -109,9 +111,14 @@ func (s *Shard) inquire(id txnid.ID, minIntervalUs int64) bool {
 	return true
 }
 
-// scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter.
+// scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter. For a
+// reservation it also looks for stuck blockers, now and with each inquiry. A single shard does only that.
 func (s *Shard) scheduleInquiry(id txnid.ID) {
-	if _, exists := s.foreign.inquiring[id]; exists || s.cfg.Shards <= 1 {
+	reserves := s.waitsToReserve(id)
+	if reserves {
+		s.unblockReservation(id)
+	}
+	if _, exists := s.foreign.inquiring[id]; exists || s.cfg.Shards <= 1 && !reserves {
 		return
 	}
 	s.foreign.inquiring[id] = struct{}{}

@@ -14,7 +14,7 @@ const (
 	MessageAsk         MessageKind = iota + 1 // home: lock Needs for Request; if Whole, release earlier locks first
 	MessageGranted                            // lock shard: Request is granted, with Token
 	MessageBlocked                            // lock shard: Request waits for Key in Mode, blocked by Behind
-	MessageRefused                            // lock shard: Request is rejected, as Text explains
+	MessageRefused                            // lock shard: Request is rejected, or must stop waiting if Waiting, as Text explains
 	MessageRelease                            // home: release Service's keys, or the wait if Waiting, or else all
 	MessageReleased                           // lock shard: the release is done
 	MessageGiveWay                            // lock shard: the older Behind waits in Mode for Request's Key; Text
@@ -29,13 +29,14 @@ const (
 	MessageFence                              // registry: reject versions of Service's declarations below Token
 	MessageFenced                             // other shard: it does; Open is 0 if no branch below that version remains
 	MessageServiceBack                        // registry: Service has registered again without a change
+	MessageStuck                              // home: the reservation at Service keeps failing to end
 )
 
 var messageNames = [...]string{
 	MessageAsk: "ask", MessageGranted: "granted", MessageBlocked: "blocked", MessageRefused: "refused", MessageRelease: "release",
 	MessageReleased: "released", MessageGiveWay: "give way", MessageInquire: "inquire", MessageDrain: "drain", MessageDrained: "drained",
 	MessageReserve: "reserve", MessageReserved: "reserved", MessageTurn: "turn", MessageDequeue: "dequeue", MessageRepeatTurns: "repeat turns",
-	MessageFence: "fence", MessageFenced: "fenced", MessageServiceBack: "service back",
+	MessageFence: "fence", MessageFenced: "fenced", MessageServiceBack: "service back", MessageStuck: "stuck",
 }
 
 // Valid reports whether the kind is one of the above.
@@ -62,7 +63,7 @@ type Message struct {
 	Needs      []lock.Need `json:"Needs"`      // ask: the folded lock set, in key order
 	Token      uint64      `json:"Token"`      // granted: the fencing token; release: the sender's grant counter
 	Service    string      `json:"Service"`    // the service concerned; in release and released, empty means all
-	Waiting    bool        `json:"Waiting"`    // release, released: only the wait; give way: a deadlock victim
+	Waiting    bool        `json:"Waiting"`    // release, released, refused: about the wait; give way: a deadlock victim
 	Key        string      `json:"Key"`        // blocked, give way: the key, including its service
 	Mode       string      `json:"Mode"`       // blocked, give way: a name that lock.ParseMode accepts
 	Behind     []txnid.ID  `json:"Behind"`     // blocked: some of the blockers; give way: the older transaction
