@@ -203,6 +203,9 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 	row(w, "INCARNATION", fmt.Sprint(h.Incarnation))
 	row(w, "TAKEN AT", h.TakenAt.Format(time.RFC3339))
 	row(w, "BY VERSION", quoteIfNeeded(h.Version))
+	if h.Authenticated {
+		row(w, "AUTHENTICATION", "required")
+	}
 	if err := w.Flush(); err != nil || len(shards) == 0 {
 		return err
 	}
@@ -220,6 +223,7 @@ type restoreCmd struct {
 	From        string `required:"" placeholder:"FILE" help:"Backup to restore."`
 	Check       bool   `help:"Only verify the file and show what it contains."`
 	Hold        bool   `help:"Do not call services, or begin or decide transactions, until you run assent cluster release."`
+	Config      string `placeholder:"FILE" help:"Configuration file of the restored node; provides the defaults of --data and --node."`
 	Data        string `placeholder:"DIR" help:"New data directory; must be empty or not exist."`
 	Node        string `placeholder:"NAME" help:"Name of the restored cluster's first node; a name from the lost cluster may be reused."`
 	Incarnation uint32 `placeholder:"N" help:"Incarnation of the restored cluster (default: the backup's plus one). Use a higher one if this backup has been restored before."`
@@ -233,9 +237,12 @@ func (*restoreCmd) Help() string {
 lost node, use assent cluster remove and --join. No node of the old cluster may run again.
 
   assent restore --check --from FILE
-  assent restore --from FILE --data DIR --node n1 --hold
-  assent serve --data DIR --node n1 --peer HOST:PORT       others then join with --join
+  assent restore --from FILE --config assent.yaml --hold
+  assent serve --config assent.yaml       others then join with --join
   assent cluster release
+
+Without a configuration file, pass --data and --node to both. If the cluster required authentication,
+the restored node does not start without it.
 
 With --hold you can inspect the cluster, register services and drop messages before it acts.
 The old cluster may have ended the transactions that were undecided in the backup. They become
@@ -259,8 +266,11 @@ const (
 
 // Run restores a backup into a new data directory, or only verifies it if --check is set.
 func (c *restoreCmd) Run(std *streams) error {
+	if err := c.applyConfig(); err != nil {
+		return err
+	}
 	if !c.Check && (c.Data == "" || c.Node == "") {
-		return &exitError{exitUsage, errors.New("specify --data and --node, or --check")}
+		return &exitError{exitUsage, errors.New("specify --data and --node, a --config that sets them, or --check")}
 	}
 	if c.Shards > txn.MaxShards {
 		return &exitError{exitUsage, fmt.Errorf("--shards %d: use 1 to %d", c.Shards, txn.MaxShards)}
@@ -305,6 +315,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	}
 	id, err := replog.Restore(c.Data, c.Node, replog.Restoration{
 		Cluster: head.Cluster, Incarnation: incarnation, Shards: count, Term: (incarnation - 1) * termsPerIncarnation,
+		Authenticated: head.Authenticated,
 		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
 			st, err := next(shard)
 			if err == nil {
@@ -394,7 +405,7 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 	if c.Output == "json" {
 		line, err := rest.Encode(map[string]any{
 			"cluster": id.Cluster, "incarnation": id.Incarnation, "member": id.Member, "data": c.Data, "taken_at": head.TakenAt, "in_doubt": doubt,
-			"restored": restored, "held": c.Hold, "shards": id.Shards,
+			"restored": restored, "held": c.Hold, "shards": id.Shards, "authenticated": head.Authenticated,
 		})
 		if err != nil {
 			return err
@@ -406,11 +417,7 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 	fmt.Fprintf(&text, `restored cluster %s as incarnation %d, node %s, in %s
 state as of %s; transactions in doubt at that time: %d; transactions that may become hazards: %d
 
-Make sure that no node of the old cluster is running, then start this one. Add its usual --config
-or flags, except join: the backup does not restore its addresses, TLS or authentication.
-
-  assent serve --data %s --node %s
-`, id.Cluster, id.Incarnation, id.Member, c.Data, head.TakenAt.Format(time.RFC3339), doubt, restored, shellWord(c.Data), c.Node)
+%s`, id.Cluster, id.Incarnation, id.Member, c.Data, head.TakenAt.Format(time.RFC3339), doubt, restored, c.startAdvice(head))
 	if id.Shards != head.Shards {
 		fmt.Fprintf(&text, "\nThe number of shards has changed from %d to %d. Update or remove the setting shards on every node.\n", head.Shards, id.Shards)
 	}

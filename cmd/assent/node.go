@@ -36,8 +36,8 @@ func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry
 	return node.Config{
 		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: initialMembers, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
-		Protection: c.protection(), Registry: registry, Logger: log,
-		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), NoConsole: c.NoConsole},
+		Protection: c.protection(), DropAuthentication: c.DropAuthentication, Registry: registry, Logger: log,
+		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), ConfigFile: absolutePath(c.Config), NoConsole: c.NoConsole},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
 		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{

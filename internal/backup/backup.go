@@ -47,6 +47,11 @@ type Header struct {
 	Shards      uint32    `json:"shards"`
 	Version     string    `json:"version"`  // of the program that wrote it; informational
 	TakenAt     time.Time `json:"taken_at"` // by the clock of the node that wrote it
+
+	// Authenticated is true if that node required authentication. Config is the absolute path of its configuration
+	// file, if it had one. Versions up to 0.5.0 record neither.
+	Authenticated bool   `json:"authenticated,omitempty"`
+	Config        string `json:"config,omitempty"`
 }
 
 func (h *Header) check() error {

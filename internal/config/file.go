@@ -38,13 +38,9 @@ type setting struct {
 
 // readFile reads a YAML file whose keys must all be names of flags.
 func readFile(path string, flags []*kong.Flag) (*file, error) {
-	text, err := typed.ReadFile(path, maxFileBytes)
+	f, err := parseFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("--config: %w", err)
-	}
-	values, section, err := settings(text)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, err
 	}
 	var known []string
 	for _, flag := range flags {
@@ -52,10 +48,23 @@ func readFile(path string, flags []*kong.Flag) (*file, error) {
 			known = append(known, flag.Name)
 		}
 	}
-	for name, v := range values {
+	for name, v := range f.values {
 		if !slices.Contains(known, name) {
 			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)", path, v.line, name, typed.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
 		}
+	}
+	return f, nil
+}
+
+// parseFile reads a YAML file, and expands Here in its values.
+func parseFile(path string) (*file, error) {
+	text, err := typed.ReadFile(path, maxFileBytes)
+	if err != nil {
+		return nil, fmt.Errorf("--config: %w", err)
+	}
+	values, section, err := settings(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	dir, err := filepath.Abs(filepath.Dir(path))
 	if err != nil {

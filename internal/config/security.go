@@ -23,6 +23,8 @@ type Security struct {
 	AuditLog        string  `group:"security" placeholder:"FILE" help:"File for authentications and rejections, one JSON line each (default: the log)."`
 	SubmitRate      float64 `group:"security" placeholder:"N" help:"New transactions per second that each identity may submit to this node (default: no limit)."`
 	SubmitBurst     int     `group:"security" placeholder:"N" help:"Burst size for --submit-rate (default: one second's worth)."`
+
+	DropAuthentication bool `group:"security" help:"Start without --identities although the data was restored from a cluster that required authentication."`
 }
 
 // validateSecurity rejects security settings that are incomplete or inconsistent.
@@ -40,6 +42,8 @@ func (s *Serve) validateSecurity() error {
 		return errors.New("--accept-plain is for a node with certificates or --identities: add those ('assent secure init --existing' generates them), or omit it")
 	case s.TLSCert != "" && !s.AcceptPlain && strings.HasPrefix(strings.ToLower(s.AdvertiseHTTP), "http://"):
 		return fmt.Errorf("--advertise-http is %q, but with --tls-cert the API accepts only TLS: use https://", s.AdvertiseHTTP)
+	case s.DropAuthentication && s.Identities != "":
+		return errors.New("--drop-authentication is for a node without --identities: omit one of them")
 	case s.SubmitRate < 0 || math.IsNaN(s.SubmitRate) || s.SubmitRate > 1e9:
 		return fmt.Errorf("--submit-rate is %v: use a number of transactions per second, or 0 for no limit", s.SubmitRate)
 	case s.SubmitBurst < 0 || s.SubmitBurst > 0 && s.SubmitRate == 0:

@@ -68,6 +68,9 @@ type Config struct {
 	// Unknown lists peer calls that this node does not handle, so that tests can simulate an earlier
 	// version.
 	Unknown []string
+
+	// DropAuthentication lets the node serve restored data without the authentication that its cluster required.
+	DropAuthentication bool
 }
 
 // coordinator lets Node embed cluster.Cluster under a name that does not shadow one of its methods.
@@ -118,6 +121,22 @@ func New(ctx context.Context, cfg Config) (*Node, error) {
 	return m, nil
 }
 
+// checkAuthentication keeps a restore from turning authentication off by accident. That would expose the data, and run
+// retries again, because idempotency keys belong to identities.
+func (m *Node) checkAuthentication() error {
+	c := &m.cfg
+	if !m.identity.Authenticated || c.API.Logins.Identities != nil {
+		return nil
+	}
+	if !c.DropAuthentication {
+		return fmt.Errorf("data directory %s was restored from a cluster that required authentication: "+
+			"start with the node's usual --config or --identities, or pass --drop-authentication to serve every caller", c.Data)
+	}
+	c.Logger.Warn("this node serves restored data without the authentication that its cluster required, so earlier idempotency keys do not match",
+		"hint", "replace --drop-authentication with --identities")
+	return nil
+}
+
 func (m *Node) assemble() error {
 	c, l := &m.cfg, m.listeners
 	c.API.Limits = m.files.limited(c.API.Limits, c.Logger)
@@ -128,6 +147,9 @@ func (m *Node) assemble() error {
 	}
 	if m.identity.Shards != 0 && c.Shards != 0 && c.Shards != m.identity.Shards {
 		return fmt.Errorf("data directory %s was created with --shards %d, not %d: omit the flag, or start a new cluster in another directory", c.Data, m.identity.Shards, c.Shards)
+	}
+	if err := m.checkAuthentication(); err != nil {
+		return err
 	}
 	m.metrics = driver.NewMetrics(c.Registry)
 	m.Agents = local.NewTransport()

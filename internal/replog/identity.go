@@ -45,6 +45,8 @@ type identity struct {
 	Founders []string `json:"founders,omitempty"`
 	Replicas int      `json:"replicas,omitempty"` // voters per group at bootstrap
 	Joined   bool     `json:"joined,omitempty"`
+	// Authenticated is true if the directory was restored from a cluster that required authentication.
+	Authenticated bool `json:"authenticated,omitempty"`
 	// Nonce marks this node's sync notes in WAL files, so that no payload can be mistaken for one. It never
 	// leaves the directory.
 	Nonce string `json:"nonce"`
@@ -60,6 +62,8 @@ type Identity struct {
 	Founders    []string // the members that bootstrapped the cluster; empty if alone or Joined
 	Replicas    int
 	Joined      bool
+	// Authenticated is true if the directory was restored from a cluster that required authentication.
+	Authenticated bool
 }
 
 func (id *identity) member() string {
@@ -70,7 +74,10 @@ func (id *identity) member() string {
 }
 
 func (id *identity) public() Identity {
-	return Identity{Node: id.Node, Member: id.member(), Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards, Founders: id.Founders, Replicas: id.Replicas, Joined: id.Joined}
+	return Identity{
+		Node: id.Node, Member: id.member(), Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards,
+		Founders: id.Founders, Replicas: id.Replicas, Joined: id.Joined, Authenticated: id.Authenticated,
+	}
 }
 
 // voters returns the initial voters and learners of a group in a new cluster. Only shard 0 has learners,

@@ -15,6 +15,8 @@ type Restoration struct {
 	Cluster     string // id of the cluster that was backed up; 32 hexadecimal digits
 	Incarnation uint64 // must exceed every earlier incarnation of this cluster
 	Shards      uint32
+	// Authenticated is true if the cluster required authentication. The directory remembers that.
+	Authenticated bool
 	// Term must exceed the term of every earlier leader, including those elected after the backup was taken,
 	// because participants reject calls from an older term.
 	Term uint64
@@ -69,7 +71,7 @@ func Restore(dir, node string, r Restoration) (Identity, error) {
 	}
 	l.id = identity{
 		Format: dirFormat, Cluster: r.Cluster, Incarnation: r.Incarnation, Node: node, Member: node + "@" + randomHex(4),
-		Shards: r.Shards, Nonce: randomHex(nonceBytes),
+		Shards: r.Shards, Nonce: randomHex(nonceBytes), Authenticated: r.Authenticated,
 	}
 	err := l.restore(&r)
 	if err != nil {

@@ -32,6 +32,7 @@ type Config struct {
 	Exemplars  bool                  // also offer OpenMetrics, the text format that has exemplars
 	Logger     *slog.Logger          // nil means slog.Default()
 	Version    string                // program version, recorded in backups
+	ConfigFile string                // absolute path, also recorded in backups; may be empty
 	NoConsole  bool
 
 	Refused func(reason.Code) // called for each rejected request; may be nil
@@ -49,6 +50,7 @@ type Server struct {
 	exemplars   bool
 	log         *slog.Logger
 	version     string
+	configFile  string
 	meters      *meters
 	admission   *admission
 	responses   *responseBudget
@@ -81,7 +83,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
-		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()),
+		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
