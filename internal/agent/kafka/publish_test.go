@@ -130,6 +130,18 @@ func TestExplicitPartitionAndTimestampAreUsed(t *testing.T) {
 	}
 }
 
+func TestJSONNullCanBeAllowedInCompactedTopic(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	topic := f.createTopic("compacted", 1, map[string]string{"cleanup.policy": "compact"})
+	a, err := f.tryOpen(&Settings{AllowJSONNull: true})
+	f.must(err)
+	f.must(a.deliver(f.ctx(), newCall(newID(time.Now(), 0), `{"topic":"`+topic+`","key":"17","value":null}`)))
+	if got := f.read(topic); len(got) != 1 || string(got[0].Value) != "null" {
+		t.Errorf("records = %v, want one with the text null", got)
+	}
+}
+
 func TestValidationRefusesUnpublishableMessages(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -42,7 +42,8 @@ creates no other topics. See docs/guides/kafka.md for details.`,
 type Settings struct {
 	agent.Connection
 
-	MarkerTopic string `placeholder:"NAME" help:"Compacted topic in which the agent records what it has published; also the prefix of its transactional ids (default: assent-SERVICE)."`
+	MarkerTopic   string `placeholder:"NAME" help:"Compacted topic in which the agent records what it has published; also the prefix of its transactional ids (default: assent-SERVICE)."`
+	AllowJSONNull bool   `name:"allow-json-null" help:"Store the JSON value null as text in compacted topics too, instead of refusing it as a mistaken tombstone."`
 
 	// Set by tests.
 	clientOptions  []kgo.Opt

@@ -132,11 +132,13 @@ type topics struct {
 	markerID [16]byte // zero until the marker topic is open; constant afterwards
 	cache    *lru.Cache[string, *topic]
 	lookups  singleflight.Group
+
+	allowJSONNull bool
 }
 
-func newTopics(client *kgo.Client, marker string, log *slog.Logger) *topics {
+func newTopics(client *kgo.Client, marker string, allowJSONNull bool, log *slog.Logger) *topics {
 	cache, _ := lru.New[string, *topic](topicCacheSize) // fails only for a size below 1
-	return &topics{client: client, log: log, marker: marker, cache: cache}
+	return &topics{client: client, log: log, marker: marker, cache: cache, allowJSONNull: allowJSONNull}
 }
 
 // route converts an operation to records with partitions. A cached lookup can only accept an operation: an
@@ -177,8 +179,8 @@ func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context
 			return nil, publish.Refuse(publish.TooLarge, "messages[%d] needs up to %d bytes, but max.message.bytes of topic %q is %d", i, recordSize(r), r.Topic, t.maxMessageBytes())
 		case r.Key == nil && t.compacted():
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d] needs a key, because topic %q is compacted", i, r.Topic)
-		case m.JSON && string(m.Value) == "null" && t.compacted():
-			return nil, publish.Refuse(publish.InvalidPayload, `messages[%d]: "value":null would store the text null in the compacted topic %q: to delete the key, use "tombstone":true instead`, i, r.Topic)
+		case m.JSON && string(m.Value) == "null" && t.compacted() && !ts.allowJSONNull:
+			return nil, publish.Refuse(publish.InvalidPayload, `messages[%d]: "value":null would store the text null in the compacted topic %q: to delete the key, use "tombstone":true; to store it, start the agent with --allow-json-null`, i, r.Topic)
 		case m.To.Partition != nil && *m.To.Partition >= len(t.partitions):
 			return nil, publish.Refuse(publish.NoDestination, "messages[%d]: partition is %d, but topic %q has the partitions 0 to %d", i, *m.To.Partition, r.Topic, len(t.partitions)-1)
 		}
