@@ -120,6 +120,7 @@ const (
 type noResponseError struct {
 	error
 	uninformative bool // the error says nothing except that the context ended
+	unaccepted    bool // every attempt was rejected, or was never sent
 }
 
 func (e *noResponseError) Unwrap() error { return e.error }
@@ -186,14 +187,15 @@ func (c *Client) callAdding(ctx context.Context, work newWork, id string, key *s
 		if err == nil || after < 0 {
 			return err
 		}
+		unaccepted := !accepted && !r.MaybeTaken()
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), cmp.Or(last, err.Error())), last == ""}
+			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), cmp.Or(last, err.Error())), last == "", unaccepted}
 		}
 		last = finalError(err)
 		wait := max(after, pause/2+time.Duration(mathrand.Int64N(int64(pause/2)+1)))
 		c.log.DebugContext(ctx, "assent: retrying request", "method", method, "path", path, "after", wait, "error", err)
 		if !sleep(ctx, wait) {
-			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), last), false}
+			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), last), false, unaccepted}
 		}
 		pause = min(2*pause, maxBackoff)
 	}
@@ -279,6 +281,17 @@ func (c *Client) try(ctx context.Context, r *discovery.Request, answer any) (aft
 		after = min(after, unreadyBackoff) // the node has already waited for a leader
 	}
 	return after, errorOf(refused)
+}
+
+// maybeAccepted reports whether the coordinator may have accepted a request that has failed with err.
+func maybeAccepted(err error) bool {
+	if none, ok := errors.AsType[*noResponseError](err); ok {
+		return !none.unaccepted
+	}
+	if rejected, ok := errors.AsType[*Error](err); ok {
+		return !rejected.answer().Untaken()
+	}
+	return errors.As(err, new(*retryRejectedError))
 }
 
 // fromRetry wraps the rejection of a retry in a retryRejectedError, because it does not prove that

@@ -47,6 +47,8 @@ func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f 
 			tx.abortJoin(ctx, d)
 		}
 	}()
+	endLookups := tx.monitor(ctx, watchInterval, http.MethodGet, "")
+	defer endLookups()
 	err = tx.own(ctx, stepID{Key: tx.joinKey}, d, func(ctx context.Context, local *sql.Tx) error {
 		entered = true
 		if err := f(context.WithValue(ctx, joinedKey{}, tx), local); err != nil {

@@ -55,6 +55,9 @@ var assentTable = regexp.MustCompile(`\bassent_(outcome|watermark|cluster)\b`)
 // f must do all its work through local, and must not end it: a commit fails. It may take other steps of tx.
 // If f or its local transaction fails, tx can no longer commit. Own returns f's error unchanged.
 //
+// If tx aborts, f's context is canceled, and Own returns the *AbortedError. Pass that context to every statement,
+// because the keys stay locked while one runs.
+//
 // If the pool is bounded, make Own the first step and take the others in f. It then holds no key while it waits for a
 // connection, which is a wait that the coordinator cannot see. After other steps, Own takes its keys first, as Join does.
 //
@@ -104,6 +107,8 @@ func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.
 	if d.Service == "" || d.DB == nil {
 		return errIncompleteDatabase
 	}
+	ctx = tx.untilAbort(ctx)
+	defer func() { err = tx.explainStop(err) }()
 	failed := func(err error) error {
 		if ended := ctx.Err(); ended != nil && !errors.Is(err, ended) { // a driver may report only the connection that it has closed
 			err = fmt.Errorf("%w: %w", ended, err)
@@ -142,6 +147,11 @@ func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.
 	}
 	defer branch.end(ctx) // also if f panics, and before Run's rollback, which would wait for it
 	if err := f(ctx, local); err != nil {
+		if sqlState(err) == "57014" { // the branch's statement_timeout may expire before the monitor sees the abort
+			if t, unknown := tx.c.Get(ctx, tx.id); unknown == nil && t.Aborted() {
+				tx.stop(tx.abortIn(t))
+			}
+		}
 		return err
 	}
 	if err := branch.prepare(ctx); errors.Is(err, errMaybePrepared) {

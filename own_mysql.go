@@ -19,8 +19,8 @@ type xaScript struct {
 	Session                  string
 }
 
-// killTimeout is short, because the caller's context has already ended.
-const killTimeout = 2 * time.Second
+// killTimeout is long, because the pool may be exhausted.
+const killTimeout = time.Minute
 
 // xaBranch is a localBranch on MySQL.
 type xaBranch struct {
@@ -79,7 +79,15 @@ func (b *xaBranch) end(ctx context.Context) {
 		_ = b.conn.Raw(func(any) error { return driver.ErrBadConn })
 	}
 	if err != nil && sqlState(err) == "" {
-		b.kill(ctx)
+		killed := make(chan struct{})
+		go func() {
+			defer close(killed)
+			b.kill(context.WithoutCancel(ctx))
+		}()
+		select {
+		case <-killed:
+		case <-ctx.Done(): // the caller must not wait for the pool
+		}
 	}
 }
 

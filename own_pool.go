@@ -17,7 +17,7 @@ import (
 const (
 	// spareConns is the number of connections that first steps leave, if the pool has more.
 	spareConns = 2
-	// watchInterval is how often a transaction is looked up while it waits for a connection.
+	// watchInterval is how often a transaction is looked up while its function runs or waits for a connection.
 	watchInterval = time.Second
 )
 

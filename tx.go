@@ -43,7 +43,8 @@ const (
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithIdleTimeout bounds how long the coordinator waits for a client that has died. The range is
-// 100 ms to 10 min, and the default is 10 s. The client sends three heartbeats in that time.
+// 100 ms to 10 min, and the default is 10 s. The client sends a heartbeat every second, and at least
+// three in that time.
 func WithIdleTimeout(d time.Duration) Option { return func(o *options) { o.idle = d } }
 
 // WithLabels gives each attempt labels, by which Search finds it. See Submission.Labels.
@@ -71,6 +72,7 @@ func Decided() Option { return func(o *options) { o.until = untilDecided } }
 const (
 	defaultIdle     = 10 * time.Second
 	defaultAttempts = 10
+	minHeartbeat    = 10 * time.Millisecond
 	// rollbackTimeout bounds the rollback of a failed attempt, and lateRollback bounds it once the
 	// context has ended. If the rollback fails, the coordinator times the transaction out.
 	rollbackTimeout = 5 * time.Second
@@ -90,6 +92,9 @@ const (
 // before the response arrived, because such a step may still take effect. A rollback may continue for
 // a second after ctx has ended. If f runs another transaction that needs this one's locks, that
 // transaction blocks until a timeout.
+//
+// If the transaction aborts while f runs, for example at its timeout, f's context is canceled within
+// about two seconds. Run then retries, or returns the *AbortedError.
 //
 // Run retries a transaction that is a deadlock victim, is wounded by an older transaction, waits too
 // long for a lock, finds a lock's queue full, conflicts at a participant, or loses work that a
@@ -154,6 +159,9 @@ type Tx struct {
 	ended error // set once the transaction is known to be aborted, or must not commit
 	open  error // the error of the first step whose outcome is unknown
 
+	contexts  []*functionContext // of the running function and its own branches; guarded by mu
+	stoppedBy error              // the abort that has canceled them; guarded by mu
+
 	until     until
 	checked   bool         // WithCheck was given: the coordinator can determine the outcome itself
 	committed *Transaction // the state at the commit decision
@@ -187,8 +195,11 @@ func (c *Client) begin(ctx context.Context, retryOf string, o *options) (*Tx, er
 		if c.clock.learn(id, err) {
 			return c.begin(ctx, retryOf, o)
 		}
+		if maybeAccepted(err) { // it would hold its idempotency key until the idle timeout
+			_ = (&Tx{c: c, id: id}).rollback(ctx, err)
+		}
 		var later *retryRejectedError
-		if errors.As(err, &later) { // if an earlier attempt began it, it has no steps and will time out
+		if errors.As(err, &later) { // if an earlier attempt began it, it has no steps
 			return nil, later.refused
 		}
 		return nil, err
@@ -210,13 +221,11 @@ var errServiceUnanswered = errors.New("a called service got no response to its s
 
 // run runs f and commits.
 func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat time.Duration) (err error) {
-	alive, dead := context.WithCancel(ctx)
-	var beats sync.WaitGroup
-	beats.Go(func() { tx.heartbeats(alive, beat) })
+	endHeartbeats := tx.monitor(ctx, min(max(beat, minHeartbeat), watchInterval), http.MethodPost, "/heartbeat")
 	finished := false
 	defer func() {
-		dead()
-		beats.Wait()
+		endHeartbeats()
+		err = tx.explainStop(err)
 		if !finished || err != nil && aborted(err, tx.id) == nil {
 			// f may have seen the abort only as the failure of a service that it called. Add the
 			// abort to the error, so that Run still retries.
@@ -225,7 +234,7 @@ func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat 
 			}
 		}
 	}()
-	err = f(unanswered.Listen(ctx, tx.id, func() { _ = tx.left(errServiceUnanswered) }), tx)
+	err = f(unanswered.Listen(tx.untilAbort(ctx), tx.id, func() { _ = tx.left(errServiceUnanswered) }), tx)
 	finished = true                                      // f did not panic
 	if _, ok := errors.AsType[*ReplayedError](err); ok { // in the chain, it would mean that this work is done
 		return fmt.Errorf("assent: the function of transaction %s failed: %s", tx.id, err.Error())
@@ -233,8 +242,7 @@ func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat 
 	if err != nil {
 		return err
 	}
-	dead()
-	beats.Wait()
+	endHeartbeats()
 	if tx.checked {
 		if err := cmp.Or(tx.unanswered(), ended(ctx)); err != nil {
 			return &UnknownOutcomeError{ID: tx.id, Err: err}
@@ -250,22 +258,6 @@ func (tx *Tx) run(ctx context.Context, f func(context.Context, *Tx) error, beat 
 		return fmt.Errorf("assent: transaction %s is rolled back: %w", tx.id, ended(ctx))
 	}
 	return tx.commit(ctx)
-}
-
-func (tx *Tx) heartbeats(ctx context.Context, every time.Duration) {
-	ticker := time.NewTicker(max(every, 10*time.Millisecond))
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
-		if t, err := tx.c.transactionCall(ctx, tx.id, http.MethodPost, tx.path("/heartbeat"), nil); err == nil && t.Aborted() {
-			tx.end(tx.abortIn(t))
-			return
-		}
-	}
 }
 
 // rollback rolls back a failed attempt and returns its abort, or nil if that is unknown. It does
@@ -304,6 +296,9 @@ func (tx *Tx) commit(ctx context.Context) error {
 	var reported *Transaction
 	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
 		t, err := tx.requestCommit(ctx, wait)
+		if !accepted && errors.As(err, new(*noResponseError)) {
+			tx.resendCommit(ctx)
+		}
 		if accepted {
 			err = fromRetry(err)
 		}
@@ -323,6 +318,16 @@ func (tx *Tx) commit(ctx context.Context) error {
 		}
 		reported = t
 		sleep(ctx, pause)
+	}
+}
+
+// resendCommit repeats a commit that the end of ctx has cut off. If that never arrived, the transaction would
+// keep its keys until the idle timeout.
+func (tx *Tx) resendCommit(ctx context.Context) {
+	within, cancel := rollbackContext(ctx)
+	defer cancel()
+	if _, err := tx.requestCommit(within, "none"); err != nil {
+		tx.c.log.DebugContext(ctx, "assent: resend the commit", "transaction", tx.id, "error", err)
 	}
 }
 
@@ -571,7 +576,7 @@ func (tx *Tx) take(ctx context.Context, path string, body, answer any, t *Transa
 		if tx.joinKey != "" && rejectedWith(err, reasonStepConflict) { // an earlier attempt's step would commit in its place
 			tx.end(err)
 		}
-		return tx.left(err)
+		return tx.explainStop(tx.left(err))
 	}
 	if err := tx.abortIn(t); aborted(err, tx.id) != nil {
 		tx.end(err)

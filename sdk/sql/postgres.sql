@@ -591,6 +591,7 @@ DECLARE
 	limit_ms bigint;
 	lock_ms bigint := extract(epoch FROM current_setting('lock_timeout')::interval) * 1000;
 	idle_ms bigint := extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000;
+	statement_ms bigint := extract(epoch FROM current_setting('statement_timeout')::interval) * 1000;
 BEGIN
 	IF current_setting('assent.branch', true) <> '' THEN
 		PERFORM assent_v1.fail('AS004', 'this local transaction is already a branch of a distributed transaction');
@@ -621,6 +622,7 @@ BEGIN
 	-- A rollback waits for this local transaction, so it must not outlast the distributed one by much.
 	limit_ms := least(greatest(assent_v1.number(t, 'timeout_ms', false), 1000), 3600000);
 	PERFORM set_config('lock_timeout', least(nullif(lock_ms, 0), limit_ms)::text, true),
+		set_config('statement_timeout', least(nullif(statement_ms, 0), limit_ms + 1000)::text, true), -- a lock wait keeps its own error
 		set_config('idle_in_transaction_session_timeout', least(nullif(idle_ms, 0), limit_ms)::text, true);
 	IF assent_v1.is_forgotten(c) THEN
 		PERFORM assent_v1.fail('AS003', concat('transaction ', c.txn, ' has ended'));

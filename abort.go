@@ -1,0 +1,136 @@
+package assent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+)
+
+// A rollback waits for the transaction's own branches, so a function that keeps running after an abort keeps its keys
+// locked. This file stops it.
+
+// abortGrace is the time that a function gets to handle an abort that one of its steps has returned.
+const abortGrace = time.Second
+
+// monitor sends a request about the transaction at each interval, and stops the function once it has aborted.
+// end may be called more than once.
+func (tx *Tx) monitor(ctx context.Context, interval time.Duration, method, path string) (end func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		if abort := tx.awaitAbort(ctx, interval, method, path); abort != nil {
+			tx.stop(abort)
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+		tx.mu.Lock()
+		defer tx.mu.Unlock()
+		tx.contexts = nil // their parents refer to tx, which would keep their cleanups from running
+	}
+}
+
+// awaitAbort returns the abort when it is time to stop the function, or nil if ctx ends first.
+func (tx *Tx) awaitAbort(ctx context.Context, interval time.Duration, method, path string) error {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return nil
+		}
+		t, err := tx.c.transactionCall(ctx, tx.id, method, tx.path(path), nil)
+		if err != nil || !t.Aborted() { // a join with another identity gets NOT_OWNER until the abort
+			continue
+		}
+		if tx.atAbort.Load() != nil && !sleep(ctx, abortGrace) {
+			return nil
+		}
+		return tx.abortIn(t)
+	}
+}
+
+// stop records the abort, and cancels the contexts from untilAbort.
+func (tx *Tx) stop(abort error) {
+	tx.end(abort)
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.stoppedBy = abort
+	for _, c := range tx.contexts {
+		c.end(context.Canceled)
+	}
+}
+
+// explainStop adds the abort to the error of work that it has stopped.
+func (tx *Tx) explainStop(err error) error {
+	tx.mu.Lock()
+	abort := tx.stoppedBy
+	tx.mu.Unlock()
+	switch {
+	case err == nil, abort == nil, aborted(err, tx.id) != nil:
+		return err
+	case errors.Is(err, context.Canceled): // in the chain, it would mean that the caller has canceled
+		return fmt.Errorf("%w; its function was stopped: %s", abort, err.Error())
+	}
+	return errors.Join(err, abort)
+}
+
+// untilAbort returns a context that ends with parent, or when the function is stopped.
+func (tx *Tx) untilAbort(parent context.Context) context.Context {
+	c := newFunctionContext(parent)
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.contexts = append(tx.contexts, c)
+	if tx.stoppedBy != nil {
+		c.end(context.Canceled)
+	}
+	return c
+}
+
+// functionContext is like the result of context.WithCancel, but need not be canceled to be freed. Programs may use a
+// function's context after it has returned, for example to read the body of a response.
+type functionContext struct {
+	context.Context // the parent
+
+	ended context.Context // its cause is the result of Err
+	end   context.CancelCauseFunc
+}
+
+func newFunctionContext(parent context.Context) *functionContext {
+	ended, end := context.WithCancelCause(context.Background())
+	c := &functionContext{Context: parent, ended: ended, end: end}
+	if parent.Done() == nil {
+		return c
+	}
+	unlink := context.AfterFunc(parent, func() { end(parent.Err()) }) // must not refer to c
+	cleanup := runtime.AddCleanup(c, func(unlink func() bool) { unlink() }, unlink)
+	context.AfterFunc(ended, func() { // a value of the parent may refer to c, and then the cleanup would never run
+		cleanup.Stop()
+		unlink()
+	})
+	return c
+}
+
+// current returns c.ended, which would otherwise follow the parent only after a delay.
+func (c *functionContext) current() context.Context {
+	if err := c.Context.Err(); err != nil {
+		c.end(err)
+	}
+	return c.ended
+}
+
+// Done implements context.Context.
+func (c *functionContext) Done() <-chan struct{} { return c.current().Done() }
+
+// Err implements context.Context.
+func (c *functionContext) Err() error { return context.Cause(c.current()) }
+
+// AfterFunc saves package context a goroutine for each derived context.
+func (c *functionContext) AfterFunc(f func()) (stop func() bool) {
+	return context.AfterFunc(c.ended, f)
+}
