@@ -29,6 +29,7 @@ func main() {
 
 type request struct {
 	N          int
+	Cancel     int // the N of a running call
 	Endpoints  []string
 	Token      string
 	DeadlineMs millis `json:"deadline_ms"`
@@ -66,10 +67,10 @@ type step struct {
 	Now, Defer, Act *operation
 	AfterCommit     *operation `json:"after_commit"`
 	Lock            []assent.Lock
-	Own             *struct{ Op, Marker string }
+	Own             *struct{ Op, Marker, SQL string }
 	SleepMs         millis `json:"sleep_ms"`
 	Throw           string
-	Catch           bool
+	Wait, Catch     bool
 }
 
 type response struct {
@@ -99,7 +100,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
 	features := []string{
 		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
-		"idempotency_keys", "bounded_retries",
+		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort",
 	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
@@ -109,6 +110,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 		writing sync.Mutex
 	)
 	defer running.Wait()
+	cancels := map[int]context.CancelFunc{}
 	for {
 		r := &request{}
 		if err := requests.Decode(r); errors.Is(err, io.EOF) {
@@ -116,7 +118,14 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 		} else if err != nil {
 			return err
 		}
+		if r.Cancel != 0 {
+			cancels[r.Cancel]()
+			continue
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		cancels[r.N] = cancel
 		running.Go(func() {
+			defer cancel()
 			result := h(ctx, assent.Config{Endpoints: r.Endpoints, Credentials: assent.Credentials{Token: r.Token}}, db, r)
 			writing.Lock()
 			defer writing.Unlock()
@@ -257,6 +266,12 @@ func (s *step) take(ctx context.Context, tx *assent.Tx, db *sql.DB, local *sql.T
 		return nil, tx.AfterCommitInOrder(ctx, op.Service, op.Action, op.Order, op.Payload)
 	case s.Lock != nil:
 		return nil, tx.Lock(ctx, s.Lock...)
+	case s.Wait:
+		<-ctx.Done()
+		return nil, ctx.Err()
+	case s.Own != nil && s.Own.Op == "sql":
+		_, err := local.ExecContext(ctx, s.Own.SQL)
+		return nil, err
 	case s.Own != nil:
 		_, err := local.ExecContext(ctx, insertEffect(db), s.Own.Marker)
 		switch s.Own.Op {

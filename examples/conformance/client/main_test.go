@@ -267,6 +267,14 @@ var faults = []fault{
 	}},
 	{name: "sends no heartbeats", fails: `heartbeats`, exchange: omits("/heartbeat")},
 	{name: "never rolls back", fails: `failing function|own: local work is rolled back if|join: (a failure after|a second|a rejected)`, exchange: omits("/rollback")},
+	{name: "abandons a canceled call", fails: `(run:|own:) a call that is canceled (in a|at its (begin|\w+ step|commit's request))`, exchange: func(x *exchange) {
+		if strings.Contains(x.body, `"wait":"none"`) {
+			x.fail()
+			return
+		}
+		omits("/rollback")(x)
+	}},
+	{name: "hides the abort of a stopped function", fails: `(run:|own:|join:) .* stops the`, response: func(r *response) { r.Outcome = "thrown" }},
 	{name: "does not wait for completion", fails: `wait for completion`, exchange: omits(`"wait":"completed"`)},
 	{name: "drops locks", fails: `a commit is reported`, request: eachOperation(func(op *operation) { op.Locks = nil })},
 	{name: "drops order keys", fails: `order keys`, request: eachOperation(func(op *operation) { op.Order = "" })},
@@ -274,7 +282,10 @@ var faults = []fault{
 	{name: "rounds numbers", fails: `huge integers`, request: eachOperation(func(op *operation) {
 		op.Payload = json.RawMessage(strings.ReplaceAll(string(op.Payload), "9007199254740993", "9007199254740992"))
 	})},
-	{name: "drops idempotency keys", fails: `a duplicate|key is not dropped`, request: func(_ context.Context, _ *sql.DB, r *request) { r.IdempotencyKey = nil }},
+	{
+		name: "drops idempotency keys", fails: `a duplicate|key is not dropped|(run:|own:) .* its commit's response`,
+		request: func(_ context.Context, _ *sql.DB, r *request) { r.IdempotencyKey = nil },
+	},
 	{name: "reports every call with a key as replayed", fails: `key in use|its own duplicate|is not a replay`, response: func(r *response) { r.Outcome = "replayed" }},
 	{name: "drops labels", fails: `labels`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Labels = nil }},
 	{name: "replaces the caller's id", fails: `the caller's (expired )?id`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Submit.ID = "" }},

@@ -93,6 +93,7 @@ type step struct {
 	Lock        []lock     `json:"lock,omitempty"`
 	Own         *ownWork   `json:"own,omitempty"`
 	SleepMs     int64      `json:"sleep_ms,omitempty"`
+	Wait        bool       `json:"wait,omitempty"`
 	Throw       string     `json:"throw,omitempty"`
 	Catch       bool       `json:"catch,omitempty"`
 }
@@ -100,6 +101,7 @@ type step struct {
 type ownWork struct {
 	Op     string `json:"op"`
 	Marker string `json:"marker"`
+	SQL    string `json:"sql,omitempty"`
 }
 
 // The outcomes that a program reports.

@@ -189,9 +189,7 @@ func (s *scene) judge(got *response) {
 	}
 }
 
-// settle delivers the delayed requests, ends the program's transactions, and checks their effects. It returns the
-// id of the one that has committed, if any.
-func (s *scene) settle() (winner string) {
+func (s *scene) deliverDelayed() {
 	s.mu.Lock()
 	delayed := s.delayed
 	s.delayed = nil
@@ -201,6 +199,12 @@ func (s *scene) settle() (winner string) {
 		s.noteID(member(r.body, "id"))
 		s.Logf("the lost %s request arrives late, and gets %d", x.kind, r.status)
 	}
+}
+
+// settle delivers the delayed requests, ends the program's transactions, and checks their effects. It returns the
+// id of the one that has committed, if any.
+func (s *scene) settle() (winner string) {
+	s.deliverDelayed()
 	for _, id := range s.transactions() {
 		switch {
 		case s.end(id) != committed:

@@ -19,7 +19,10 @@ import (
 )
 
 // features are those that a program can declare.
-var features = []string{"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", keysFeature, overloadFeature}
+var features = []string{
+	"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
+	keysFeature, overloadFeature, cancelFeature, stopFeature,
+}
 
 // The sections of the documentation that state the requirements.
 const (
@@ -30,6 +33,7 @@ const (
 	clustersDoc = doc + "clusters-and-tokens"
 	runDoc      = doc + "running-a-function"
 	keysDoc     = doc + "idempotency-keys"
+	cancelDoc   = doc + "aborts-and-cancellation"
 	ownDoc      = doc + "own-branches"
 )
 
@@ -43,7 +47,8 @@ type clientCase struct {
 
 // allCases begins with the cases that wait longest, so that the others run meanwhile.
 func allCases() []clientCase {
-	return slices.Concat(waitingCases(), overloadCases(), idempotencyCases(), decisionCases(), submitCases, runCases, lossCases(), joinCases, poolCases, ownCases)
+	return slices.Concat(waitingCases(), overloadCases(), stopCases, idempotencyCases(), decisionCases(), cancelCases(),
+		submitCases, runCases, lossCases(), joinCases, poolCases, ownCases)
 }
 
 // Cases returns all cases, for listing them. None of them can run.

@@ -54,6 +54,8 @@ func (w *world) close() (err error) {
 type ownDatabase interface {
 	Effects(ctx context.Context, marker string) (int, error)
 	Prepared(ctx context.Context, transaction string) ([]string, error)
+	SlowQuery(name string) string
+	Running(ctx context.Context, query string) (bool, error)
 	Drop(ctx context.Context) error
 }
 

@@ -88,6 +88,15 @@ func (d *Database) Blocked(ctx context.Context) (n int, err error) {
 	return n, err
 }
 
+// SlowQuery returns a query that takes ten minutes. name must be an identifier.
+func (*Database) SlowQuery(name string) string { return "SELECT 1 AS " + name + " FROM pg_sleep(600)" }
+
+// Running reports whether a session is running a query from SlowQuery.
+func (d *Database) Running(ctx context.Context, query string) (running bool, err error) {
+	err = d.pool.QueryRow(ctx, `SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = $1`, query).Scan(&running)
+	return running, err
+}
+
 // Prepared returns the names of the database's prepared transactions that contain text.
 func (d *Database) Prepared(ctx context.Context, text string) ([]string, error) {
 	rows, err := d.pool.Query(ctx, `SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND strpos(gid, $1) > 0`, text)

@@ -67,6 +67,17 @@ func (d *MySQL) Effects(ctx context.Context, marker string) (n int, err error) {
 	return n, err
 }
 
+// SlowQuery returns a query that takes ten minutes. name must be an identifier.
+func (*MySQL) SlowQuery(name string) string {
+	return "SELECT 1 AS " + name + " FROM (SELECT SLEEP(600)) s"
+}
+
+// Running reports whether a session is running a query from SlowQuery.
+func (d *MySQL) Running(ctx context.Context, query string) (running bool, err error) {
+	err = d.pool.QueryRowContext(ctx, `SELECT count(*) > 0 FROM information_schema.processlist WHERE state = 'User sleep' AND info = ?`, query).Scan(&running)
+	return running, err
+}
+
 // Prepared returns the XIDs of the database's prepared branches of a transaction, or of all if it is empty.
 func (d *MySQL) Prepared(ctx context.Context, transaction string) (xids []string, err error) {
 	var qualifier string // XA RECOVER lists the whole server; see sdk/sql/mysql.sql
