@@ -23,6 +23,10 @@ func (s *Shard) proceed(r *run) {
 	if t.Status != txn.Preparing || r.deciding {
 		return
 	}
+	if t.MayBeMarked() {
+		s.proceedMarked(r)
+		return
+	}
 	if t.OnePhase {
 		s.proceedInOnePhase(r)
 		return

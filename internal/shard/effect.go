@@ -58,6 +58,8 @@ func (s *Shard) effect(e *txn.Effect) {
 			s.dropIfEnded(r, int(e.Branch))
 			s.undo(r)
 		}
+	case txn.EffectLocalProgress:
+		s.awaitLocalCommit(s.runs[e.ID])
 	case txn.EffectStarted:
 		s.started(e)
 	case txn.EffectActed:
@@ -362,6 +364,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 		s.fillExecute(&c, rec, b)
 	case phase == PhaseDo, phase == PhaseUndo:
 		c.Action, c.Operations, c.Forgotten = rec.Act.Name, rec.Ops, s.st.ForgottenActions(rec.Service)
+		c.LocalCheck = i == t.LocalCheck()
 		if phase == PhaseUndo {
 			c.Result = rec.Act.Result
 		}
@@ -376,7 +379,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 		c.OnePhase = t.OnePhase && !(r.acts && t.Status.Decided()) // then it only leaves a tombstone
 	}
 	if phase == PhasePrepare {
-		b.awaitedPrepare, c.MayWait = b.attempt, !r.holdsPrepared() && !r.hasOwnBranch()
+		b.awaitedPrepare, c.MayWait = b.attempt, !r.holdsPrepared() && !r.hasOwnBranch() && t.Local == nil
 	}
 	s.scheduleCall(r, i, &c)
 	s.out.Calls = append(s.out.Calls, c)
@@ -420,6 +423,10 @@ func (s *Shard) callDone(ev *CallDone) {
 	s.callEnded(r, ev)
 	if b.notBeforeUs = s.notBeforeUs(ev); ev.TimedOut {
 		b.timeouts++
+	}
+	if int(ev.Branch) == r.t.LocalCheck() {
+		s.localChecked(r, ev)
+		return
 	}
 	if ev.Phase == PhaseDo && s.refusedInDoubt(r, int(ev.Branch), ev) {
 		return
@@ -501,6 +508,10 @@ func (s *Shard) proposeCommit(r *run) {
 			c.Yes = append(c.Yes, uint32(i))
 		}
 	}
+	if r.t.Local != nil {
+		s.proposeReady(r, c.ReadOnly)
+		return
+	}
 	r.deciding = true
 	s.command(txn.AppendCommit(s.openEntry(), c))
 	// A one-phase participant that voted yes has committed durably, and BEGIN records that its response
@@ -522,7 +533,12 @@ func (s *Shard) proposeCommit(r *run) {
 	}
 }
 
+// proposeAbort proposes ABORT. If the client may have committed locally, it calls the check instead.
 func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
+	if r.t.IgnoresAbort() {
+		s.checkLocal(r)
+		return
+	}
 	c.ID = r.t.ID
 	r.deciding = true
 	s.command(txn.AppendAbort(s.openEntry(), c))

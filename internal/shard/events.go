@@ -74,7 +74,7 @@ type Registration struct {
 	Generation uint64
 }
 
-// Seal requests the commit of an interactive transaction.
+// Seal requests the commit of an interactive transaction, or the check of a local commit.
 type Seal struct {
 	Token Token
 	ID    txnid.ID
@@ -232,6 +232,8 @@ type CallDone struct {
 	TimedOut bool
 	// RetryAfterUs, with Indefinite or Refused, is how long the service wants the caller to wait.
 	RetryAfterUs int64
+	// StillOpen, with Indefinite, means that the check of a local commit found the local transaction open.
+	StillOpen bool
 	// Retryable, with VoteNo, means that the cause was a conflict with other transactions.
 	Retryable bool
 
@@ -386,6 +388,9 @@ type Call struct {
 	Result []byte // undo only: the result of do; nil if it is empty or unknown
 
 	AfterCommit bool // do and validate only: the action runs after the commit
+	// LocalCheck is set on the do that checks a local commit. Only SaysCommitted, SaysRolledBack and SaysUnknown are
+	// definite responses to it.
+	LocalCheck bool
 
 	// Version is the version of the declarations from which the branch's locks were derived. Instance is the
 	// CallDone.Instance of the branch's latest definite response under this leader, or empty.
@@ -432,6 +437,9 @@ type View struct {
 	WaitMode string
 	WaitsFor []txnid.ID
 	Repeated bool // the request repeats an earlier one
+
+	// MarkToken is the check's fencing token in the response to a submission that gets the mark, and otherwise empty.
+	MarkToken string
 
 	// StepResults has, in the response to a step, one result for each of its operations. The result is nil
 	// for an operation that did not run immediately.

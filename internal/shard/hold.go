@@ -34,7 +34,7 @@ func (s *Shard) stoppedByHold(ev Event) bool {
 	case *Rollback:
 		token, id = ev.Token, ev.ID
 	case *Settle:
-		if t := s.st.Get(ev.ID); t == nil || t.Revoked == nil { // settling a revoked transaction would decide it
+		if t := s.st.Get(ev.ID); t == nil || t.Revoked == nil && !t.AwaitsLocalCommit() { // otherwise settling would decide it
 			return false
 		}
 		token = ev.Token

@@ -232,6 +232,7 @@ func (s *Shard) resume() {
 			s.finishLater(r)
 		case txn.Committed, txn.Aborted: // never in live
 		}
+		s.awaitLocalCommit(r)
 	}
 	s.raiseLevel(s.levels.known)
 	if s.st.Held() { // resume runs again after the release

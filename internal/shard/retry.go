@@ -56,7 +56,7 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 	if r.isCheck(i) && !r.t.Status.Decided() {
 		p.checks.add(r.t.ID, s.now.WallMs)
 	}
-	if b.sent && !s.clientMayBlock(r, i) { // a wait for a slot is not the service's failure
+	if b.sent && !b.stillOpen && !s.clientMayBlock(r, i) { // a wait for a slot is not the service's failure
 		p.failed(s.now.MonoUs, why)
 	}
 	pause = max(s.spread(r, i, max(pause, p.pace())), b.notBeforeUs-s.now.MonoUs)

@@ -19,9 +19,9 @@ type run struct {
 	votes int
 	// awaited is the number of branches whose awaiting is set.
 	awaited int
-	// deciding is set when this leader proposes a decision or a revocation, and keeps it from proposing a
+	// deciding is set when this leader proposes a decision, a revocation or READY, and keeps it from proposing a
 	// competing one. It is cleared if the transaction is still undecided once that record is applied; see
-	// decisionIgnored and revoked.
+	// decisionIgnored, revoked and awaitLocalCommit.
 	deciding bool
 	// settling is the operator's settlement that was proposed to decide a revoked transaction, or nil.
 	settling *Settle
@@ -140,6 +140,9 @@ type branchRun struct {
 	// starting is set when this leader proposes the action's START, and answered when it proposes its ACTED.
 	// Neither is ever cleared.
 	starting, responded bool
+	// stillOpen is true if the latest check of a local commit found the local transaction open. checkAgain is true if
+	// that transaction may have ended since the call in flight was sent.
+	stillOpen, checkAgain bool
 	// settling is set when this leader proposes an operator's settlement of the branch.
 	settling bool
 	// stuckAtUs is when the action of an aborted transaction becomes stuck unless its call succeeds first,
@@ -168,6 +171,9 @@ func (s *Shard) newRun(t *txn.Txn) *run {
 	}
 	if t.OnePhase && t.UndecidedInBackup { // the old cluster may have sent the prepare
 		r.branches[r.only()].maybeReached = !mutant.On("restored-is-not-contacted")
+	}
+	if t.Ready() {
+		r.inheritVotes()
 	}
 	s.runs[t.ID] = r
 	return r

@@ -182,6 +182,9 @@ func replyText(r *Reply) string {
 			}
 			text += "]"
 		}
+		if v.MarkToken != "" {
+			text += " with the mark"
+		}
 		if v.WaitKey != "" {
 			text += fmt.Sprintf(" waits for %s %s behind %v", v.WaitMode, v.WaitKey, v.WaitsFor)
 		}
@@ -384,6 +387,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		}
 		ev.Undelivered, ev.TimedOut = arg(2) == "unreached", d.HasArg("timeout")
 		ev.Definite, ev.Resent, ev.Unusable, ev.Retryable = d.HasArg("definite"), d.HasArg("resent"), d.HasArg("unusable"), d.HasArg("retryable")
+		ev.StillOpen = d.HasArg("open")
 		if d.HasArg("large") {
 			ev.Results = [][]byte{make([]byte, txn.MaxActionResult)}
 		}
@@ -477,6 +481,10 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 		case name == "X" || name == "S":
 			i++
 			needs = append(needs, lock.Need{Key: d.CmdArgs[i].Key, Mode: map[string]lock.Mode{"S": lock.S, "X": lock.X}[name]})
+		case name == "decided-by":
+			check := &txn.Action{Name: "check", Kind: txn.Check}
+			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`null`)}, Act: check})
+			b.LocalIdleMs = 5000
 		case name == "validated":
 			b.Branches[len(b.Branches)-1].Act.Validate = true
 		case name == "now":

@@ -32,6 +32,10 @@ func (s *Shard) settleBranch(ev *Settle) {
 		s.settleMessage(ev, t)
 		return
 	}
+	if t.AwaitsLocalCommit() { // so the branch is the check
+		s.settleLocal(ev, t)
+		return
+	}
 	r := s.runs[ev.ID]
 	b := &r.branches[ev.Branch]
 	c := txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason}
@@ -162,6 +166,9 @@ func notSettled(why reason.Code, t *txn.Txn, ev *Settle) *reason.Error {
 		}
 		if t.Revoked != nil {
 			return reason.New(why, "retry once every shard has a leader", "transaction %s has no place in the queues of its order keys yet", t.ID)
+		}
+		if t.AwaitsLocalCommit() {
+			return reason.New(why, "wait for its check, which is its last branch; if that database is permanently lost, settle the check with force", "transaction %s is waiting for its local commit", t.ID)
 		}
 		if t.OnePhase {
 			return reason.New(why, "roll it back first: the outcome that you found then decides", "transaction %s has no decision yet", t.ID)

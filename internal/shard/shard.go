@@ -28,7 +28,7 @@
 //	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
 //	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
 //	overload              admission, backlog (predicted waits), hot_key, shares (of the open transactions), memory
-//	open transactions     run, retry, one_phase, revoke, client_branch (own branches)
+//	open transactions     run, retry, one_phase, revoke, client_branch (own branches), local_commit (decided_by)
 //	ended transactions    results, retention, list
 //	actions               action, action_delivery (whether an attempt may have arrived), undo
 //	messages              outbox, outbox_queue, order_queue, validate

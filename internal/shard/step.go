@@ -220,6 +220,9 @@ func (s *Shard) sealTxn(ev *Seal) {
 	w := waiter{token: ev.Token, kind: waitSeal, mode: ev.Wait}
 	t := s.st.Get(ev.ID)
 	switch {
+	case t != nil && t.Local != nil:
+		s.commitLocal(ev, t)
+		return
 	case t != nil && !t.Interactive && !t.NeverBegun:
 		s.reject(ev.Token, stepRejection(reason.NotInteractive, ev.ID, 0, ""))
 		return
@@ -472,6 +475,10 @@ func (s *Shard) armIdle(r *run) {
 // checkIdle aborts a transaction whose client has been idle for too long, or starts its check. A client that
 // waits for a response is not idle.
 func (s *Shard) checkIdle(r *run) {
+	if r.t.Local != nil {
+		s.checkLocal(r)
+		return
+	}
 	if r.t.Status != txn.Active || r.deciding {
 		return
 	}

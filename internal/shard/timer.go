@@ -115,7 +115,7 @@ func (r *run) awaits(t timer) bool {
 	case timeLeftBranch:
 		return r.keys != nil && r.keys.checkUs == t.atUs && !r.t.Status.Decided()
 	case idleBranch:
-		return r.idleCheckUs == t.atUs && r.t.Status == txn.Active
+		return r.idleCheckUs == t.atUs && (r.t.Status == txn.Active || r.t.AwaitsLocalCommit())
 	case preparedBranch:
 		return r.preparedDeadlineUs == t.atUs && !r.t.Status.Decided()
 	case validateBranch:

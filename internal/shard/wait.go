@@ -213,6 +213,12 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 			s.reply(Reply{Token: w.token, Err: OtherBody(t.ID.String(), v.Txn.Status.String()), View: v})
 			return true
 		}
+		if r.issuesMark() {
+			v := s.view(t, w.repeated)
+			v.MarkToken = s.st.FencingToken(t, t.LocalCheck())
+			s.respond(w.token, v)
+			return true
+		}
 		if !w.mode.reached(t, decided, ended) {
 			return false
 		}

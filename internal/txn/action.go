@@ -214,9 +214,12 @@ func (t *Txn) Saga() bool {
 	return len(t.Branches) > 0 && !t.anyBranch(func(b *Branch) bool { return b.Act == nil })
 }
 
-// CheckBranch returns the index of the check, which is called while the client is silent, or -1 if there is
-// none.
+// CheckBranch returns the index of an interactive transaction's check, which is called while the client is silent, or
+// -1 if there is none. For a submission, see LocalCheck.
 func (t *Txn) CheckBranch() int {
+	if t.Local != nil {
+		return -1
+	}
 	return slices.IndexFunc(t.Branches, func(b Branch) bool { return b.Act != nil && b.Act.Kind == Check })
 }
 
@@ -232,7 +235,7 @@ func (t *Txn) Held() bool {
 	if mutant.On("hazard-holds-nothing") {
 		return false
 	}
-	if t.Restored && t.CheckBranch() >= 0 {
+	if t.Restored && (t.CheckBranch() >= 0 || t.Local != nil) {
 		return t.Resolution == "" && t.anyBranch((*Branch).Hazard)
 	}
 	return t.Resolution == "" && t.Hazard()
@@ -240,7 +243,7 @@ func (t *Txn) Held() bool {
 
 // startReady starts the undoable actions whose dependencies the log shows to be ready.
 func (s *State) startReady(t *Txn) {
-	if t.Status != Preparing || !t.Undoable() {
+	if t.Status != Preparing || !t.Undoable() || t.MayBeMarked() {
 		return
 	}
 	if !t.Validated && t.validates() && !mutant.On("action-before-validation") {
@@ -359,7 +362,7 @@ func (t *Txn) checkActions() error {
 			return errors.New("an action in one phase")
 		}
 	}
-	return nil
+	return t.checkLocal()
 }
 
 // ---- after-commit actions (the outbox)
@@ -494,9 +497,13 @@ func (s *State) ForgottenActions(service string) txnid.ID {
 	return v.acts.lowest(f, func(id txnid.ID) bool { return s.mayAct(id, service) })
 }
 
-// mayAct reports whether a transaction has an action at the service that may still be called.
+// mayAct reports whether a transaction has an action at the service that may still be called. The check of a
+// local commit counts until the transaction ends: after a restore, only its row can decide a branch that is prepared.
 func (s *State) mayAct(id txnid.ID, service string) bool {
 	t := s.txns[id]
+	if t != nil && t.Local != nil && !t.Status.Ended() && t.Branches[t.LocalCheck()].Service == service {
+		return true
+	}
 	return t != nil && t.anyBranch(func(b *Branch) bool {
 		return b.Act != nil && b.Service == service && (b.Fate == FateOpen || b.Fate == FateFinishing || b.Fate == FatePosted)
 	})

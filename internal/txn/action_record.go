@@ -158,6 +158,7 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 			c.Branches[i].Commuting = r.commuting(len(c.Branches[i].Ops))
 		}
 	}
+	r.beginTail(c)
 	return c
 }
 

@@ -73,6 +73,7 @@ const (
 	EffectInstanceRemoved            // Service
 	EffectFenced                     // Name, Generation; Token is the version of the declarations
 	EffectServiceCompared            // Service, whose Verification may have changed
+	EffectLocalProgress              // Txn has its READY or its CHECKED, and needs the other for a decision
 )
 
 // Effect describes one change made by an applied command.
@@ -223,6 +224,14 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	case kindActed, kindActedMasked:
 		if c := r.acted(k); r.err == nil {
 			s.applyActed(c)
+		}
+	case kindReady:
+		if id, readOnly := r.id(), r.indices(nil); r.err == nil {
+			s.applyReady(id, readOnly)
+		}
+	case kindChecked:
+		if id, found := r.checked(); r.err == nil {
+			s.applyChecked(id, found)
 		}
 	case kindDoubt:
 		if c := r.doubt(); r.err == nil {
@@ -404,6 +413,9 @@ func (s *State) applyBegin(c *Begin) {
 		}
 		s.trackBranch(t, i)
 	}
+	if c.LocalIdleMs != 0 {
+		t.Local, t.IdleMs = &LocalCommit{}, c.LocalIdleMs
+	}
 	t.OnePhase = c.OnePhase && s.allowsOnePhase(t)
 	for i := range c.Foreign {
 		t.requestLocks(&c.Foreign[i], s.intern)
@@ -484,7 +496,7 @@ func (s *State) applyCommit(r *reader) {
 		return
 	}
 	t := s.txns[c.ID]
-	if t == nil || t.Status != Preparing || t.hasClaim && !s.locks.Granted(c.ID) || !covers(t, &c) || !t.actsDone() || t.Ticket == 0 && t.Ordered() {
+	if t == nil || t.Local != nil || t.Status != Preparing || t.hasClaim && !s.locks.Granted(c.ID) || !covers(t, &c) || !t.actsDone() || t.Ticket == 0 && t.Ordered() {
 		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Txn: t})
 		return
 	}
@@ -544,6 +556,7 @@ func (s *State) applyAbort(c AbortCmd) {
 		s.revoke(t, abort)
 	case t.Status == Preparing && t.OnePhase && !c.Refused,
 		t.Status == Preparing && c.Reason == reason.Wounded, // its SEAL came first, and a preparing transaction cannot be wounded
+		t.IgnoresAbort(),
 		final:
 		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Txn: t})
 	default:
@@ -564,6 +577,8 @@ func (s *State) abort(t *Txn, why *Abort, refused bool) {
 			contacted = before != Active
 		}
 		switch {
+		case t.endsUnknown(i):
+			b.Fate = FateHazardUnknown
 		case b.Act != nil:
 			b.Fate = b.Act.abortedFate()
 		case !contacted:

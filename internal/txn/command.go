@@ -98,8 +98,10 @@ const (
 
 	kindCompared // level 12
 	kindResolveLost
+	kindReady
+	kindChecked
 
-	lastKind = kindResolveLost
+	lastKind = kindChecked
 )
 
 // ErrFormat is wrapped by every decoding error. A replica that gets one must halt.
@@ -144,6 +146,10 @@ type Begin struct {
 	Branches    []BeginBranch
 	Locks       []lock.Need // folded; the locks kept by the home shard
 	Foreign     []LockPart  // the locks kept by other shards
+
+	// LocalIdleMs is the idle timeout of a transaction with decided_by, whose last branch must be the check. It is 0
+	// for any other transaction, and requires LevelLocalCommit.
+	LocalIdleMs uint32
 }
 
 // BeginBranch is one branch of a Begin.
@@ -271,7 +277,7 @@ func AppendLead(dst []byte, c Lead) []byte { return str(append(dst, byte(kindLea
 
 // AppendBegin appends a BEGIN command.
 func AppendBegin(dst []byte, c *Begin) []byte {
-	k := kindBegin
+	start, k := len(dst), kindBegin
 	switch {
 	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return len(b.Commuting) > 0 }):
 		k = kindBeginCommuting
@@ -319,7 +325,7 @@ func AppendBegin(dst []byte, c *Begin) []byte {
 			dst = appendIndices(dst, c.Branches[i].Commuting)
 		}
 	}
-	return dst
+	return appendTail(dst, start, c.tail())
 }
 
 // AppendOpen appends an OPEN command.

@@ -19,7 +19,7 @@ var kindNames = [...]string{
 	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
 	kindLabeled: "LABELED", kindEnlistOwn: "ENLIST", kindPutURLs: "PUT_SERVICE", kindBeginCommuting: "BEGIN", kindEnlistCommuting: "ENLIST",
 	kindPutBroker: "PUT_SERVICE", kindAcceptBroker: "ACCEPT_BROKER", kindKeyed: "KEYED",
-	kindCompared: "COMPARED", kindResolveLost: "RESOLVE_LOST",
+	kindCompared: "COMPARED", kindResolveLost: "RESOLVE_LOST", kindReady: "READY", kindChecked: "CHECKED",
 }
 
 // Describe returns one line for each command of an entry, such as "COMMIT 0199…".
@@ -157,6 +157,12 @@ func (r *reader) describe(k kind) string {
 	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		c := r.enlistActions(k, func(s string) string { return s })
 		return fmt.Sprintf("%s step %d", c.ID, c.Step)
+	case kindReady:
+		id, _ := r.id(), r.indices(nil)
+		return id.String()
+	case kindChecked:
+		id, found := r.checked()
+		return id.String() + " " + found.String()
 	case kindOpenChecked:
 		return r.openChecked().ID.String()
 	case kindStart:

@@ -72,6 +72,8 @@ const (
 	LevelTags = 12
 	// LevelLostCommits adds the verified run and the lost commits of a service; see lost_commits.go.
 	LevelLostCommits = LevelTags
+	// LevelLocalCommit adds transactions that a local commit decides; see local_commit.go.
+	LevelLocalCommit = LevelTags
 
 	levelTop = LevelTags // the highest in this source; a binary may support less, see Level
 )

@@ -50,6 +50,8 @@ func (s *State) ticketAtGrant(t *Txn) {
 // CommittedFate returns the fate that a commit gives to branch i, unless it voted read_only.
 func (t *Txn) CommittedFate(i int) Fate {
 	switch a := t.Branches[i].Act; {
+	case t.endsUnknown(i):
+		return FateHazardUnknown
 	case a == nil && !t.OnePhase:
 		return FateFinishing
 	case a != nil && a.Kind == Retriable && !(t.OnePhase && mutant.On("one-phase-loses-messages")):

@@ -68,6 +68,9 @@ func printTxn(b *strings.Builder, t *Txn) {
 	if t.OnePhase {
 		b.WriteString(" one_phase")
 	}
+	if t.Ready() {
+		b.WriteString(" ready")
+	}
 	if t.UndecidedInBackup {
 		b.WriteString(" undecided_in_backup")
 	}

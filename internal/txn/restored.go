@@ -30,7 +30,7 @@ func (t *Txn) mayHaveAbortedUnseen() bool {
 // LostMessages reports whether the transaction has messages that may be owed although it has aborted: the old
 // cluster, or its one-phase participant, may have committed it, and one of its branches has ended otherwise.
 func (t *Txn) LostMessages() bool {
-	return (t.UndecidedInBackup || t.OnePhase) && t.Abort != nil && t.anyBranch((*Branch).Hazard) &&
+	return (t.UndecidedInBackup || t.OnePhase || t.localUnknown()) && t.Abort != nil && t.anyBranch((*Branch).Hazard) &&
 		t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Kind == Retriable })
 }
 
@@ -62,9 +62,12 @@ func (s *State) awaitsCheck(t *Txn) bool {
 }
 
 // keptForRepair reports whether a branch keeps its payloads and result for the operator who resolves a restored
-// transaction, or a one-phase transaction that a settlement has aborted although it may have committed.
+// transaction, or a transaction that a settlement has aborted although it may have committed.
 func (t *Txn) keptForRepair(b *Branch) bool {
 	if t.OnePhase && t.Abort != nil && b.Act != nil && t.settled() {
+		return true
+	}
+	if t.Abort != nil && t.localUnknown() {
 		return true
 	}
 	return t.Restored && (b.undoable() || t.UndecidedInBackup && t.Abort != nil)

@@ -20,7 +20,7 @@ func CommandServices(command []byte) []string {
 	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		c := r.beginActions(k, same)
 		for i := range c.Branches {
-			if a := c.Branches[i].Act; a == nil || a.Kind == Undoable {
+			if a := c.Branches[i].Act; a == nil || a.Kind != Retriable {
 				names = append(names, c.Branches[i].Service)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 //	Finishing --SETTLE--> Done or a hazard; either way listed as a hazard until an operator resolves it
 //
 // A revoked one-phase transaction has no decision yet, since only its participant's response would make one. In
-// that case the outcome that the operator found becomes the decision.
+// that case the outcome that the operator found becomes the decision. The same holds for the check of a local commit.
 
 // Settlement records how an operator ended a branch.
 type Settlement struct {
@@ -59,6 +59,8 @@ func (t *Txn) Settles(branch uint32, committed bool) (why reason.Code, done bool
 		return "", true
 	case b.Settled != nil:
 		return reason.AlreadySettled, false
+	case int(branch) == t.LocalCheck() && t.AwaitsLocalCommit():
+		return "", false
 	case b.Fate == FateOpen && committed && t.Ticket == 0 && t.Ordered():
 		return reason.NotDecided, false
 	case b.Fate == FateFinishing, b.Fate == FatePosted, b.Fate == FateOpen && t.Revoked != nil && b.Act == nil:
@@ -92,6 +94,10 @@ func (s *State) applySettle(c SettleCmd) {
 		switch {
 		case t.Status.Decided():
 			s.branchEnds(t, c.Branch, t.fateOf(c.Committed))
+		case t.Local != nil && c.Committed:
+			s.applyChecked(t.ID, LocalCommitted)
+		case t.Local != nil:
+			s.applyChecked(t.ID, LocalRolledBack)
 		case c.Committed:
 			t.Status, t.DecidedMs = Committing, s.since(max(t.BeganMs, t.GrantedMs))
 			for i := range t.Branches {

@@ -25,7 +25,7 @@ import (
 //	11  order queues, validation, instances and declared operations
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
-//	14  the verified runs and lost commits of services
+//	14  the verified runs and lost commits of services, and local commits
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -248,6 +248,9 @@ func appendTxn(dst []byte, t *Txn, level uint32, shared *sharedPayloads) []byte 
 	if t.IdempotencyKey != "" {
 		dst = str(dst, t.IdempotencyKey)
 	}
+	if t.Local != nil {
+		dst = appendLocal(dst, t)
+	}
 	if level >= LevelOrder {
 		dst = uv(flag(dst, t.Validated), t.Ticket)
 	}
@@ -273,10 +276,11 @@ const (
 	undecidedInBackupBit // this and the following: version 13 and later
 	keyedBit             // the idempotency key follows the flags
 	keyReleasedBit
+	localBit // version 14 and later; the local commit follows the key
 )
 
 func (t *Txn) flags() (bits byte) {
-	for i, on := range [...]bool{t.StrictOrder, t.Restored, t.WallDelays, t.Abort != nil && t.Abort.Retryable, t.UndecidedInBackup, t.IdempotencyKey != "", t.keyReleased} {
+	for i, on := range [...]bool{t.StrictOrder, t.Restored, t.WallDelays, t.Abort != nil && t.Abort.Retryable, t.UndecidedInBackup, t.IdempotencyKey != "", t.keyReleased, t.Local != nil} {
 		if on {
 			bits |= 1 << i
 		}
@@ -290,6 +294,9 @@ func (r *reader) flags(version byte, t *Txn) {
 	t.UndecidedInBackup = version >= snapshotVersion13 && bits&undecidedInBackupBit != 0
 	if version >= snapshotVersion13 && bits&keyedBit != 0 {
 		t.IdempotencyKey, t.keyReleased = r.idempotencyKey(), bits&keyReleasedBit != 0
+	}
+	if version >= snapshotVersion14 && bits&localBit != 0 {
+		r.local(t)
 	}
 	if t.Abort != nil {
 		t.Abort.Retryable = bits&retryableBit != 0

@@ -25,6 +25,7 @@ type tag uint64
 
 const (
 	tagForgetSagas tag = iota + 1
+	tagBeginLocal
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -34,6 +35,7 @@ var tags = map[tag]struct {
 	level  uint32
 }{
 	tagForgetSagas: {"FORGET", LevelTags},
+	tagBeginLocal:  {"BEGIN", LevelLocalCommit},
 }
 
 type field struct {

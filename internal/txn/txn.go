@@ -236,10 +236,13 @@ type Txn struct {
 	// Foreign has exactly one entry for each other shard from which locks were requested.
 	Foreign []Foreign
 
+	// Local is non-nil exactly if the commit of the client's local transaction decides; see local_commit.go.
+	Local *LocalCommit
+
 	// Interactive is true if the transaction adds branches and locks step by step. The fields below apply only
 	// to such transactions.
 	Interactive bool
-	// IdleMs is how long the client may be silent before it has requested the commit.
+	// IdleMs is how long the client may be silent before it has requested the commit. It also applies with Local.
 	IdleMs uint32
 	// Steps are the steps accepted so far, at most MaxSteps. It is empty after the decision.
 	Steps []Step
