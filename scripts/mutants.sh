@@ -21,6 +21,7 @@ cluster='internal/test/sim/cluster|^TestSeeds$|-seeds=299'
 # The same for actions, and their exhaustive search.
 actions='internal/test/sim/actions|^TestSeeds$|-seeds=199'
 keys='internal/test/sim/keys|^TestSeeds$|-seeds=199'
+local_commit='internal/test/sim/order|^TestSeedsFollowTheLocalCommit$|-seeds=199'
 order='internal/test/sim/order|^TestSeeds$|-seeds=299'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 table="
@@ -169,6 +170,8 @@ order-ignored                |$order
 order-left-at-first-message  |$order
 order-not-rebuilt            |$order
 order-provisional-turn       |$order
+mark-before-ready            |$local_commit
+ready-aborts-without-check   |$local_commit
 validation-aborts-checked    |$order
 validation-outage-aborts     |$order
 log-ack-after-failure        |internal/replog|^TestWriteErrorsAreFatal$|

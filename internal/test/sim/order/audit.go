@@ -40,6 +40,9 @@ func (w *world) brokerReliable() bool { return w.opt.OutageUs == 0 && w.opt.Brok
 
 func (w *world) auditDecision(t *txn.Txn) {
 	j := w.byID[t.ID]
+	if j.local != nil {
+		w.auditLocalDecision(j, t)
+	}
 	if t.Abort != nil {
 		w.auditAbort(j, t)
 		return
@@ -72,6 +75,7 @@ func (w *world) auditAbort(j *job, t *txn.Txn) {
 		w.Hit(refusedEarly)
 	case why == reason.VotedNo && j.votesNo, why == reason.CheckRefused, why == reason.Timeout && j.timeoutMs != patientMs:
 	case why == reason.LockTimeout && (j.checked || j.timeoutMs != patientMs), why == reason.VotedNo && j.lost && j.localRefused:
+	case j.local != nil && why == reason.ClientRollback && j.local.rollbackRequested:
 	case j.checked && (why == reason.Wounded || why == reason.Deadlock), j.checked && why == reason.IdleTimeout && len(j.locked) > 0:
 		w.Hit(checkedYielded)
 	default:
@@ -150,6 +154,9 @@ func (w *world) auditRestore() {
 	w.registries = nil
 	for _, j := range w.jobs {
 		j.lost = true
+		if t := w.home(j.id).state.Get(j.id); t != nil && j.local != nil {
+			j.local.lacksReady, j.local.lacksLocks = !t.Ready(), t.Status == txn.Active
+		}
 		if t := w.home(j.id).state.Get(j.id); t == nil || !t.Status.Decided() || t.Abort != nil {
 			j.committedAt, j.readyAt, j.rowEnded = 0, 1, t == nil || t.Abort != nil
 			for _, m := range j.messages { // order does not matter: messages are independent
@@ -193,6 +200,9 @@ func (w *world) auditEnd() {
 		}
 	}
 	for _, j := range w.jobs {
+		if j.local != nil {
+			w.auditLocalEnd(j)
+		}
 		if t := w.home(j.id).state.Get(j.id); j.onePhase && t != nil && t.GrantedMs != 0 && !j.localCommitted && !j.localRefused {
 			w.Fail("%s aborted without a tombstone, so a restore could commit it", j.id)
 		}

@@ -36,6 +36,7 @@ type job struct {
 	misspelt bool // one of its messages has a destination that does not exist
 	checked  bool
 	onePhase bool
+	local    *localCommit // nil unless it has decided_by
 
 	locked    []int  // its rows in the ledger
 	writtenAt uint64 // the event at which it changed them, or 0
@@ -72,6 +73,10 @@ func (w *world) newJob() {
 		timeoutMs: patientMs, row: w.IntN(4), checked: w.Chance(20), readyAt: w.Taken(),
 	}
 	w.jobs, w.byID[j.id] = append(w.jobs, j), j
+	if w.opt.LocalCommits && w.Chance(80) {
+		w.submitLocal(j)
+		return
+	}
 	if j.checked {
 		w.addMessages(j)
 		w.open(j)

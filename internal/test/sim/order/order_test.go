@@ -10,6 +10,13 @@ import (
 
 func TestSeeds(t *testing.T) { sim.Seeds(t, 300, Run).MustMeet(situations...) }
 
-func TestSameSeed(t *testing.T) { sim.SameSeed(t, 3, Run) }
+func TestSeedsFollowTheLocalCommit(t *testing.T) {
+	sim.Seeds(t, 200, RunLocalCommits).MustMeet(localSituations...)
+}
+
+func TestSameSeed(t *testing.T) {
+	sim.SameSeed(t, 3, Run)
+	sim.SameSeed(t, 1, RunLocalCommits)
+}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -19,6 +19,7 @@ func (w *world) call(from *replica, c *shard.Call) {
 		if done.Answer = w.serve(j, c); done.Answer == shard.Executed {
 			done.Results = [][]byte{nil}
 		}
+		done.StillOpen = c.LocalCheck && j.local.marked
 		if c.Service == broker && (w.brokerDown && w.Chance(50) || w.fault(w.opt.BrokerFailPct)) {
 			done.Answer, done.Results, done.TimedOut, delayUs = shard.Indefinite, nil, true, callTimeoutUs
 		}
@@ -28,6 +29,10 @@ func (w *world) call(from *replica, c *shard.Call) {
 
 func (w *world) serve(j *job, c *shard.Call) shard.AnswerKind {
 	switch {
+	case c.LocalCheck:
+		return w.serveLocalCheck(j)
+	case c.Service == bank:
+		return w.serveBank(j, c)
 	case c.Service == database:
 		return w.serveDatabase(j, c.Phase)
 	case c.Service == ledger:

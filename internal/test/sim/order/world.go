@@ -40,7 +40,7 @@ type options struct {
 	LossPct, DupPct, LatePct int   // of messages between shards
 	FailoverUs, OutageUs     int64 // mean intervals; 0 means never
 	BrokerFailPct            int
-	Restore                  bool
+	Restore, LocalCommits    bool
 }
 
 type world struct {
@@ -62,6 +62,11 @@ type world struct {
 
 // Run runs one seed.
 func Run(seed uint64, lines *sim.Lines) sim.Result {
+	w := newWorld(seed, lines)
+	return w.Run(w.run)
+}
+
+func newWorld(seed uint64, lines *sim.Lines) *world {
 	w := &world{World: sim.NewWorld(seed, 9, lines), incarnation: 1, byID: map[txnid.ID]*job{}, rows: map[int]*job{}, keys: map[string]*keyAudit{}}
 	w.opt = options{
 		Shards: 1 + w.IntN(4), Keys: 1 + w.IntN(6), Jobs: 30 + w.IntN(60),
@@ -69,11 +74,11 @@ func Run(seed uint64, lines *sim.Lines) sim.Result {
 		FailoverUs: w.Every(70, 500*ms, 6*second), OutageUs: w.Every(40, 2*second, 10*second), BrokerFailPct: w.Pct(40, 30),
 		Restore: w.Chance(35),
 	}
-	w.Line("%+v", w.opt)
-	return w.Run(w.run)
+	return w
 }
 
 func (w *world) run() {
+	w.Line("%+v", w.opt)
 	for i := range w.opt.Shards {
 		l := &shardLog{w: w, index: uint32(i), state: txn.New(uint32(i), uint32(w.opt.Shards))}
 		w.logs = append(w.logs, l)
