@@ -14,6 +14,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/search"
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/internal/server/rest"
 	escape "github.com/assent-tx/assent/internal/visible"
 )
@@ -133,6 +134,9 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		holders := cmp.Or(strings.Join(t.WaitsFor.For, ", "), "other transactions") // the IDs require the role read
 		row(w, "WAITS FOR", fmt.Sprintf("%s (%s), held or requested by %s", quoteIfNeeded(t.WaitsFor.Key), t.WaitsFor.Mode, holders))
 	}
+	if t.AwaitsLocalCommit {
+		row(w, "WAITS FOR", "its client's local commit")
+	}
 	if t.Replayed {
 		row(w, "REPLAYED", "the ID or idempotency key was already known: this is the outcome of the earlier submission")
 	}
@@ -185,7 +189,11 @@ func branchNote(b *rest.Branch) string {
 	case afterCommit:
 		notes = append(notes, "after the commit")
 	case "check":
-		notes = append(notes, "decides if the client is silent")
+		if localcommit.IsCheck(b.Action) {
+			notes = append(notes, "its local commit decides")
+		} else {
+			notes = append(notes, "decides if the client is silent")
+		}
 	}
 	if b.Own {
 		notes = append(notes, "prepared by the client")

@@ -20,11 +20,13 @@ const (
 	withValue   = "-value"   // ignore the filter for a label's value
 	withLevel11 = "-level11" // store a lock mode that they do not know, or ignore a broker
 	withKey     = "-key"     // drop an idempotency key
+	withDecider = "-decider" // drop decided_by, and commit without the client
 )
 
 // The calls that a transaction's home shard executes.
 var (
 	submitCall = driverCall("submit", (*driver.Driver).Submit).clientWrite().
+			variant(withDecider, func(s *wire.Submission) bool { return s.DecidedBy != nil }).
 			variant(withKey, func(s *wire.Submission) bool { return s.IdempotencyKey != "" }).
 			variant(withLevel10, (*wire.Submission).Labeled).
 			variant(withLevel9, (*wire.Submission).Ordered).

@@ -45,6 +45,9 @@ func previewRollback(ctx context.Context, v *pageRequest) (view, error) {
 	if t.Terminal() {
 		return nothingToDo(title, "It is already %s, and a decision is final.", t.State)
 	}
+	if t.AwaitsLocalCommit {
+		return nothingToDo(title, "Its client may have committed, so only its check at %s can abort it.", t.LocalCheck().Service)
+	}
 	f := &form{Lead: "It is not decided yet. Its client learns that it was aborted, and can retry.", Button: "Roll back", Final: true}
 	if t.OnePhase && t.State == "preparing" {
 		f.Lead = "The commit request has already been sent to its only service. If that service has committed, the transaction stays committed."

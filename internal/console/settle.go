@@ -14,7 +14,8 @@ var forceQuestion = question{Name: "force", Text: "The service is still respondi
 	{"yes", "Settle it anyway", "Only if you know that it never will."},
 }}
 
-const pendingCheckAdvice = "A client's local transaction may have committed, so look each one up in its database, then commit it or roll it back."
+const pendingCheckAdvice = "A client's local transaction may have committed, so look each one up in its database, then commit it or roll it back. " +
+	"One with decided_by needs the command on its page."
 
 func (f *form) addPending(d *pendingKind, branches []string) {
 	e := countedEffect(len(branches), d.one, d.many, d.effect).listing(branches, func(branch string) template.HTML {

@@ -109,6 +109,9 @@ func summarizeStatus(t *wire.Transaction) statusSummary {
 		if findings.Doubtful(b) {
 			s.Why = "Aborted, but " + b.Service + " may have executed its action"
 		}
+		if b == t.LocalCheck() {
+			s.Why = "Decided without the outcome of its local commit at " + b.Service
+		}
 		return s
 	}
 	class := "run"
@@ -122,6 +125,8 @@ func summarizeStatus(t *wire.Transaction) statusSummary {
 		decision = "Aborted"
 	}
 	switch b := s.Awaited; {
+	case t.AwaitsLocalCommit:
+		s.Why = "Waiting for its local commit at " + t.LocalCheck().Service
 	case t.WaitsFor != nil:
 		class, s.Why, s.Said = "wait", "Waiting for a key", t.WaitsFor.Key
 	case b != nil && (branch{b}).InProgress():
@@ -170,7 +175,7 @@ func firstBranch(t *wire.Transaction, is func(branch) bool) *wire.Branch {
 // pendingCheck returns the check of an undecided transaction, or nil. The client's own database
 // transaction may have committed, so only the check or the client can safely abort it.
 func pendingCheck(t *wire.Transaction) *wire.Branch {
-	if t.Terminal() {
+	if t.Terminal() || t.LocalCheck() != nil && !t.AwaitsLocalCommit {
 		return nil
 	}
 	return firstBranch(t, func(b branch) bool { return b.When == "check" })

@@ -56,8 +56,10 @@ func timelineOf(t *wire.Transaction, now time.Time) timeline {
 		l.draw(bar{Phase: "Wait for keys"}, period{t.Began, cmp.Or(t.Granted, t.Decided)})
 	}
 
-	if voting := (period{t.Granted, t.Decided}); !t.Granted.IsZero() && !stepping {
-		if !t.Interactive {
+	if voting := (period{t.Granted, cmp.Or(t.Ready, t.Decided)}); !t.Granted.IsZero() && !stepping {
+		if t.LocalCheck() != nil {
+			l.draw(bar{Phase: "Prepare"}, voting)
+		} else if !t.Interactive {
 			l.draw(bar{Phase: "Prepare and decide"}, voting)
 		}
 		l.calls(t, voting, func(b branch) (name string, pending bool) {
@@ -69,6 +71,10 @@ func timelineOf(t *wire.Transaction, now time.Time) timeline {
 			}
 			return "", false
 		})
+	}
+
+	if !t.Ready.IsZero() {
+		l.steps(t, "Local commit", period{t.Ready, t.Decided})
 	}
 
 	if ending := (period{t.Decided, t.Ended}); !t.Decided.IsZero() {
@@ -96,7 +102,7 @@ func timelineOf(t *wire.Transaction, now time.Time) timeline {
 	return l
 }
 
-// steps adds the first phase of an interactive transaction, with the calls of its steps and its check.
+// steps adds a phase in which the client works, with the calls of its steps and its check.
 func (l *timeline) steps(t *wire.Transaction, title string, phase period) {
 	l.draw(bar{Phase: title}, phase)
 	l.calls(t, phase, func(b branch) (name string, pending bool) {

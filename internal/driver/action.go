@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/shard"
@@ -30,6 +31,9 @@ func actionOf(op *wire.Operation, now bool, v *txn.Service, at operationRef) (*t
 	known := v.Action(op.Action)
 	if known == nil {
 		return nil, unknownAction(v, op.Action).About(at.String() + ".action")
+	}
+	if localcommit.IsCheck(op.Action) {
+		return nil, reservedAction(op.Action).About(at.String() + ".action")
 	}
 	invalid := func(field, hint, why string) (*txn.Action, *reason.Error) {
 		field = at.String() + "." + field
@@ -68,12 +72,14 @@ func unknownAction(v *txn.Service, name string) *reason.Error {
 
 func actionsHint(v *txn.Service) string {
 	const shown = 10
-	if len(v.Actions) == 0 || len(v.Actions) > shown {
-		return `use one of the "actions" registered at /v1/services/` + v.Name
-	}
-	names := make([]string, len(v.Actions))
+	var names []string
 	for i := range v.Actions {
-		names[i] = v.Actions[i].Name
+		if name := v.Actions[i].Name; !localcommit.IsCheck(name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 || len(names) > shown {
+		return `use one of the "actions" registered at /v1/services/` + v.Name
 	}
 	return "use one of its actions: " + strings.Join(names, ", ")
 }
@@ -97,6 +103,9 @@ func (d *Driver) openChecked(ctx context.Context, c txn.Open, q *wire.Check, cla
 		v, refused := reg.active(q.Service)
 		if refused == nil && v.Action(q.Action) == nil {
 			refused = unknownAction(v, q.Action).About("check.action")
+		}
+		if refused == nil && localcommit.IsCheck(q.Action) {
+			refused = reservedAction(q.Action).About("check.action")
 		}
 		if refused == nil {
 			c.Check.Generation = v.Generation

@@ -47,6 +47,9 @@ func convert(v *shard.View) wire.Transaction {
 		Interactive: t.Interactive, IdleTimeout: time.Duration(t.IdleMs) * time.Millisecond, Age: unixMs(t.AgeMs), StepResults: v.StepResults,
 		Restored: t.Restored, IdempotencyKey: t.IdempotencyKey, Labels: labelsOf(t), Keys: keysOf(t), KeysOmitted: t.KeysOmitted,
 	}
+	if t.Local != nil {
+		out.Ready, out.AwaitsLocalCommit = unixMs(t.Local.ReadyMs), t.AwaitsLocalCommit()
+	}
 	if t.Abort != nil {
 		out.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: t.Abort.Message, Service: t.Abort.Service, Retry: advisesRetry(t)}
 	}

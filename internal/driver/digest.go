@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"math"
 	"slices"
 	"time"
 
@@ -76,6 +77,9 @@ func submissionDigest(s *wire.Submission) [32]byte {
 			w = w.text(l.Key).count(uint64(l.Mode))
 		}
 	}
+	if s.DecidedBy != nil { // no operation starts with two empty texts and this number
+		w = w.text("").text("").count(math.MaxUint64).text(s.DecidedBy.Service)
+	}
 	return sha256.Sum256(w)
 }
 
@@ -86,7 +90,7 @@ func canonicalWork(s *wire.Submission) shard.Work {
 	for i := range operations {
 		operations[i].Payload = wire.CanonicalPayload(operations[i].Payload)
 	}
-	branches, _ := branchesOf(&wire.Submission{Operations: operations}, nil)
+	branches, _ := branchesOf(&wire.Submission{Operations: operations, DecidedBy: s.DecidedBy}, nil)
 	return shard.WorkOf(branches)
 }
 

@@ -163,7 +163,7 @@ func archivedRollback(ctx context.Context, r *history.Record) (wire.Transaction,
 
 func archivedCommit(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
 	t, err := archivedReplay(ctx, r, true)
-	if err == nil && !t.Interactive && !r.NeverBegun {
+	if err == nil && !t.Interactive && !r.NeverBegun && t.LocalCheck() == nil {
 		return wire.Transaction{}, reason.New(reason.NotInteractive, "a one-shot transaction commits by itself", "transaction %s is not interactive", r.ID)
 	}
 	return t, err

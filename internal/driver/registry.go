@@ -249,7 +249,7 @@ func (reg *registry) is(services, prints []string) bool {
 // not be based on an outdated copy, because clients do not retry it.
 func fromRegistry(code reason.Code) bool {
 	switch code {
-	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.CannotOwn, reason.KeysRequired,
+	case reason.UnknownService, reason.ServiceDraining, reason.CannotExecute, reason.CannotOwn, reason.CannotDecide, reason.KeysRequired,
 		reason.UnknownAction, reason.CannotPrepare, reason.InvalidAction, reason.InvalidOrder, reason.UnknownOperation, reason.InvalidParameter:
 		return true
 	}

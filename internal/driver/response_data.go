@@ -24,7 +24,7 @@ func addPayloads(out *wire.Transaction, t *txn.Txn, unfinished bool) {
 	marked := t.Marked()
 	for i := range t.Branches {
 		b, state := &t.Branches[i], out.Branches[i].State
-		if b.Own { // the coordinator never sees its work
+		if b.Own || i == t.LocalCheck() { // the coordinator never sees its work
 			continue
 		}
 		open := b.Fate == txn.FateOpen || b.Fate == txn.FateFinishing || b.Fate == txn.FatePosted

@@ -335,6 +335,7 @@ func (r *runner) call(c *shard.Call) {
 	if c.OriginalToken != "" && e.service.Identity == "" {
 		out.Token = c.OriginalToken
 	}
+	localCheck := c.LocalCheck
 	traced := r.traceCall(out)
 	r.d.caller.Call(out, e.endpoint, func(res rm.Result) {
 		failpointCall("after-call", done.Phase) // the shard may have reused c by now
@@ -347,6 +348,9 @@ func (r *runner) call(c *shard.Call) {
 		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
 		if res.Kind == rm.Refused && res.Message != "" {
 			done.Reason += ": " + res.Message
+		}
+		if localCheck {
+			readLocalCheck(done)
 		}
 		select {
 		case r.inbox <- request{ev: done}:

@@ -38,7 +38,7 @@ func outcomeName(b *txn.Branch, effect bool) string {
 func (d *Driver) fitsBranch(ctx context.Context, id txnid.ID, number uint64, s *wire.Settlement) (refused error) {
 	err := d.home(id).run(ctx, func(sh *shard.Shard) {
 		t := sh.State().Get(id)
-		if t == nil || number > uint64(len(t.Branches)) {
+		if t == nil || number > uint64(len(t.Branches)) || int(number-1) == t.LocalCheck() { // either wording fits a local commit
 			return
 		}
 		if b := &t.Branches[number-1]; (b.Act != nil) != s.OfAction() {

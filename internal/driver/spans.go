@@ -59,6 +59,9 @@ func (r *runner) traceRecord(span *telemetry.Span, t *txn.Txn) {
 	if t.GrantedMs != 0 {
 		phase("assent decision", t.GrantedMs, t.DecidedMs)
 	}
+	if t.Ready() {
+		phase("assent local commit", t.Local.ReadyMs, t.DecidedMs)
+	}
 	phase("assent finish", t.DecidedMs, t.EndedMs)
 
 	f := telemetry.Facts{Name: "assent transaction", Kind: otel.SpanKindServer, From: unixMs(t.BeganMs), To: unixMs(t.EndedMs), Attributes: []attribute.KeyValue{

@@ -38,7 +38,7 @@ func keyedDigest(t *txn.Txn) workHash {
 
 // matches reports whether a submission has the same work. It compares the numbers of operations first; see repeats.
 func (w storedWork) matches(s *wire.Submission) bool {
-	if w.operations != len(s.Operations) {
+	if w.operations != operationCount(s) {
 		return false
 	}
 	branches, _ := branchesOf(s, nil)

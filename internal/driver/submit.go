@@ -90,6 +90,7 @@ func (d *Driver) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 	if err != nil {
 		return d.orArchived(ctx, id, t, err, archivedSubmit(s))
 	}
+	t.Mark = markOf(reg, rep.View)
 	return t, nil
 }
 
@@ -135,7 +136,7 @@ func (d *Driver) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wi
 // repeats reports whether a submission requests the same work as a record. The submission may far exceed
 // the limits, so nothing is computed from it unless it has as many operations as the record.
 func repeats(s *wire.Submission, record *txn.Txn) bool {
-	if recordedOperations(record) != len(s.Operations) {
+	if recordedOperations(record) != operationCount(s) {
 		return record.NeverBegun
 	}
 	branches, _ := branchesOf(s, nil)
@@ -230,6 +231,13 @@ func (d *Driver) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Beg
 			return nil, 0, err
 		}
 	}
+	if s.DecidedBy != nil {
+		var err *reason.Error
+		needs, err = d.addDecider(reg, s, b, needs)
+		if err != nil {
+			return nil, 0, err
+		}
+	}
 	if err := checkBeginOrder(b); err != nil {
 		return nil, 0, err
 	}
@@ -289,6 +297,9 @@ func branchesOf(s *wire.Submission, branchIndex []int) ([]txn.BeginBranch, []int
 		if list[i].Act == nil {
 			list[i].Digest = payloadDigest(list[i].Ops)
 		}
+	}
+	if s.DecidedBy != nil {
+		list = append(list, checkBranch(s.DecidedBy))
 	}
 	return list, branchIndex
 }

@@ -33,6 +33,9 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 		}
 		if t, lastError := firstFailingCheck(s.checks[name]); t != nil {
 			f.Said, f.Ways = lastError, append(append(configRemedies(rm.Cause(lastError)), f.Ways...), decideCheckRemedy(t))
+			if t.AwaitsLocalCommit {
+				f.describeLocalCommits(t, h.FailingChecks)
+			}
 		}
 		all = append(all, f)
 	}
@@ -51,6 +54,9 @@ func firstFailingCheck(sample wire.TransactionPage) (t *wire.Transaction, lastEr
 }
 
 func decideCheckRemedy(t *wire.Transaction) Way {
+	if t.AwaitsLocalCommit {
+		return forceLocalRemedy(t)
+	}
 	advice := "Find out whether the client's local transaction committed, then commit or roll back to match. Only the transaction's owner may commit. An incorrect rollback loses its messages."
 	if t.Restored {
 		advice = "Only its check can commit a restored transaction. Roll it back, and submit its messages in a new transaction if the client's local transaction committed."

@@ -26,7 +26,9 @@ func (s *Snapshot) hazardFindings() (all []Finding) {
 }
 
 // Doubtful reports whether the branch is an action that became a hazard because its outcome stayed unknown.
-func Doubtful(b *wire.Branch) bool { return b.Action != "" && b.Hazard == "unknown" }
+func Doubtful(b *wire.Branch) bool {
+	return b.Action != "" && b.When != "check" && b.Hazard == "unknown"
+}
 
 func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "Manually settled branches at " + service + " are not resolved yet", Outlook: needsOperator}

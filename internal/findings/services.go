@@ -131,7 +131,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	f.Affected = append(f.Affected, s.queuedBehindOnePhase(name, preparing.Transactions)...)
 	checks := s.checks[name]
 	if n := len(checks.Transactions); n > 0 {
-		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: "active"}).lowerBoundIfMore(checks.NextPageToken))
+		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: checks.Transactions[0].State}).lowerBoundIfMore(checks.NextPageToken))
 	}
 	if len(queued) > 0 || s.At.Sub(f.Since) >= restartGrace {
 		f.Severity = Critical
@@ -179,7 +179,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	if len(checks.Transactions) > 0 {
 		f.Ways = append(f.Ways, decideCheckRemedy(&checks.Transactions[0]))
 	}
-	if slices.ContainsFunc(preparing.Transactions, func(t wire.Transaction) bool { return !awaitsOnePhase(t) }) { // a branch can be settled only after the decision
+	if slices.ContainsFunc(preparing.Transactions, func(t wire.Transaction) bool { return !awaitsOnePhase(t) && !t.AwaitsLocalCommit }) { // a branch can be settled only after the decision
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {

@@ -153,11 +153,16 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 }
 
 // awaitingCheck samples the transactions whose check at a service has been called and has not decided.
-func awaitingCheck(ctx context.Context, from Source, service string) wire.TransactionPage {
-	page, _ := from.Transactions(ctx, wire.ListQuery{Service: service, State: "active", PageSize: sampleSize}) // on error, the finding just has less detail
-	page.Transactions = slices.DeleteFunc(page.Transactions, func(t wire.Transaction) bool {
-		return !slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.Service == service && b.When == "check" && b.State == "acting" })
-	})
+func awaitingCheck(ctx context.Context, from Source, service string) (page wire.TransactionPage) {
+	for _, state := range []string{"active", "preparing"} { // the latter for decided_by
+		page, _ = from.Transactions(ctx, wire.ListQuery{Service: service, State: state, PageSize: sampleSize}) // on error, the finding just has less detail
+		page.Transactions = slices.DeleteFunc(page.Transactions, func(t wire.Transaction) bool {
+			return !slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.Service == service && b.When == "check" && b.State == "acting" })
+		})
+		if len(page.Transactions) > 0 {
+			break
+		}
+	}
 	return page
 }
 

@@ -17,7 +17,7 @@ const (
 // orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy.
 var orphanCauses = map[string]struct{ text, when, advice string }{
 	wire.OrphanCommitted:      {"belongs to a committed transaction.", "Its transaction committed", "Commit the branch at the service."},
-	wire.OrphanExpired:        {"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known", "Compare the data of the other services, then commit or roll back the branch at this one."},
+	wire.OrphanExpired:        {"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known", "Compare the data of the other services, then commit or roll back the branch at this one. If applications use decided_by, run the check first (docs/guides/local-commit.md)."},
 	wire.OrphanOtherCluster:   {"was prepared by another cluster.", "Another cluster prepared it", "Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service."},
 	wire.OrphanUnnamedCluster: {"does not identify its cluster.", "Its cluster is unknown", "Find out which cluster prepared it, and apply that cluster's decision at the service."},
 	wire.OrphanOtherService:   {"is another service's branch of an aborted transaction.", "It belongs to another service", "Roll it back at the service that prepared it."},

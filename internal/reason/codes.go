@@ -44,6 +44,7 @@ const (
 	NotInteractive         Code = "NOT_INTERACTIVE"          // step or commit of a one-shot transaction
 	CannotExecute          Code = "CANNOT_EXECUTE"           // "when": "now" at a service without an execute endpoint
 	CannotOwn              Code = "CANNOT_OWN"               // "when": "own" at a service without a vote endpoint
+	CannotDecide           Code = "CANNOT_DECIDE"            // "decided_by" names a service that cannot check a local commit
 	OwnBranchExists        Code = "OWN_BRANCH_EXISTS"        // an own branch must be its service's only operation in the transaction
 	StepConflict           Code = "STEP_CONFLICT"            // same step, different body
 	StepPending            Code = "STEP_PENDING"             // commit requested while a step is in flight
@@ -103,7 +104,7 @@ const (
 	ExecuteConflict      Code = "EXECUTE_CONFLICT"       // an immediate operation hit a conflict; a new transaction may succeed
 	ActionRefused        Code = "ACTION_REFUSED"         // an action refused
 	ActionFailed         Code = "ACTION_FAILED"          // an action used up its attempts without a definite response
-	CheckRefused         Code = "CHECK_REFUSED"          // the client was silent, and its check reported no local commit
+	CheckRefused         Code = "CHECK_REFUSED"          // its check reported no local commit
 	PreparedTooLong      Code = "PREPARED_TOO_LONG"      // databases stayed prepared too long while actions ran
 	ExecutionLost        Code = "EXECUTION_LOST"         // a participant lost what it had executed
 	ActionResultUnusable Code = "ACTION_RESULT_UNUSABLE" // an action succeeded, but its result is too large or cannot be decoded

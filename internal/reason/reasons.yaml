@@ -250,6 +250,11 @@ rejections:
       grpc: FAILED_PRECONDITION
       summary: '"when": "own" at a service without a vote endpoint'
       doc: Name a current agent of the application's database. MySQL needs the Go or Java SDK; on MariaDB, use reservations.
+    - code: CANNOT_DECIDE
+      http: 400
+      grpc: FAILED_PRECONDITION
+      summary: '"decided_by" names a service that cannot check a local commit'
+      doc: Name a current PostgreSQL or MySQL agent of the application's database. Its log says if [local commits](../guides/local-commit.md) are off.
     - code: OWN_BRANCH_EXISTS
       http: 409
       grpc: FAILED_PRECONDITION
@@ -531,8 +536,8 @@ aborts:
     summary: an action used up its attempts without a definite response
     doc: An action gave no definite response within its `attempts`.
   - code: CHECK_REFUSED
-    summary: the client was silent, and its check reported no local commit
-    doc: The client went silent, and its `check` refused.
+    summary: its check reported no local commit
+    doc: The client went silent, and its `check` refused. With `decided_by`, the local transaction did not commit with its mark.
   - code: PREPARED_TOO_LONG
     summary: databases stayed prepared too long while actions ran
     doc: Prepared branches waited for actions longer than `--max-prepared-time`.
@@ -549,4 +554,4 @@ aborts:
     doc: An action succeeded, but its result is too large or cannot be decoded. It is undone with `"result":null`.
   - code: RESTORED
     summary: an interactive transaction was still taking steps in the backup that the cluster was restored from
-    doc: It was still taking steps in the backup that the cluster was [restored](../guides/backup.md#what-a-restored-cluster-knows) from. The old cluster may have committed it.
+    doc: It was still taking steps in the backup that the cluster was [restored](../guides/backup.md#what-a-restored-cluster-knows) from, or its `decided_by` database no longer knows it. The old cluster may have committed it.

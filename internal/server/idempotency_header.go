@@ -88,6 +88,9 @@ func derivedKey(header string, sub *wire.Submission) string {
 	for _, name := range slices.Sorted(maps.Keys(sub.Labels)) {
 		text = fmt.Appendf(text, "label %x %x\n", name, sub.Labels[name])
 	}
+	if sub.DecidedBy != nil {
+		text = fmt.Appendf(text, "decided by %x\n", sub.DecidedBy.Service)
+	}
 	hash := sha256.Sum256(text)
 	prefix := strings.ToValidUTF8(header[:min(len(header), derivedPrefixBytes)], "")
 	return fmt.Sprintf("%s#%x", prefix, hash[:derivedHashBytes])

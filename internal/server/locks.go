@@ -158,13 +158,13 @@ func deadlocksProto(list *[]wire.Deadlock) *assentv1.ListDeadlocksResponse {
 	return out
 }
 
-func locksOfOperation(list []*assentv1.Lock, operation int) ([]rest.LockBody, error) {
+func lockBodies(list []*assentv1.Lock, parent string) ([]rest.LockBody, error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
 	out := make([]rest.LockBody, len(list))
 	for i, l := range list {
-		at := fmt.Sprintf("operations[%d].locks[%d]", operation, i)
+		at := fmt.Sprintf("%s.locks[%d]", parent, i)
 		if err := noUnknown(l, at); err != nil {
 			return nil, err
 		}

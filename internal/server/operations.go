@@ -31,7 +31,8 @@ type operationMessage interface { //nolint:interfacebloat // one getter for each
 }
 
 func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) {
-	if err := noUnknown(m, fmt.Sprintf("operations[%d]", i)); err != nil {
+	at := fmt.Sprintf("operations[%d]", i)
+	if err := noUnknown(m, at); err != nil {
 		return b, err
 	}
 	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName(), Order: optional(m.GetOrder())}
@@ -51,7 +52,7 @@ func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) 
 	if b.After, err = afterBody(m.GetAfter(), i); err != nil {
 		return b, err
 	}
-	b.Locks, err = locksOfOperation(m.GetLocks(), i)
+	b.Locks, err = lockBodies(m.GetLocks(), at)
 	return b, err
 }
 

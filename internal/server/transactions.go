@@ -63,7 +63,7 @@ func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) 
 			return nil, err
 		}
 	}
-	return b, nil
+	return b, readDecidedBy(m, b)
 }
 
 func (s *Server) submitTransaction(ctx context.Context, p params, b *rest.SubmitBody) (submitted, error) {
@@ -136,7 +136,7 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 			"the transaction has %d operations; at most %d are allowed", n, l.MaxOperations).Exceeds("operations", l.MaxOperations)
 	}
 	longest := wire.MaxSagaTime
-	if slices.ContainsFunc(b.Operations, func(op rest.OperationBody) bool { return op.Action == "" }) {
+	if b.DecidedBy != nil || slices.ContainsFunc(b.Operations, func(op rest.OperationBody) bool { return op.Action == "" }) {
 		longest = l.MaxTimeout
 	}
 	var err error
@@ -149,7 +149,13 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 	if s.Wait, err = parseWait(b.Wait); err != nil {
 		return s, err
 	}
+	if err := l.addDecidedBy(b, &s); err != nil {
+		return s, err
+	}
 	keys := 0
+	if s.DecidedBy != nil {
+		keys = len(s.DecidedBy.Locks)
+	}
 	for i := range b.Operations {
 		keys += len(b.Operations[i].Locks)
 	}
@@ -374,6 +380,10 @@ func transactionJSON(t *wire.Transaction, depth int) rest.Transaction {
 		Branches:    make([]rest.Branch, len(t.Branches)),
 		Interactive: t.Interactive, Owner: t.Owner, IdleTimeout: rest.NonZero(t.IdleTimeout), Age: rest.TimeOf(retriedAge(t)), Releases: t.Releases,
 		IdempotencyKey: t.IdempotencyKey, Labels: t.Labels, KeysOmitted: t.KeysOmitted, Archived: t.Archived,
+		ReadyAt: rest.TimeOf(t.Ready), AwaitsLocalCommit: t.AwaitsLocalCommit,
+	}
+	if t.Mark != "" {
+		out.Mark = &rest.Mark{SQL: t.Mark}
 	}
 	if len(t.Keys) > 0 {
 		out.Keys = make([]rest.ServiceLockBody, len(t.Keys))
@@ -415,6 +425,10 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 		BeganAt: timestamp(t.Began), GrantedAt: timestamp(t.Granted), DecidedAt: timestamp(t.Decided), EndedAt: timestamp(t.Ended),
 		Branches: make([]*assentv1.Branch, len(t.Branches)), Interactive: t.Interactive, Owner: t.Owner, Age: timestamp(retriedAge(t)),
 		Releases: t.Releases, IdempotencyKey: t.IdempotencyKey, Labels: t.Labels, KeysOmitted: t.KeysOmitted, Archived: t.Archived,
+		ReadyAt: timestamp(t.Ready), AwaitsLocalCommit: t.AwaitsLocalCommit,
+	}
+	if t.Mark != "" {
+		out.Mark = &assentv1.Mark{Sql: t.Mark}
 	}
 	for _, k := range t.Keys {
 		out.Keys = append(out.Keys, &assentv1.ServiceLock{Service: k.Service, Key: k.Key, Mode: lockModes.values[k.Mode.Name()]})

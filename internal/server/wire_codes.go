@@ -54,6 +54,7 @@ var wireCodes = map[reason.Code]wireCode{
 	reason.NotInteractive:         {codes.FailedPrecondition, 409},
 	reason.CannotExecute:          {codes.FailedPrecondition, 400},
 	reason.CannotOwn:              {codes.FailedPrecondition, 400},
+	reason.CannotDecide:           {codes.FailedPrecondition, 400},
 	reason.OwnBranchExists:        {codes.FailedPrecondition, 409},
 	reason.StepConflict:           {codes.AlreadyExists, 409},
 	reason.StepPending:            {codes.FailedPrecondition, 409},

@@ -44,6 +44,8 @@ type Submission struct {
 
 	IdempotencyKey string `json:"IdempotencyKey,omitzero"` // empty if there is none
 
+	DecidedBy *DecidedBy `json:"DecidedBy,omitzero"` // nil unless the client's local commit decides
+
 	// Refusal is the error to return if the submission is new, because it exceeds a limit of the
 	// receiving server. It is nil otherwise. A retry of a known submission still gets its result.
 	Refusal *reason.Error `json:"Refusal"`
@@ -106,7 +108,7 @@ type Transaction struct {
 	WaitsFor    *LockWait     `json:"WaitsFor"` // while active: the lock it waits for
 	Replayed    bool          `json:"Replayed"` // the id or step was already known, so this response is a replay
 	Interactive bool          `json:"Interactive"`
-	IdleTimeout time.Duration `json:"IdleTimeout"` // interactive transactions only
+	IdleTimeout time.Duration `json:"IdleTimeout"` // only if it is interactive or has decided_by
 	Age         time.Time     `json:"Age"`         // when its first attempt began; older transactions have priority
 
 	// Owner is the identity that began the transaction. It is empty if the transaction was begun without
@@ -126,6 +128,12 @@ type Transaction struct {
 	// cluster may have ended it differently. It is then a hazard, even if no branch is. If it aborts, its State
 	// stays "aborting" until it is resolved, even when Ended is set.
 	Restored bool `json:"Restored,omitzero"`
+
+	// These fields are for a transaction with decided_by. Ready is when its READY was applied. AwaitsLocalCommit is true
+	// while only its check can decide it. Mark is the SQL statement for its client, in the response to its submission.
+	Ready             time.Time `json:"Ready,omitzero"`
+	AwaitsLocalCommit bool      `json:"AwaitsLocalCommit,omitzero"`
+	Mark              string    `json:"Mark,omitzero"`
 
 	// Releases, in the response to Settle, lists the keys that the branch held, prefixed with their
 	// service. AddReleases in package node adds keys from other shards: those of the service ReleasesOf,
@@ -256,6 +264,9 @@ func (s *Submission) Services() []string {
 	names := make([]string, 0, len(s.Operations))
 	for i := range s.Operations {
 		names = append(names, s.Operations[i].Service)
+	}
+	if s.DecidedBy != nil {
+		names = append(names, s.DecidedBy.Service)
 	}
 	return distinct(names)
 }

@@ -911,8 +911,14 @@ type SubmitTransactionRequest struct {
 	// A request with another id waits for that one, and gets it as a replay if it commits. In an id,
 	// the three digits after the version must be the first three of the key's SHA-256.
 	IdempotencyKey *string `protobuf:"bytes,6,opt,name=idempotency_key,proto3,oneof" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Lets the commit of the client's local transaction decide. The response comes once nothing else
+	// can fail, and has the mark. Without a mark, the client must roll back.
+	DecidedBy *DecidedBy `protobuf:"bytes,7,opt,name=decided_by,proto3" json:"decided_by,omitempty"`
+	// Only with decided_by: how long after the mark the coordinator checks the local transaction by
+	// itself: 100 ms to 10 minutes. Absent: the server's default (10 s).
+	IdleTimeout   *durationpb.Duration `protobuf:"bytes,8,opt,name=idle_timeout,proto3" json:"idle_timeout,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubmitTransactionRequest) Reset() {
@@ -987,6 +993,122 @@ func (x *SubmitTransactionRequest) GetIdempotencyKey() string {
 	return ""
 }
 
+func (x *SubmitTransactionRequest) GetDecidedBy() *DecidedBy {
+	if x != nil {
+		return x.DecidedBy
+	}
+	return nil
+}
+
+func (x *SubmitTransactionRequest) GetIdleTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.IdleTimeout
+	}
+	return nil
+}
+
+// The database whose local commit decides a transaction.
+type DecidedBy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The service of that database's PostgreSQL or MySQL agent.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// Keys of that service to lock until the decision. Absent: none.
+	Locks         []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DecidedBy) Reset() {
+	*x = DecidedBy{}
+	mi := &file_assent_v1_assent_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecidedBy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecidedBy) ProtoMessage() {}
+
+func (x *DecidedBy) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecidedBy.ProtoReflect.Descriptor instead.
+func (*DecidedBy) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *DecidedBy) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DecidedBy) GetLocks() []*Lock {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+// What makes a local transaction decide.
+type Mark struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One statement without parameters. Run it last in the local transaction, commit that, and then
+	// request the commit.
+	Sql           string `protobuf:"bytes,1,opt,name=sql,proto3" json:"sql,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mark) Reset() {
+	*x = Mark{}
+	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mark) ProtoMessage() {}
+
+func (x *Mark) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mark.ProtoReflect.Descriptor instead.
+func (*Mark) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Mark) GetSql() string {
+	if x != nil {
+		return x.Sql
+	}
+	return ""
+}
+
 // Begins an interactive transaction.
 type BeginTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1017,7 +1139,7 @@ type BeginTransactionRequest struct {
 
 func (x *BeginTransactionRequest) Reset() {
 	*x = BeginTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[1]
+	mi := &file_assent_v1_assent_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1151,7 @@ func (x *BeginTransactionRequest) String() string {
 func (*BeginTransactionRequest) ProtoMessage() {}
 
 func (x *BeginTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[1]
+	mi := &file_assent_v1_assent_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1164,7 @@ func (x *BeginTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginTransactionRequest.ProtoReflect.Descriptor instead.
 func (*BeginTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{1}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *BeginTransactionRequest) GetId() string {
@@ -1109,7 +1231,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	mi := &file_assent_v1_assent_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1243,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[2]
+	mi := &file_assent_v1_assent_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1256,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Check) GetService() string {
@@ -1178,7 +1300,7 @@ type EnlistOperationsRequest struct {
 
 func (x *EnlistOperationsRequest) Reset() {
 	*x = EnlistOperationsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[3]
+	mi := &file_assent_v1_assent_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1312,7 @@ func (x *EnlistOperationsRequest) String() string {
 func (*EnlistOperationsRequest) ProtoMessage() {}
 
 func (x *EnlistOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[3]
+	mi := &file_assent_v1_assent_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1325,7 @@ func (x *EnlistOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnlistOperationsRequest.ProtoReflect.Descriptor instead.
 func (*EnlistOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *EnlistOperationsRequest) GetId() string {
@@ -1279,7 +1401,7 @@ type StepOperation struct {
 
 func (x *StepOperation) Reset() {
 	*x = StepOperation{}
-	mi := &file_assent_v1_assent_proto_msgTypes[4]
+	mi := &file_assent_v1_assent_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1413,7 @@ func (x *StepOperation) String() string {
 func (*StepOperation) ProtoMessage() {}
 
 func (x *StepOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[4]
+	mi := &file_assent_v1_assent_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1426,7 @@ func (x *StepOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepOperation.ProtoReflect.Descriptor instead.
 func (*StepOperation) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StepOperation) GetService() string {
@@ -1392,7 +1514,7 @@ type ServiceLock struct {
 
 func (x *ServiceLock) Reset() {
 	*x = ServiceLock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[5]
+	mi := &file_assent_v1_assent_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1526,7 @@ func (x *ServiceLock) String() string {
 func (*ServiceLock) ProtoMessage() {}
 
 func (x *ServiceLock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[5]
+	mi := &file_assent_v1_assent_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1539,7 @@ func (x *ServiceLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLock.ProtoReflect.Descriptor instead.
 func (*ServiceLock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ServiceLock) GetService() string {
@@ -1458,7 +1580,7 @@ type EnlistOperationsResponse struct {
 
 func (x *EnlistOperationsResponse) Reset() {
 	*x = EnlistOperationsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[6]
+	mi := &file_assent_v1_assent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1592,7 @@ func (x *EnlistOperationsResponse) String() string {
 func (*EnlistOperationsResponse) ProtoMessage() {}
 
 func (x *EnlistOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[6]
+	mi := &file_assent_v1_assent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1605,7 @@ func (x *EnlistOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnlistOperationsResponse.ProtoReflect.Descriptor instead.
 func (*EnlistOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EnlistOperationsResponse) GetTransaction() *Transaction {
@@ -1525,7 +1647,7 @@ type AcquireLocksRequest struct {
 
 func (x *AcquireLocksRequest) Reset() {
 	*x = AcquireLocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[7]
+	mi := &file_assent_v1_assent_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1659,7 @@ func (x *AcquireLocksRequest) String() string {
 func (*AcquireLocksRequest) ProtoMessage() {}
 
 func (x *AcquireLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[7]
+	mi := &file_assent_v1_assent_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1672,7 @@ func (x *AcquireLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLocksRequest.ProtoReflect.Descriptor instead.
 func (*AcquireLocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AcquireLocksRequest) GetId() string {
@@ -1595,7 +1717,7 @@ type CommitTransactionRequest struct {
 
 func (x *CommitTransactionRequest) Reset() {
 	*x = CommitTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[8]
+	mi := &file_assent_v1_assent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1729,7 @@ func (x *CommitTransactionRequest) String() string {
 func (*CommitTransactionRequest) ProtoMessage() {}
 
 func (x *CommitTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[8]
+	mi := &file_assent_v1_assent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1742,7 @@ func (x *CommitTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitTransactionRequest.ProtoReflect.Descriptor instead.
 func (*CommitTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CommitTransactionRequest) GetId() string {
@@ -1648,7 +1770,7 @@ type HeartbeatTransactionRequest struct {
 
 func (x *HeartbeatTransactionRequest) Reset() {
 	*x = HeartbeatTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[9]
+	mi := &file_assent_v1_assent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1660,7 +1782,7 @@ func (x *HeartbeatTransactionRequest) String() string {
 func (*HeartbeatTransactionRequest) ProtoMessage() {}
 
 func (x *HeartbeatTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[9]
+	mi := &file_assent_v1_assent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1673,7 +1795,7 @@ func (x *HeartbeatTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatTransactionRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HeartbeatTransactionRequest) GetId() string {
@@ -1703,7 +1825,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[10]
+	mi := &file_assent_v1_assent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +1837,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[10]
+	mi := &file_assent_v1_assent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +1850,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListLocksRequest) GetService() string {
@@ -1779,7 +1901,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	mi := &file_assent_v1_assent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1913,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	mi := &file_assent_v1_assent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1926,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListLocksResponse) GetLocks() []*LockInfo {
@@ -1840,7 +1962,7 @@ type LockInfo struct {
 
 func (x *LockInfo) Reset() {
 	*x = LockInfo{}
-	mi := &file_assent_v1_assent_proto_msgTypes[12]
+	mi := &file_assent_v1_assent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1852,7 +1974,7 @@ func (x *LockInfo) String() string {
 func (*LockInfo) ProtoMessage() {}
 
 func (x *LockInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[12]
+	mi := &file_assent_v1_assent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1865,7 +1987,7 @@ func (x *LockInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockInfo.ProtoReflect.Descriptor instead.
 func (*LockInfo) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LockInfo) GetService() string {
@@ -1922,7 +2044,7 @@ type LockOwner struct {
 
 func (x *LockOwner) Reset() {
 	*x = LockOwner{}
-	mi := &file_assent_v1_assent_proto_msgTypes[13]
+	mi := &file_assent_v1_assent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2056,7 @@ func (x *LockOwner) String() string {
 func (*LockOwner) ProtoMessage() {}
 
 func (x *LockOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[13]
+	mi := &file_assent_v1_assent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2069,7 @@ func (x *LockOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockOwner.ProtoReflect.Descriptor instead.
 func (*LockOwner) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LockOwner) GetTransaction() string {
@@ -1987,7 +2109,7 @@ type ListDeadlocksRequest struct {
 
 func (x *ListDeadlocksRequest) Reset() {
 	*x = ListDeadlocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[14]
+	mi := &file_assent_v1_assent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2121,7 @@ func (x *ListDeadlocksRequest) String() string {
 func (*ListDeadlocksRequest) ProtoMessage() {}
 
 func (x *ListDeadlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[14]
+	mi := &file_assent_v1_assent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2134,7 @@ func (x *ListDeadlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadlocksRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadlocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{16}
 }
 
 // The most recent deadlocks.
@@ -2026,7 +2148,7 @@ type ListDeadlocksResponse struct {
 
 func (x *ListDeadlocksResponse) Reset() {
 	*x = ListDeadlocksResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[15]
+	mi := &file_assent_v1_assent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2160,7 @@ func (x *ListDeadlocksResponse) String() string {
 func (*ListDeadlocksResponse) ProtoMessage() {}
 
 func (x *ListDeadlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[15]
+	mi := &file_assent_v1_assent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2173,7 @@ func (x *ListDeadlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadlocksResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadlocksResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{15}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListDeadlocksResponse) GetDeadlocks() []*Deadlock {
@@ -2081,7 +2203,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[16]
+	mi := &file_assent_v1_assent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2215,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[16]
+	mi := &file_assent_v1_assent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2228,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{16}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Deadlock) GetAt() *timestamppb.Timestamp {
@@ -2163,7 +2285,7 @@ type DeadlockWait struct {
 
 func (x *DeadlockWait) Reset() {
 	*x = DeadlockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[17]
+	mi := &file_assent_v1_assent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2175,7 +2297,7 @@ func (x *DeadlockWait) String() string {
 func (*DeadlockWait) ProtoMessage() {}
 
 func (x *DeadlockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[17]
+	mi := &file_assent_v1_assent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2188,7 +2310,7 @@ func (x *DeadlockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockWait.ProtoReflect.Descriptor instead.
 func (*DeadlockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{17}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeadlockWait) GetTransaction() string {
@@ -2263,7 +2385,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_assent_v1_assent_proto_msgTypes[18]
+	mi := &file_assent_v1_assent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2397,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[18]
+	mi := &file_assent_v1_assent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2410,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{18}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Operation) GetService() string {
@@ -2375,7 +2497,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[19]
+	mi := &file_assent_v1_assent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2387,7 +2509,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[19]
+	mi := &file_assent_v1_assent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2400,7 +2522,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{19}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Lock) GetKey() string {
@@ -2428,7 +2550,7 @@ type GetTransactionRequest struct {
 
 func (x *GetTransactionRequest) Reset() {
 	*x = GetTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[20]
+	mi := &file_assent_v1_assent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2440,7 +2562,7 @@ func (x *GetTransactionRequest) String() string {
 func (*GetTransactionRequest) ProtoMessage() {}
 
 func (x *GetTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[20]
+	mi := &file_assent_v1_assent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2453,7 +2575,7 @@ func (x *GetTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTransactionRequest.ProtoReflect.Descriptor instead.
 func (*GetTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{20}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetTransactionRequest) GetId() string {
@@ -2508,7 +2630,7 @@ type ListTransactionsRequest struct {
 
 func (x *ListTransactionsRequest) Reset() {
 	*x = ListTransactionsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[21]
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2642,7 @@ func (x *ListTransactionsRequest) String() string {
 func (*ListTransactionsRequest) ProtoMessage() {}
 
 func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[21]
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2655,7 @@ func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsRequest.ProtoReflect.Descriptor instead.
 func (*ListTransactionsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{21}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListTransactionsRequest) GetState() string {
@@ -2650,7 +2772,7 @@ type ListTransactionsResponse struct {
 
 func (x *ListTransactionsResponse) Reset() {
 	*x = ListTransactionsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[22]
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2784,7 @@ func (x *ListTransactionsResponse) String() string {
 func (*ListTransactionsResponse) ProtoMessage() {}
 
 func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[22]
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2797,7 @@ func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsResponse.ProtoReflect.Descriptor instead.
 func (*ListTransactionsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{22}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListTransactionsResponse) GetTransactions() []*Transaction {
@@ -2715,7 +2837,7 @@ type HistoryCoverage struct {
 
 func (x *HistoryCoverage) Reset() {
 	*x = HistoryCoverage{}
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2849,7 @@ func (x *HistoryCoverage) String() string {
 func (*HistoryCoverage) ProtoMessage() {}
 
 func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2862,7 @@ func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryCoverage.ProtoReflect.Descriptor instead.
 func (*HistoryCoverage) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HistoryCoverage) GetCompleteSince() *timestamppb.Timestamp {
@@ -2789,7 +2911,7 @@ type HistoryGap struct {
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2801,7 +2923,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2814,7 +2936,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *HistoryGap) GetShard() uint32 {
@@ -2886,7 +3008,7 @@ type ExportHistoryRequest struct {
 
 func (x *ExportHistoryRequest) Reset() {
 	*x = ExportHistoryRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2898,7 +3020,7 @@ func (x *ExportHistoryRequest) String() string {
 func (*ExportHistoryRequest) ProtoMessage() {}
 
 func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2911,7 +3033,7 @@ func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ExportHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ExportHistoryRequest) GetCursor() string {
@@ -2947,7 +3069,7 @@ type ExportHistoryResponse struct {
 
 func (x *ExportHistoryResponse) Reset() {
 	*x = ExportHistoryResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2959,7 +3081,7 @@ func (x *ExportHistoryResponse) String() string {
 func (*ExportHistoryResponse) ProtoMessage() {}
 
 func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2972,7 +3094,7 @@ func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportHistoryResponse.ProtoReflect.Descriptor instead.
 func (*ExportHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExportHistoryResponse) GetTransactions() []*Transaction {
@@ -3019,7 +3141,7 @@ type GetHistoryStatusRequest struct {
 
 func (x *GetHistoryStatusRequest) Reset() {
 	*x = GetHistoryStatusRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3153,7 @@ func (x *GetHistoryStatusRequest) String() string {
 func (*GetHistoryStatusRequest) ProtoMessage() {}
 
 func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3166,7 @@ func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryStatusRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
 }
 
 // The state of the archives.
@@ -3058,7 +3180,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3070,7 +3192,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3083,7 +3205,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HistoryStatus) GetNodes() []*NodeHistory {
@@ -3131,7 +3253,7 @@ type NodeHistory struct {
 
 func (x *NodeHistory) Reset() {
 	*x = NodeHistory{}
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3143,7 +3265,7 @@ func (x *NodeHistory) String() string {
 func (*NodeHistory) ProtoMessage() {}
 
 func (x *NodeHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3156,7 +3278,7 @@ func (x *NodeHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHistory.ProtoReflect.Descriptor instead.
 func (*NodeHistory) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NodeHistory) GetId() string {
@@ -3268,7 +3390,7 @@ type RollbackTransactionRequest struct {
 
 func (x *RollbackTransactionRequest) Reset() {
 	*x = RollbackTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3280,7 +3402,7 @@ func (x *RollbackTransactionRequest) String() string {
 func (*RollbackTransactionRequest) ProtoMessage() {}
 
 func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3293,7 +3415,7 @@ func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackTransactionRequest.ProtoReflect.Descriptor instead.
 func (*RollbackTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RollbackTransactionRequest) GetId() string {
@@ -3318,7 +3440,7 @@ type ResolveTransactionRequest struct {
 
 func (x *ResolveTransactionRequest) Reset() {
 	*x = ResolveTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3452,7 @@ func (x *ResolveTransactionRequest) String() string {
 func (*ResolveTransactionRequest) ProtoMessage() {}
 
 func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3465,7 @@ func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveTransactionRequest.ProtoReflect.Descriptor instead.
 func (*ResolveTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ResolveTransactionRequest) GetId() string {
@@ -3389,7 +3511,7 @@ type SettleBranchRequest struct {
 
 func (x *SettleBranchRequest) Reset() {
 	*x = SettleBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3523,7 @@ func (x *SettleBranchRequest) String() string {
 func (*SettleBranchRequest) ProtoMessage() {}
 
 func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3536,7 @@ func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBranchRequest.ProtoReflect.Descriptor instead.
 func (*SettleBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SettleBranchRequest) GetId() string {
@@ -3472,7 +3594,7 @@ type RetryBranchRequest struct {
 
 func (x *RetryBranchRequest) Reset() {
 	*x = RetryBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +3606,7 @@ func (x *RetryBranchRequest) String() string {
 func (*RetryBranchRequest) ProtoMessage() {}
 
 func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +3619,7 @@ func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchRequest.ProtoReflect.Descriptor instead.
 func (*RetryBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RetryBranchRequest) GetId() string {
@@ -3527,7 +3649,7 @@ type RepublishMessageRequest struct {
 
 func (x *RepublishMessageRequest) Reset() {
 	*x = RepublishMessageRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3539,7 +3661,7 @@ func (x *RepublishMessageRequest) String() string {
 func (*RepublishMessageRequest) ProtoMessage() {}
 
 func (x *RepublishMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3552,7 +3674,7 @@ func (x *RepublishMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepublishMessageRequest.ProtoReflect.Descriptor instead.
 func (*RepublishMessageRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RepublishMessageRequest) GetId() string {
@@ -3586,7 +3708,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3598,7 +3720,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3611,7 +3733,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -3675,7 +3797,7 @@ type Transaction struct {
 	EndedAt *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=ended_at,proto3" json:"ended_at,omitempty"`
 	// It is built in steps.
 	Interactive bool `protobuf:"varint,14,opt,name=interactive,proto3" json:"interactive,omitempty"`
-	// How long the client of an interactive transaction may be idle.
+	// How long the client may be idle, if the transaction is interactive or has decided_by.
 	IdleTimeout *durationpb.Duration `protobuf:"bytes,15,opt,name=idle_timeout,proto3" json:"idle_timeout,omitempty"`
 	// When its first attempt began, if it retries another transaction.
 	Age *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=age,proto3" json:"age,omitempty"`
@@ -3704,14 +3826,20 @@ type Transaction struct {
 	IdempotencyKey string `protobuf:"bytes,25,opt,name=idempotency_key,proto3" json:"idempotency_key,omitempty"`
 	// Only in the response to a submission or a begin: text for developers about parts of the request
 	// that had no effect, such as an Idempotency-Key header.
-	Warnings      []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// With decided_by: when everything but the local commit had succeeded.
+	ReadyAt *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=ready_at,proto3" json:"ready_at,omitempty"`
+	// With decided_by: only the check of the local commit, which is the last branch, can decide it now.
+	AwaitsLocalCommit bool `protobuf:"varint,28,opt,name=awaits_local_commit,proto3" json:"awaits_local_commit,omitempty"`
+	// Only in the response to a submission with decided_by, if the client may commit.
+	Mark          *Mark `protobuf:"bytes,29,opt,name=mark,proto3" json:"mark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +3851,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +3864,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Transaction) GetId() string {
@@ -3921,6 +4049,27 @@ func (x *Transaction) GetWarnings() []string {
 	return nil
 }
 
+func (x *Transaction) GetReadyAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ReadyAt
+	}
+	return nil
+}
+
+func (x *Transaction) GetAwaitsLocalCommit() bool {
+	if x != nil {
+		return x.AwaitsLocalCommit
+	}
+	return false
+}
+
+func (x *Transaction) GetMark() *Mark {
+	if x != nil {
+		return x.Mark
+	}
+	return nil
+}
+
 // Why a transaction aborted.
 type Abort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3941,7 +4090,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4102,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4115,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Abort) GetReason() string {
@@ -4057,7 +4206,7 @@ type Branch struct {
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4069,7 +4218,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4082,7 +4231,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Branch) GetId() string {
@@ -4254,7 +4403,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4415,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4428,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -4318,7 +4467,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4330,7 +4479,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4343,7 +4492,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LockWait) GetKey() string {
@@ -4412,7 +4561,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4573,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4586,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -4553,7 +4702,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4565,7 +4714,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4578,7 +4727,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -4634,7 +4783,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4646,7 +4795,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +4808,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Action) GetDo() string {
@@ -4779,7 +4928,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4791,7 +4940,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4804,7 +4953,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -4878,7 +5027,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4890,7 +5039,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +5052,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -4984,7 +5133,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5145,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5158,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Service) GetName() string {
@@ -5196,7 +5345,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5208,7 +5357,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5221,7 +5370,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Instance) GetName() string {
@@ -5286,7 +5435,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5447,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +5460,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -5341,7 +5490,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5353,7 +5502,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5366,7 +5515,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -5394,7 +5543,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5555,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5568,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -5444,7 +5593,7 @@ type AcceptBrokerRequest struct {
 
 func (x *AcceptBrokerRequest) Reset() {
 	*x = AcceptBrokerRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5456,7 +5605,7 @@ func (x *AcceptBrokerRequest) String() string {
 func (*AcceptBrokerRequest) ProtoMessage() {}
 
 func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5469,7 +5618,7 @@ func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptBrokerRequest.ProtoReflect.Descriptor instead.
 func (*AcceptBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AcceptBrokerRequest) GetName() string {
@@ -5504,7 +5653,7 @@ type VerifyServiceRequest struct {
 
 func (x *VerifyServiceRequest) Reset() {
 	*x = VerifyServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5516,7 +5665,7 @@ func (x *VerifyServiceRequest) String() string {
 func (*VerifyServiceRequest) ProtoMessage() {}
 
 func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5529,7 +5678,7 @@ func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
 func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *VerifyServiceRequest) GetName() string {
@@ -5552,7 +5701,7 @@ type ListLostCommitsRequest struct {
 
 func (x *ListLostCommitsRequest) Reset() {
 	*x = ListLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5564,7 +5713,7 @@ func (x *ListLostCommitsRequest) String() string {
 func (*ListLostCommitsRequest) ProtoMessage() {}
 
 func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +5726,7 @@ func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListLostCommitsRequest) GetName() string {
@@ -5609,7 +5758,7 @@ type ResolveLostCommitsRequest struct {
 
 func (x *ResolveLostCommitsRequest) Reset() {
 	*x = ResolveLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5621,7 +5770,7 @@ func (x *ResolveLostCommitsRequest) String() string {
 func (*ResolveLostCommitsRequest) ProtoMessage() {}
 
 func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5634,7 +5783,7 @@ func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ResolveLostCommitsRequest) GetName() string {
@@ -5689,7 +5838,7 @@ type LostCommits struct {
 
 func (x *LostCommits) Reset() {
 	*x = LostCommits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5701,7 +5850,7 @@ func (x *LostCommits) String() string {
 func (*LostCommits) ProtoMessage() {}
 
 func (x *LostCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5714,7 +5863,7 @@ func (x *LostCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
 func (*LostCommits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LostCommits) GetService() string {
@@ -5807,7 +5956,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5819,7 +5968,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5832,7 +5981,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -5891,7 +6040,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5903,7 +6052,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5916,7 +6065,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -6028,7 +6177,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6040,7 +6189,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6053,7 +6202,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -6074,7 +6223,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6086,7 +6235,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6099,7 +6248,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -6122,7 +6271,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6283,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6296,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -6175,7 +6324,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6187,7 +6336,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6200,7 +6349,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -6227,7 +6376,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6239,7 +6388,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6252,7 +6401,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -6294,7 +6443,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6306,7 +6455,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6319,7 +6468,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -6338,7 +6487,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6350,7 +6499,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6363,7 +6512,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 // Names the node to drain.
@@ -6377,7 +6526,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6389,7 +6538,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6402,7 +6551,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -6423,7 +6572,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6435,7 +6584,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6448,7 +6597,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -6469,7 +6618,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6481,7 +6630,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6494,7 +6643,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -6515,7 +6664,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6527,7 +6676,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6540,7 +6689,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -6563,7 +6712,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6575,7 +6724,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6588,7 +6737,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -6614,7 +6763,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6626,7 +6775,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6639,7 +6788,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 // The nodes that form one coordinator.
@@ -6667,7 +6816,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6679,7 +6828,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6692,7 +6841,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -6782,7 +6931,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6794,7 +6943,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6807,7 +6956,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -6899,7 +7048,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +7060,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7073,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -6975,7 +7124,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6987,7 +7136,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7000,7 +7149,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -7030,7 +7179,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7042,7 +7191,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7055,7 +7204,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -7094,7 +7243,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7106,7 +7255,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7119,7 +7268,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -7173,7 +7322,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7185,7 +7334,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7198,7 +7347,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 // The cluster's problems, as one node sees them.
@@ -7221,7 +7370,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7233,7 +7382,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7246,7 +7395,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -7317,7 +7466,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7329,7 +7478,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7342,7 +7491,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Finding) GetKind() string {
@@ -7444,7 +7593,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7456,7 +7605,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7469,7 +7618,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -7514,7 +7663,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7526,7 +7675,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7539,7 +7688,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *WayOut) GetCase() string {
@@ -7581,7 +7730,7 @@ var File_assent_v1_assent_proto protoreflect.FileDescriptor
 
 const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
-	"\x16assent/v1/assent.proto\x12\tassent.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x03\n" +
+	"\x16assent/v1/assent.proto\x12\tassent.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfa\x03\n" +
 	"\x18SubmitTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\n" +
@@ -7590,11 +7739,20 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12'\n" +
 	"\x04wait\x18\x04 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\x12G\n" +
 	"\x06labels\x18\x05 \x03(\v2/.assent.v1.SubmitTransactionRequest.LabelsEntryR\x06labels\x12-\n" +
-	"\x0fidempotency_key\x18\x06 \x01(\tH\x00R\x0fidempotency_key\x88\x01\x01\x1a9\n" +
+	"\x0fidempotency_key\x18\x06 \x01(\tH\x00R\x0fidempotency_key\x88\x01\x01\x124\n" +
+	"\n" +
+	"decided_by\x18\a \x01(\v2\x14.assent.v1.DecidedByR\n" +
+	"decided_by\x12=\n" +
+	"\fidle_timeout\x18\b \x01(\v2\x19.google.protobuf.DurationR\fidle_timeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
-	"\x10_idempotency_key\"\xa7\x03\n" +
+	"\x10_idempotency_key\"L\n" +
+	"\tDecidedBy\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
+	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\"\x18\n" +
+	"\x04Mark\x12\x10\n" +
+	"\x03sql\x18\x01 \x01(\tR\x03sql\"\xa7\x03\n" +
 	"\x17BeginTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12=\n" +
@@ -7794,7 +7952,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xe8\t\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xf7\n" +
+	"\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -7826,7 +7985,10 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\barchived\x18\x17 \x01(\bR\barchived\x12T\n" +
 	"\x0flock_partitions\x18\x18 \x03(\v2*.assent.v1.Transaction.LockPartitionsEntryR\x0flock_partitions\x12(\n" +
 	"\x0fidempotency_key\x18\x19 \x01(\tR\x0fidempotency_key\x12\x1a\n" +
-	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x1a9\n" +
+	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x126\n" +
+	"\bready_at\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\bready_at\x120\n" +
+	"\x13awaits_local_commit\x18\x1c \x01(\bR\x13awaits_local_commit\x12#\n" +
+	"\x04mark\x18\x1d \x01(\v2\x0f.assent.v1.MarkR\x04mark\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -8314,7 +8476,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -8330,308 +8492,315 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(ServiceState)(0),                   // 11: assent.v1.ServiceState
 	(NodeState)(0),                      // 12: assent.v1.NodeState
 	(*SubmitTransactionRequest)(nil),    // 13: assent.v1.SubmitTransactionRequest
-	(*BeginTransactionRequest)(nil),     // 14: assent.v1.BeginTransactionRequest
-	(*Check)(nil),                       // 15: assent.v1.Check
-	(*EnlistOperationsRequest)(nil),     // 16: assent.v1.EnlistOperationsRequest
-	(*StepOperation)(nil),               // 17: assent.v1.StepOperation
-	(*ServiceLock)(nil),                 // 18: assent.v1.ServiceLock
-	(*EnlistOperationsResponse)(nil),    // 19: assent.v1.EnlistOperationsResponse
-	(*AcquireLocksRequest)(nil),         // 20: assent.v1.AcquireLocksRequest
-	(*CommitTransactionRequest)(nil),    // 21: assent.v1.CommitTransactionRequest
-	(*HeartbeatTransactionRequest)(nil), // 22: assent.v1.HeartbeatTransactionRequest
-	(*ListLocksRequest)(nil),            // 23: assent.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),           // 24: assent.v1.ListLocksResponse
-	(*LockInfo)(nil),                    // 25: assent.v1.LockInfo
-	(*LockOwner)(nil),                   // 26: assent.v1.LockOwner
-	(*ListDeadlocksRequest)(nil),        // 27: assent.v1.ListDeadlocksRequest
-	(*ListDeadlocksResponse)(nil),       // 28: assent.v1.ListDeadlocksResponse
-	(*Deadlock)(nil),                    // 29: assent.v1.Deadlock
-	(*DeadlockWait)(nil),                // 30: assent.v1.DeadlockWait
-	(*Operation)(nil),                   // 31: assent.v1.Operation
-	(*Lock)(nil),                        // 32: assent.v1.Lock
-	(*GetTransactionRequest)(nil),       // 33: assent.v1.GetTransactionRequest
-	(*ListTransactionsRequest)(nil),     // 34: assent.v1.ListTransactionsRequest
-	(*ListTransactionsResponse)(nil),    // 35: assent.v1.ListTransactionsResponse
-	(*HistoryCoverage)(nil),             // 36: assent.v1.HistoryCoverage
-	(*HistoryGap)(nil),                  // 37: assent.v1.HistoryGap
-	(*ExportHistoryRequest)(nil),        // 38: assent.v1.ExportHistoryRequest
-	(*ExportHistoryResponse)(nil),       // 39: assent.v1.ExportHistoryResponse
-	(*GetHistoryStatusRequest)(nil),     // 40: assent.v1.GetHistoryStatusRequest
-	(*HistoryStatus)(nil),               // 41: assent.v1.HistoryStatus
-	(*NodeHistory)(nil),                 // 42: assent.v1.NodeHistory
-	(*RollbackTransactionRequest)(nil),  // 43: assent.v1.RollbackTransactionRequest
-	(*ResolveTransactionRequest)(nil),   // 44: assent.v1.ResolveTransactionRequest
-	(*SettleBranchRequest)(nil),         // 45: assent.v1.SettleBranchRequest
-	(*RetryBranchRequest)(nil),          // 46: assent.v1.RetryBranchRequest
-	(*RepublishMessageRequest)(nil),     // 47: assent.v1.RepublishMessageRequest
-	(*RetryBranchResponse)(nil),         // 48: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 49: assent.v1.Transaction
-	(*Abort)(nil),                       // 50: assent.v1.Abort
-	(*Branch)(nil),                      // 51: assent.v1.Branch
-	(*Settlement)(nil),                  // 52: assent.v1.Settlement
-	(*LockWait)(nil),                    // 53: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 54: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 55: assent.v1.Declaration
-	(*Action)(nil),                      // 56: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 57: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 58: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 59: assent.v1.Service
-	(*Instance)(nil),                    // 60: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 61: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 62: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 63: assent.v1.RenewInstanceResponse
-	(*AcceptBrokerRequest)(nil),         // 64: assent.v1.AcceptBrokerRequest
-	(*VerifyServiceRequest)(nil),        // 65: assent.v1.VerifyServiceRequest
-	(*ListLostCommitsRequest)(nil),      // 66: assent.v1.ListLostCommitsRequest
-	(*ResolveLostCommitsRequest)(nil),   // 67: assent.v1.ResolveLostCommitsRequest
-	(*LostCommits)(nil),                 // 68: assent.v1.LostCommits
-	(*RemoveInstanceRequest)(nil),       // 69: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 70: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 71: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 72: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 73: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 74: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 75: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 76: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 77: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 78: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 79: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 80: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 81: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 82: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 83: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 84: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 85: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 86: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 87: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 88: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 89: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 90: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 91: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 92: assent.v1.Finding
-	(*Affected)(nil),                    // 93: assent.v1.Affected
-	(*WayOut)(nil),                      // 94: assent.v1.WayOut
-	nil,                                 // 95: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 96: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 97: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 98: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 99: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 100: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 101: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 102: assent.v1.Action.ParamsEntry
-	nil,                                 // 103: assent.v1.Service.ActionsEntry
-	nil,                                 // 104: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 105: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 106: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 107: google.protobuf.Timestamp
+	(*DecidedBy)(nil),                   // 14: assent.v1.DecidedBy
+	(*Mark)(nil),                        // 15: assent.v1.Mark
+	(*BeginTransactionRequest)(nil),     // 16: assent.v1.BeginTransactionRequest
+	(*Check)(nil),                       // 17: assent.v1.Check
+	(*EnlistOperationsRequest)(nil),     // 18: assent.v1.EnlistOperationsRequest
+	(*StepOperation)(nil),               // 19: assent.v1.StepOperation
+	(*ServiceLock)(nil),                 // 20: assent.v1.ServiceLock
+	(*EnlistOperationsResponse)(nil),    // 21: assent.v1.EnlistOperationsResponse
+	(*AcquireLocksRequest)(nil),         // 22: assent.v1.AcquireLocksRequest
+	(*CommitTransactionRequest)(nil),    // 23: assent.v1.CommitTransactionRequest
+	(*HeartbeatTransactionRequest)(nil), // 24: assent.v1.HeartbeatTransactionRequest
+	(*ListLocksRequest)(nil),            // 25: assent.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),           // 26: assent.v1.ListLocksResponse
+	(*LockInfo)(nil),                    // 27: assent.v1.LockInfo
+	(*LockOwner)(nil),                   // 28: assent.v1.LockOwner
+	(*ListDeadlocksRequest)(nil),        // 29: assent.v1.ListDeadlocksRequest
+	(*ListDeadlocksResponse)(nil),       // 30: assent.v1.ListDeadlocksResponse
+	(*Deadlock)(nil),                    // 31: assent.v1.Deadlock
+	(*DeadlockWait)(nil),                // 32: assent.v1.DeadlockWait
+	(*Operation)(nil),                   // 33: assent.v1.Operation
+	(*Lock)(nil),                        // 34: assent.v1.Lock
+	(*GetTransactionRequest)(nil),       // 35: assent.v1.GetTransactionRequest
+	(*ListTransactionsRequest)(nil),     // 36: assent.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil),    // 37: assent.v1.ListTransactionsResponse
+	(*HistoryCoverage)(nil),             // 38: assent.v1.HistoryCoverage
+	(*HistoryGap)(nil),                  // 39: assent.v1.HistoryGap
+	(*ExportHistoryRequest)(nil),        // 40: assent.v1.ExportHistoryRequest
+	(*ExportHistoryResponse)(nil),       // 41: assent.v1.ExportHistoryResponse
+	(*GetHistoryStatusRequest)(nil),     // 42: assent.v1.GetHistoryStatusRequest
+	(*HistoryStatus)(nil),               // 43: assent.v1.HistoryStatus
+	(*NodeHistory)(nil),                 // 44: assent.v1.NodeHistory
+	(*RollbackTransactionRequest)(nil),  // 45: assent.v1.RollbackTransactionRequest
+	(*ResolveTransactionRequest)(nil),   // 46: assent.v1.ResolveTransactionRequest
+	(*SettleBranchRequest)(nil),         // 47: assent.v1.SettleBranchRequest
+	(*RetryBranchRequest)(nil),          // 48: assent.v1.RetryBranchRequest
+	(*RepublishMessageRequest)(nil),     // 49: assent.v1.RepublishMessageRequest
+	(*RetryBranchResponse)(nil),         // 50: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 51: assent.v1.Transaction
+	(*Abort)(nil),                       // 52: assent.v1.Abort
+	(*Branch)(nil),                      // 53: assent.v1.Branch
+	(*Settlement)(nil),                  // 54: assent.v1.Settlement
+	(*LockWait)(nil),                    // 55: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 56: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 57: assent.v1.Declaration
+	(*Action)(nil),                      // 58: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 59: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 60: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 61: assent.v1.Service
+	(*Instance)(nil),                    // 62: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 63: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 64: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 65: assent.v1.RenewInstanceResponse
+	(*AcceptBrokerRequest)(nil),         // 66: assent.v1.AcceptBrokerRequest
+	(*VerifyServiceRequest)(nil),        // 67: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 68: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 69: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 70: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 71: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 72: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 73: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 74: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 75: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 76: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 77: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 78: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 79: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 80: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 81: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 82: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 83: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 84: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 85: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 86: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 87: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 88: assent.v1.ShardPlacement
+	(*ListAuditEntriesRequest)(nil),     // 89: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 90: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 91: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 92: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 93: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 94: assent.v1.Finding
+	(*Affected)(nil),                    // 95: assent.v1.Affected
+	(*WayOut)(nil),                      // 96: assent.v1.WayOut
+	nil,                                 // 97: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 98: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 99: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 100: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 101: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 102: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 103: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 104: assent.v1.Action.ParamsEntry
+	nil,                                 // 105: assent.v1.Service.ActionsEntry
+	nil,                                 // 106: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 107: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 108: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 109: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
-	31,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	105, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	33,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
+	107, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	95,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
-	105, // 4: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	105, // 5: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
-	15,  // 6: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	96,  // 7: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
-	17,  // 8: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
-	18,  // 9: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
-	32,  // 10: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
-	0,   // 11: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	106, // 12: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	105, // 13: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
-	1,   // 14: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	49,  // 15: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
-	18,  // 16: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
-	2,   // 17: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	25,  // 18: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
-	26,  // 19: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
-	26,  // 20: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	107, // 21: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	107, // 22: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
-	29,  // 23: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	107, // 24: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
-	30,  // 25: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
-	32,  // 26: assent.v1.Operation.locks:type_name -> assent.v1.Lock
-	0,   // 27: assent.v1.Operation.when:type_name -> assent.v1.When
-	106, // 28: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	105, // 29: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
-	1,   // 30: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	105, // 31: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	49,  // 32: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	36,  // 33: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	107, // 34: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
-	37,  // 35: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	107, // 36: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	107, // 37: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	49,  // 38: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
-	37,  // 39: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
-	36,  // 40: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
-	42,  // 41: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
-	3,   // 42: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	105, // 43: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	107, // 44: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	107, // 45: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	107, // 46: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
-	37,  // 47: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	107, // 48: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
-	4,   // 49: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
-	8,   // 50: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	49,  // 51: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
-	5,   // 52: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	50,  // 53: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	51,  // 54: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	105, // 55: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	53,  // 56: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	107, // 57: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	107, // 58: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	107, // 59: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	107, // 60: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	105, // 61: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	107, // 62: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	97,  // 63: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
-	18,  // 64: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	98,  // 65: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	6,   // 66: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	7,   // 67: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	8,   // 68: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	107, // 69: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	52,  // 70: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 71: assent.v1.Branch.when:type_name -> assent.v1.When
-	107, // 72: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
-	8,   // 73: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	107, // 74: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	57,  // 75: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	9,   // 76: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	10,  // 77: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	58,  // 78: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	99,  // 79: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	100, // 80: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	101, // 81: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	32,  // 82: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	105, // 83: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	102, // 84: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	32,  // 85: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	105, // 86: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	105, // 87: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	57,  // 88: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	9,   // 89: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	10,  // 90: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	58,  // 91: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	11,  // 92: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	107, // 93: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	107, // 94: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	70,  // 95: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	103, // 96: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	60,  // 97: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	104, // 98: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	107, // 99: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	107, // 100: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	61,  // 101: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	107, // 102: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	105, // 103: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	49,  // 104: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	107, // 105: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	107, // 106: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	107, // 107: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	107, // 108: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	107, // 109: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	59,  // 110: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	59,  // 111: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	85,  // 112: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	86,  // 113: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	12,  // 114: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	89,  // 115: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	107, // 116: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	107, // 117: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	92,  // 118: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	107, // 119: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	93,  // 120: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	107, // 121: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	94,  // 122: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	56,  // 123: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	55,  // 124: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	56,  // 125: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	55,  // 126: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	13,  // 127: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	14,  // 128: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	16,  // 129: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	20,  // 130: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	21,  // 131: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	22,  // 132: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	23,  // 133: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	27,  // 134: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	33,  // 135: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	34,  // 136: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	38,  // 137: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	40,  // 138: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	43,  // 139: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	44,  // 140: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	45,  // 141: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	46,  // 142: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	47,  // 143: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	54,  // 144: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	71,  // 145: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	72,  // 146: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	76,  // 147: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	74,  // 148: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	62,  // 149: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	69,  // 150: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	64,  // 151: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	65,  // 152: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	66,  // 153: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	67,  // 154: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	77,  // 155: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	78,  // 156: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	79,  // 157: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	80,  // 158: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	81,  // 159: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	82,  // 160: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	83,  // 161: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	87,  // 162: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	90,  // 163: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	49,  // 164: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	49,  // 165: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	19,  // 166: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	49,  // 167: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	49,  // 168: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	49,  // 169: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	24,  // 170: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	28,  // 171: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	49,  // 172: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	35,  // 173: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	39,  // 174: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	41,  // 175: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	49,  // 176: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	49,  // 177: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	49,  // 178: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	48,  // 179: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	48,  // 180: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	59,  // 181: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	59,  // 182: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	73,  // 183: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	59,  // 184: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	75,  // 185: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	63,  // 186: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	59,  // 187: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	59,  // 188: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	68,  // 189: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	68,  // 190: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	68,  // 191: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	84,  // 192: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	84,  // 193: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	84,  // 194: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	84,  // 195: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	84,  // 196: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	84,  // 197: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	84,  // 198: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	88,  // 199: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	91,  // 200: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	164, // [164:201] is the sub-list for method output_type
-	127, // [127:164] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	97,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	14,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
+	107, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	34,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
+	107, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	107, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	17,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
+	98,  // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	19,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
+	20,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
+	34,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
+	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
+	108, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	107, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
+	51,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	20,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
+	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
+	27,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
+	28,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
+	28,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
+	109, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	109, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	31,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
+	109, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	32,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
+	34,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
+	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
+	108, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	107, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
+	107, // 34: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	51,  // 35: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	38,  // 36: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
+	109, // 37: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	39,  // 38: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
+	109, // 39: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	109, // 40: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	51,  // 41: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	39,  // 42: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
+	38,  // 43: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
+	44,  // 44: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
+	3,   // 45: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
+	107, // 46: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	109, // 47: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	109, // 48: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	109, // 49: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	39,  // 50: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
+	109, // 51: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	4,   // 52: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
+	8,   // 53: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
+	51,  // 54: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	5,   // 55: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	52,  // 56: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	53,  // 57: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	107, // 58: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	55,  // 59: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	109, // 60: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	109, // 61: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	109, // 62: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	109, // 63: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	107, // 64: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	109, // 65: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	99,  // 66: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	20,  // 67: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
+	100, // 68: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	109, // 69: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	15,  // 70: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
+	6,   // 71: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	7,   // 72: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	8,   // 73: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	109, // 74: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	54,  // 75: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 76: assent.v1.Branch.when:type_name -> assent.v1.When
+	109, // 77: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	8,   // 78: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	109, // 79: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	59,  // 80: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	9,   // 81: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	10,  // 82: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	60,  // 83: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	101, // 84: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	102, // 85: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	103, // 86: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	34,  // 87: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	107, // 88: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	104, // 89: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	34,  // 90: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	107, // 91: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	107, // 92: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	59,  // 93: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	9,   // 94: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	10,  // 95: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	60,  // 96: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	11,  // 97: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	109, // 98: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	109, // 99: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	72,  // 100: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	105, // 101: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	62,  // 102: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	106, // 103: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	109, // 104: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	109, // 105: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	63,  // 106: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	109, // 107: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	107, // 108: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	51,  // 109: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	109, // 110: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	109, // 111: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	109, // 112: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	109, // 113: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	109, // 114: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	61,  // 115: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	61,  // 116: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	87,  // 117: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	88,  // 118: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	12,  // 119: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	91,  // 120: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	109, // 121: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	109, // 122: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	94,  // 123: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	109, // 124: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	95,  // 125: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	109, // 126: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	96,  // 127: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	58,  // 128: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	57,  // 129: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	58,  // 130: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	57,  // 131: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	13,  // 132: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	16,  // 133: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	18,  // 134: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	22,  // 135: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	23,  // 136: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	24,  // 137: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	25,  // 138: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	29,  // 139: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	35,  // 140: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	36,  // 141: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	40,  // 142: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	42,  // 143: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	45,  // 144: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	46,  // 145: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	47,  // 146: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	48,  // 147: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	49,  // 148: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	56,  // 149: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	73,  // 150: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	74,  // 151: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	78,  // 152: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	76,  // 153: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	64,  // 154: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	71,  // 155: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	66,  // 156: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	67,  // 157: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	68,  // 158: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	69,  // 159: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	79,  // 160: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	80,  // 161: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	81,  // 162: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	82,  // 163: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	83,  // 164: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	84,  // 165: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	85,  // 166: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	89,  // 167: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	92,  // 168: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	51,  // 169: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	51,  // 170: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	21,  // 171: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	51,  // 172: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	51,  // 173: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	51,  // 174: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	26,  // 175: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	30,  // 176: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	51,  // 177: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	37,  // 178: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	41,  // 179: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	43,  // 180: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	51,  // 181: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	51,  // 182: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	51,  // 183: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	50,  // 184: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	50,  // 185: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	61,  // 186: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	61,  // 187: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	75,  // 188: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	61,  // 189: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	77,  // 190: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	65,  // 191: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	61,  // 192: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	61,  // 193: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	70,  // 194: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	70,  // 195: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	70,  // 196: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	86,  // 197: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	86,  // 198: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	86,  // 199: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	86,  // 200: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	86,  // 201: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	86,  // 202: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	86,  // 203: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	90,  // 204: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	93,  // 205: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	169, // [169:206] is the sub-list for method output_type
+	132, // [132:169] is the sub-list for method input_type
+	132, // [132:132] is the sub-list for extension type_name
+	132, // [132:132] is the sub-list for extension extendee
+	0,   // [0:132] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -8640,14 +8809,14 @@ func file_assent_v1_assent_proto_init() {
 		return
 	}
 	file_assent_v1_assent_proto_msgTypes[0].OneofWrappers = []any{}
-	file_assent_v1_assent_proto_msgTypes[1].OneofWrappers = []any{}
+	file_assent_v1_assent_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   92,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -73,6 +73,8 @@ type TransactionServiceClient interface {
 	// aborts.
 	AcquireLocks(ctx context.Context, in *AcquireLocksRequest, opts ...grpc.CallOption) (*Transaction, error)
 	// Commit an interactive transaction: prepare every branch, then decide.
+	//
+	// For a submission with decided_by, it checks the local commit now, and returns the outcome.
 	CommitTransaction(ctx context.Context, in *CommitTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
 	// Signal that the client of an interactive transaction is alive.
 	HeartbeatTransaction(ctx context.Context, in *HeartbeatTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
@@ -322,6 +324,8 @@ type TransactionServiceServer interface {
 	// aborts.
 	AcquireLocks(context.Context, *AcquireLocksRequest) (*Transaction, error)
 	// Commit an interactive transaction: prepare every branch, then decide.
+	//
+	// For a submission with decided_by, it checks the local commit now, and returns the outcome.
 	CommitTransaction(context.Context, *CommitTransactionRequest) (*Transaction, error)
 	// Signal that the client of an interactive transaction is alive.
 	HeartbeatTransaction(context.Context, *HeartbeatTransactionRequest) (*Transaction, error)

@@ -51,6 +51,7 @@ const (
 	ReasonNotInteractive         Reason = "NOT_INTERACTIVE"          // step or commit of a one-shot transaction
 	ReasonCannotExecute          Reason = "CANNOT_EXECUTE"           // "when": "now" at a service without an execute endpoint
 	ReasonCannotOwn              Reason = "CANNOT_OWN"               // "when": "own" at a service without a vote endpoint
+	ReasonCannotDecide           Reason = "CANNOT_DECIDE"            // "decided_by" names a service that cannot check a local commit
 	ReasonOwnBranchExists        Reason = "OWN_BRANCH_EXISTS"        // an own branch must be its service's only operation in the transaction
 	ReasonStepConflict           Reason = "STEP_CONFLICT"            // same step, different body
 	ReasonStepPending            Reason = "STEP_PENDING"             // commit requested while a step is in flight
@@ -110,7 +111,7 @@ const (
 	ReasonExecuteConflict      Reason = "EXECUTE_CONFLICT"       // an immediate operation hit a conflict; a new transaction may succeed
 	ReasonActionRefused        Reason = "ACTION_REFUSED"         // an action refused
 	ReasonActionFailed         Reason = "ACTION_FAILED"          // an action used up its attempts without a definite response
-	ReasonCheckRefused         Reason = "CHECK_REFUSED"          // the client was silent, and its check reported no local commit
+	ReasonCheckRefused         Reason = "CHECK_REFUSED"          // its check reported no local commit
 	ReasonPreparedTooLong      Reason = "PREPARED_TOO_LONG"      // databases stayed prepared too long while actions ran
 	ReasonExecutionLost        Reason = "EXECUTION_LOST"         // a participant lost what it had executed
 	ReasonActionResultUnusable Reason = "ACTION_RESULT_UNUSABLE" // an action succeeded, but its result is too large or cannot be decoded

@@ -11,6 +11,20 @@ type SubmitBody struct {
 
 	IdempotencyKey *string           `json:"idempotency_key,omitzero"`
 	Labels         map[string]string `json:"labels,omitempty"`
+
+	DecidedBy   *DecidedByBody `json:"decided_by,omitzero"`
+	IdleTimeout Duration       `json:"idle_timeout,omitzero"`
+}
+
+// DecidedByBody names the database whose local commit decides a submission.
+type DecidedByBody struct {
+	Service string     `json:"service"`
+	Locks   []LockBody `json:"locks,omitempty"`
+}
+
+// Mark is the statement that the client runs in that local transaction.
+type Mark struct {
+	SQL string `json:"sql"`
 }
 
 // OperationBody is one operation.
@@ -71,6 +85,10 @@ type Transaction struct {
 	Keys        []ServiceLockBody `json:"keys,omitempty"`
 	KeysOmitted bool              `json:"keys_omitted,omitzero"`
 	Archived    bool              `json:"archived,omitzero"`
+
+	ReadyAt           Time  `json:"ready_at,omitzero"`
+	AwaitsLocalCommit bool  `json:"awaits_local_commit,omitzero"`
+	Mark              *Mark `json:"mark,omitzero"` // only in the response to a submission
 
 	LockPartitions map[string]uint32 `json:"lock_partitions,omitempty"` // only in the response to a submission
 	Warnings       []string          `json:"warnings,omitempty"`        // only in the response to a submission or a begin

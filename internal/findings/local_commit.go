@@ -1,0 +1,27 @@
+package findings
+
+import "github.com/assent-tx/assent/internal/wire"
+
+// describeLocalCommits adapts the finding of a service's failing checks if its sample, t, has decided_by.
+func (f *Finding) describeLocalCommits(t *wire.Transaction, n int) {
+	f.Affected = []Affected{
+		transactions(n, "is", "are", "waiting for a local commit, with no timeout.", Filter{List: Transactions, Service: f.Subject, State: t.State}),
+		{Text: "Their other branches stay undecided, and keep their locks."},
+	}
+	f.NotAffected = "Transactions whose checks succeed, unless they need those locks."
+	if f.Said == wire.LocalStillOpen {
+		f.Cause = "An application keeps its local transaction open in the database of " + f.Subject
+		f.Ways = []Way{{
+			Case: "The application hangs", Advice: "Restart it, or end its session in the database. The check then decides.",
+			Command: "assent txn get " + t.ID, Action: ShowTransaction, Target: t.ID,
+		}}
+	}
+}
+
+// forceLocalRemedy is for a transaction with decided_by. Requests to commit or roll it back only call its check.
+func forceLocalRemedy(t *wire.Transaction) Way {
+	return Way{
+		Case: "The deciding database is permanently lost", Advice: "Decide each transaction by force. It becomes a hazard.",
+		Command: "assent txn settle " + t.ID + " " + t.LocalCheck().ID + " OUTCOME --force --reason TEXT", Action: ShowTransaction, Target: t.ID,
+	}
+}

@@ -1,0 +1,28 @@
+package findings
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
+	for lastError, remedy := range map[string]string{wire.LocalStillOpen: "end its session", "status 500": "settle t 2 OUTCOME --force"} {
+		pending := wire.Transaction{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
+			{ID: "1", Service: "bank"}, {ID: "2", Service: "shop", When: "check", LastError: lastError},
+		}}
+		s := Snapshot{At: time.Now(), Services: make([]wire.Service, 1)}
+		s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{FailingChecks: 1, ChecksFailingSince: s.At}
+		s.checks = map[string]wire.TransactionPage{"shop": {Transactions: []wire.Transaction{pending}}}
+		if early := s.checksFailing(); len(early) > 0 {
+			t.Errorf("%s: reported at once: %+v", lastError, early)
+		}
+		s.At = s.At.Add(checkFailureAge)
+		f := s.checksFailing()[0]
+		if way := f.Ways[len(f.Ways)-1]; !strings.Contains(way.Advice+way.Command, remedy) || f.Affected[0].Filter.State != "preparing" {
+			t.Errorf("%s: finding = %+v, want the remedy %q for preparing transactions", lastError, f, remedy)
+		}
+	}
+}

@@ -1,0 +1,55 @@
+// Package localcommit is the contract between the coordinator and the SQL agents for transactions with decided_by.
+//
+//	coordinator --Mark--> client --assent_mark(…), COMMIT--> a row of assent_decision
+//	coordinator --the agent's check action----------------> that row, or a new one that says no --> Result
+//
+// Nodes and agents of different versions work together, so nothing here may change its meaning.
+package localcommit
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+)
+
+// The names under which agents register their check. The name also selects the syntax of the mark.
+const (
+	PostgreSQLCheck = "assent.check.postgres"
+	MySQLCheck      = "assent.check.mysql"
+)
+
+// IsCheck reports whether an action is an agent's check.
+func IsCheck(action string) bool { return action == PostgreSQLCheck || action == MySQLCheck }
+
+// Result is the JSON body of a check's successful response. No status code decides, since a proxy may send any.
+type Result string
+
+// The results of a check.
+const (
+	Committed  Result = `"committed"`
+	RolledBack Result = `"rolled_back"` // and every later mark fails
+	Open       Result = `"open"`        // a local transaction has run the mark, and has not ended
+	Forgotten  Result = `"forgotten"`   // there is no row, but one may have been deleted
+)
+
+// Scope identifies the rows that a call's forgotten_below may delete: those of its service and of its token's
+// incarnation. A restored cluster must not delete older rows, because they decide the transactions that it lacks.
+func Scope(service, token string) string {
+	sum := sha256.Sum256([]byte(service))
+	incarnation, _, _ := strings.Cut(token, "-")
+	return hex.EncodeToString(sum[:8]) + "-" + incarnation
+}
+
+// ValidIdentity reports whether a service's identity may appear in a mark. Whoever registers the service chooses it.
+func ValidIdentity(identity string) bool {
+	return identity != "" && strings.Trim(identity, "0123456789abcdef") == ""
+}
+
+// Mark returns the statement that makes a local transaction decide. identity must be valid.
+func Mark(check, transaction, identity, scope string) string {
+	verb := "SELECT"
+	if check == MySQLCheck {
+		verb = "CALL"
+	}
+	return verb + " assent_mark('" + transaction + "', '" + identity + "', '" + scope + "')"
+}

@@ -1,0 +1,38 @@
+-- The table and the function for local commits. Once released, their meaning never changes.
+DO $install$
+BEGIN
+	-- A role that may create nothing can still use what exists.
+	IF to_regclass('assent_decision') IS NOT NULL AND to_regprocedure('assent_mark(uuid, text, text)') IS NOT NULL THEN
+		RETURN;
+	END IF;
+	PERFORM pg_advisory_xact_lock(hashtext('assent_outcome'));
+
+	CREATE TABLE IF NOT EXISTS assent_decision (
+		txn       TEXT COLLATE "C" PRIMARY KEY,
+		committed BOOLEAN NOT NULL,
+		scope     TEXT -- NULL in a row that says no, which is never deleted
+	);
+
+	CREATE OR REPLACE FUNCTION assent_mark(id uuid, wanted_identity text, row_scope text) RETURNS text LANGUAGE plpgsql AS $$
+	BEGIN
+		IF NOT EXISTS (SELECT FROM assent_watermark WHERE shards = -3 AND shard = 0 AND forgotten = wanted_identity) THEN
+			RAISE 'the mark is for another database' USING ERRCODE = 'AS010',
+				HINT = 'Set decided_by to the service of this database''s agent.';
+		END IF;
+		-- A function cannot see whether it runs in a transaction block. But in autocommit mode, no write precedes it.
+		IF pg_current_xact_id_if_assigned() IS NULL THEN
+			RAISE 'the mark is outside a transaction, or in one that has written nothing' USING ERRCODE = 'AS011',
+				HINT = 'Run it after your writes, on their connection, before COMMIT.';
+		END IF;
+		INSERT INTO assent_decision (txn, committed, scope) VALUES (id::text, TRUE, row_scope) ON CONFLICT DO NOTHING;
+		IF NOT FOUND THEN
+			RAISE 'the mark is too late, or has already run' USING ERRCODE = 'AS012',
+				HINT = 'Roll back, and request the commit to learn the outcome.';
+		END IF;
+		-- Otherwise the check could see a commit that a crash then loses. The check itself waits for the standbys.
+		IF current_setting('synchronous_commit') = 'off' THEN
+			PERFORM set_config('synchronous_commit', 'local', TRUE);
+		END IF;
+		RETURN 'marked';
+	END $$;
+END $install$;
