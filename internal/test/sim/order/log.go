@@ -21,10 +21,11 @@ type shardLog struct {
 
 // replica is one leader of a shard.
 type replica struct {
-	log     *shardLog
-	sh      *shard.Shard
-	stopped bool
-	wakeUs  int64
+	log         *shardLog
+	sh          *shard.Shard
+	stopped     bool
+	incarnation uint32 // a restore stops all replicas of earlier ones
+	wakeUs      int64
 	// committedUs is when its latest proposal commits.
 	committedUs int64
 	waiting     map[shard.Token]func(*shard.Reply)
@@ -43,7 +44,7 @@ func (l *shardLog) elect() {
 	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
 	l.term++
 	w.Line("shard %d: term %d", l.index, l.term)
-	l.leader = &replica{log: l, sh: shard.New(cfg), waiting: map[shard.Token]func(*shard.Reply){}}
+	l.leader = &replica{log: l, incarnation: w.incarnation, sh: shard.New(cfg), waiting: map[shard.Token]func(*shard.Reply){}}
 	if err := l.leader.sh.Restore(snapshot(l.state)); err != nil {
 		w.Fail("snapshot of shard %d: %v", l.index, err)
 	}
@@ -51,7 +52,7 @@ func (l *shardLog) elect() {
 }
 
 func (r *replica) step(ev shard.Event) {
-	if !r.stopped {
+	if !r.stopped && r.incarnation == r.log.w.incarnation {
 		r.sh.Step(r.log.w.time(), ev)
 		r.act()
 	}
