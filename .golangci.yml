@@ -99,6 +99,7 @@ linters:
             - github.com/assent-tx/assent/internal/batch # likewise
             - github.com/assent-tx/assent/internal/evidence # likewise
             - github.com/assent-tx/assent/internal/outcome # likewise
+            - github.com/assent-tx/assent/internal/localcommit # likewise
             - github.com/assent-tx/assent/internal/agentlink # likewise, and outcome
           deny:
             - pkg: github.com/assent-tx/assent/internal

@@ -85,6 +85,7 @@ func TestEveryPeerCallHasAPinnedFormat(t *testing.T) {
 	}
 	pinned["search-value"] = true
 	pinned["submit-key"], pinned["begin-key"], pinned["search-key"] = true, true, true
+	pinned["submit-decider"] = true
 	pinned["put-service-level11"] = true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
@@ -122,6 +123,7 @@ func TestRequestUsesTheCallNameThatItsFeaturesNeed(t *testing.T) {
 		"submit-level10":      submitCall.nameFor(&callRequest[wire.Submission]{Request: wire.Submission{Labels: wire.Labels{"a": "b"}}, Caller: shop}),
 		"begin-level10":       beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{Labels: wire.Labels{"a": "b"}}, Caller: shop}),
 		"submit-key":          submitCall.nameFor(&callRequest[wire.Submission]{Request: wire.Submission{IdempotencyKey: "k", Labels: wire.Labels{"a": "1"}}}),
+		"submit-decider":      submitCall.nameFor(&callRequest[wire.Submission]{Request: wire.Submission{IdempotencyKey: "k", DecidedBy: &wire.DecidedBy{}}}),
 		"begin-key":           beginCall.nameFor(&callRequest[wire.Beginning]{Request: wire.Beginning{IdempotencyKey: "k", Labels: wire.Labels{"a": "1"}}}),
 		"search-key":          searchCall.nameFor(&callRequest[searchAt]{Request: searchAt{Query: wire.SearchQuery{IdempotencyKey: "k"}}}),
 		"search-value":        searchCall.nameFor(&callRequest[searchAt]{Request: searchAt{Query: wire.SearchQuery{LabelValue: "1"}}}),

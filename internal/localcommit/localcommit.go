@@ -1,6 +1,6 @@
 // Package localcommit is the contract between the coordinator and the SQL agents for transactions with decided_by.
 //
-//	coordinator --Mark--> client --assent_mark(…), COMMIT--> a row of assent_decision
+//	coordinator --Mark--> client --that statement, COMMIT--> a row that says yes
 //	coordinator --the agent's check action----------------> that row, or a new one that says no --> Result
 //
 // Nodes and agents of different versions work together, so nothing here may change its meaning.
@@ -47,9 +47,9 @@ func ValidIdentity(identity string) bool {
 
 // Mark returns the statement that makes a local transaction decide. identity must be valid.
 func Mark(check, transaction, identity, scope string) string {
-	verb := "SELECT"
+	call := "SELECT assent_local.mark"
 	if check == MySQLCheck {
-		verb = "CALL"
+		call = "CALL assent_mark"
 	}
-	return verb + " assent_mark('" + transaction + "', '" + identity + "', '" + scope + "')"
+	return call + "('" + transaction + "', '" + identity + "', '" + scope + "')"
 }

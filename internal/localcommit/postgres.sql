@@ -1,19 +1,24 @@
--- The table and the function for local commits. Once released, their meaning never changes.
+-- The table and the function for local commits. Once released, their meaning never changes. They have their own
+-- schema, because migration tools drop or reject tables that they do not know in the application's.
 DO $install$
 BEGIN
 	-- A role that may create nothing can still use what exists.
-	IF to_regclass('assent_decision') IS NOT NULL AND to_regprocedure('assent_mark(uuid, text, text)') IS NOT NULL THEN
+	IF to_regclass('assent_local.decision') IS NOT NULL AND to_regprocedure('assent_local.mark(uuid, text, text)') IS NOT NULL THEN
 		RETURN;
 	END IF;
 	PERFORM pg_advisory_xact_lock(hashtext('assent_outcome'));
 
-	CREATE TABLE IF NOT EXISTS assent_decision (
+	IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'assent_local') THEN
+		CREATE SCHEMA assent_local;
+		GRANT USAGE ON SCHEMA assent_local TO PUBLIC;
+	END IF;
+	CREATE TABLE IF NOT EXISTS assent_local.decision (
 		txn       TEXT COLLATE "C" PRIMARY KEY,
 		committed BOOLEAN NOT NULL,
 		scope     TEXT -- NULL in a row that says no, which is never deleted
 	);
 
-	CREATE OR REPLACE FUNCTION assent_mark(id uuid, wanted_identity text, row_scope text) RETURNS text LANGUAGE plpgsql AS $$
+	CREATE OR REPLACE FUNCTION assent_local.mark(id uuid, wanted_identity text, row_scope text) RETURNS text LANGUAGE plpgsql AS $$
 	BEGIN
 		IF NOT EXISTS (SELECT FROM assent_watermark WHERE shards = -3 AND shard = 0 AND forgotten = wanted_identity) THEN
 			RAISE 'the mark is for another database' USING ERRCODE = 'AS010',
@@ -24,7 +29,7 @@ BEGIN
 			RAISE 'the mark is outside a transaction, or in one that has written nothing' USING ERRCODE = 'AS011',
 				HINT = 'Run it after your writes, on their connection, before COMMIT.';
 		END IF;
-		INSERT INTO assent_decision (txn, committed, scope) VALUES (id::text, TRUE, row_scope) ON CONFLICT DO NOTHING;
+		INSERT INTO assent_local.decision (txn, committed, scope) VALUES (id::text, TRUE, row_scope) ON CONFLICT DO NOTHING;
 		IF NOT FOUND THEN
 			RAISE 'the mark is too late, or has already run' USING ERRCODE = 'AS012',
 				HINT = 'Roll back, and request the commit to learn the outcome.';

@@ -29,7 +29,7 @@ var Table = map[string]Package{
 	"api/assent/v1": {Ring: Public},
 
 	"participant": {Ring: Public, Imports: []string{
-		"internal/evidence", "discovery", "internal/agentlink", "internal/auth/signature", "internal/batch",
+		"internal/localcommit", "internal/evidence", "discovery", "internal/agentlink", "internal/auth/signature", "internal/batch",
 		"internal/outcome", "internal/unanswered", "participant/internal/backend", "participant/internal/diagnose",
 		"participant/internal/fence", "participant/internal/localtx", "participant/internal/mysql", "participant/internal/pool",
 		"participant/internal/postgres", "participant/internal/protocol", "participant/internal/registry", "participant/internal/serve",
@@ -43,15 +43,15 @@ var Table = map[string]Package{
 	"participant/internal/store":    {Ring: Public, Imports: []string{"internal/evidence", "internal/outcome", "participant/internal/protocol"}},
 	"participant/internal/sqlite":   {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/store"}},
 	"participant/internal/postgres": {Ring: Public, Imports: []string{
-		"internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
+		"internal/localcommit", "internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
 		"participant/internal/protocol", "participant/internal/store",
 	}},
 	"participant/internal/mysql": {Ring: Public, Imports: []string{
-		"internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
+		"internal/localcommit", "internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
 		"participant/internal/pool", "participant/internal/protocol", "participant/internal/store",
 	}},
 	"participant/internal/backend": {Ring: Public, Imports: []string{
-		"internal/evidence", "internal/agentlink", "internal/outcome", "participant/internal/fence", "participant/internal/localtx",
+		"internal/localcommit", "internal/evidence", "internal/agentlink", "internal/outcome", "participant/internal/fence", "participant/internal/localtx",
 		"participant/internal/protocol", "participant/internal/sqlite", "participant/internal/store",
 	}},
 	"participant/internal/diagnose": {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/postgres", "participant/internal/mysql"}},
@@ -70,6 +70,8 @@ var Table = map[string]Package{
 	"internal/outcome":   {Ring: Pure},                                          // for participant
 	"internal/agentlink": {Ring: Public, Imports: []string{"internal/outcome"}}, // shared by participant and the SQL agents
 	"internal/evidence":  {Ring: Public},                                        // shared by participants and the coordinator
+
+	"internal/localcommit": {Ring: Public}, // shared by the SQL agents' participant and the coordinator
 
 	"internal/txnid":  {Ring: Pure},
 	"internal/trace":  {Ring: Pure},
@@ -118,7 +120,7 @@ var Table = map[string]Package{
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
 	"internal/verify":      {Ring: Edge, Imports: []string{"internal/evidence", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
-		"internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
+		"internal/localcommit", "internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
 		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",
 	}},
 	"internal/telemetry":         {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid", "internal/typed"}},
@@ -167,9 +169,9 @@ var Table = map[string]Package{
 	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/freeport", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
 
 	"internal/agent":          {Ring: Edge, Imports: []string{"participant", "discovery", "internal/listen", "internal/typed"}},
-	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
+	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/localcommit", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
 	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/agentlink", "internal/declare", "internal/outcome", "internal/typed", "internal/wire", "internal/yamlfile", "participant"}},
-	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
+	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/localcommit", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
 	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/evidence", "internal/agent", "internal/outcome", "internal/typed", "participant"}},
 	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "internal/trace", "participant"}},
 	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/txnid", "participant"}},
