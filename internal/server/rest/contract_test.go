@@ -28,6 +28,8 @@ var bodies = map[string]struct {
 	"ReleaseClusterRequest":      {struct{}{}, nil},
 	"Action":                     {Action{}, nil},
 	"Check":                      {CheckBody{}, nil},
+	"DecidedBy":                  {DecidedByBody{}, nil},
+	"Mark":                       {Mark{}, nil},
 	"Settlement":                 {Settlement{}, nil},
 	"ServiceHealth":              {ServiceHealth{}, nil},
 	"WakeServiceRequest":         {struct{}{}, []string{"name"}},
