@@ -5,6 +5,7 @@ import io.github.assenttx.Database;
 import io.github.assenttx.ExternalCall;
 import io.github.assenttx.Lock;
 import io.github.assenttx.Participant;
+import java.lang.System.Logger.Level;
 import java.lang.annotation.Annotation;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
@@ -105,17 +106,21 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
     }
   }
 
-  /** Rejects the attributes of {@code @Transactional} that {@link LocalAttributes} does not apply. */
+  /** Warns of the attributes of {@code @Transactional} that {@link LocalAttributes} does not apply. Programs for 0.4.0 may have them. */
   private void checkAttributes(TransactionAttribute local, AssentProperties properties) {
-    require(!(local instanceof RuleBasedTransactionAttribute rules)
-        || rules.getRollbackRules().stream().noneMatch(NoRollbackRuleAttribute.class::isInstance),
-        "must not have noRollbackFor, because every exception rolls a branch back: catch the exception in the method");
-    if (!(annotation instanceof AssentTransactional || annotation instanceof AssentJoin)) {
-      Database.Isolation level = LocalAttributes.isolation(local);
-      require(level == null || level.compareTo(properties.isolation()) <= 0,
-          "cannot raise the isolation level, because its local transaction begins before the call: set assent.isolation");
-      require(!local.isReadOnly() && local.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT,
-          "cannot have readOnly or a timeout, because it shares its local transaction: give the method a plain @Transactional");
+    if (local instanceof RuleBasedTransactionAttribute rules
+        && rules.getRollbackRules().stream().anyMatch(NoRollbackRuleAttribute.class::isInstance)) {
+      warn("ignores noRollbackFor, because every exception rolls a branch back: catch the exception in the method");
+    }
+    if (annotation instanceof AssentTransactional || annotation instanceof AssentJoin) {
+      return;
+    }
+    Database.Isolation level = LocalAttributes.isolation(local);
+    if (level != null && level.compareTo(properties.isolation()) > 0) {
+      warn("ignores its isolation level, because its local transaction begins before the call: set assent.isolation");
+    }
+    if (local.isReadOnly() || local.getTimeout() != TransactionDefinition.TIMEOUT_DEFAULT) {
+      warn("does not enforce readOnly or a timeout, because it shares its local transaction: give the method a plain @Transactional");
     }
   }
 
@@ -182,8 +187,15 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
 
   private void require(boolean condition, String problem) {
     if (!condition) {
-      throw new IllegalStateException(
-          "@" + annotation.annotationType().getSimpleName() + " on " + ClassUtils.getQualifiedMethodName(method) + " " + problem);
+      throw new IllegalStateException(describe(problem));
     }
+  }
+
+  private void warn(String problem) {
+    System.getLogger("io.github.assenttx").log(Level.WARNING, "ATTRIBUTE_IGNORED: " + describe(problem));
+  }
+
+  private String describe(String problem) {
+    return "@" + annotation.annotationType().getSimpleName() + " on " + ClassUtils.getQualifiedMethodName(method) + " " + problem;
   }
 }

@@ -67,7 +67,7 @@ public class AssentAutoConfiguration {
     if (hasJpa) {
       JpaCheck.run(beans);
     }
-    Runnable cacheCheck = cacheCheck(beans, source);
+    Runnable cacheCheck = cacheCheck(beans, source, properties);
     Database database = Database.of(source, () -> {
       if (hasJpa) {
         JpaCheck.checkSessionIsEmpty(manager);
@@ -104,13 +104,13 @@ public class AssentAutoConfiguration {
       }
       AnnotatedMethod.findAll(beans).forEach(method -> method.check(beans, properties));
       if (beans.containsSingleton("assentDatabase")) {
-        beans.getBeanProvider(DataSource.class).ifUnique(source -> cacheCheck(beans, source).run());
+        beans.getBeanProvider(DataSource.class).ifUnique(source -> cacheCheck(beans, source, properties).run());
       }
     };
   }
 
-  private static Runnable cacheCheck(BeanFactory beans, DataSource source) {
-    return isPresent("org.apache.ibatis.session.SqlSessionFactory") ? new MyBatisCheck(beans, source) : () -> {};
+  private static Runnable cacheCheck(BeanFactory beans, DataSource source, AssentProperties properties) {
+    return !properties.legacy() && isPresent("org.apache.ibatis.session.SqlSessionFactory") ? new MyBatisCheck(beans, source) : () -> {};
   }
 
   static boolean isPresent(String className) {

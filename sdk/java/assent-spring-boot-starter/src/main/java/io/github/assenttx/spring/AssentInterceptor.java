@@ -62,7 +62,9 @@ final class AssentInterceptor implements MethodInterceptor {
     Class<?> type = AopUtils.getTargetClass(target);
     Method method = AopUtils.getMostSpecificMethod(invocation.getMethod(), type);
     AssentTransactional transactional = AnnotatedElementUtils.findMergedAnnotation(method, AssentTransactional.class);
-    boolean joins = transactional == null || !transactional.requiresNew() && CurrentRequest.invitesJoin(CurrentRequest::header);
+    boolean legacy = properties.obtain().legacy();
+    boolean invited = !legacy && CurrentRequest.invitesJoin(CurrentRequest::header);
+    boolean joins = transactional == null || invited && !transactional.requiresNew();
     boolean own = transactional == null || transactional.own();
     CurrentRequest.markHandled();
 
@@ -82,7 +84,7 @@ final class AssentInterceptor implements MethodInterceptor {
       throw e;
     }
 
-    TransactionDefinition declared = own ? attributes.getTransactionAttribute(method, type) : null;
+    TransactionDefinition declared = own && !legacy ? attributes.getTransactionAttribute(method, type) : null;
     LocalAttributes local = new LocalAttributes(declared == null ? TransactionDefinition.withDefaults() : declared);
     // An invocation remembers its place among the interceptors, so each try needs a copy.
     Assent.Work<Optional<Object>, Throwable> work =
@@ -90,7 +92,10 @@ final class AssentInterceptor implements MethodInterceptor {
     if (joins) {
       return assent.obtain().join(CurrentRequest::header, local.applyTo(options), work).orElse(null);
     }
-    return assent.obtain().call(local.applyTo(options).retryIf(EntityArguments.unchanged(invocation.getArguments())), work).orElse(null);
+    if (!legacy) {
+      options = options.retryIf(EntityArguments.unchanged(invocation.getArguments()));
+    }
+    return assent.obtain().call(local.applyTo(options), work).orElse(null);
   }
 
   private TxOptions joinOptions(Method method, EvaluationContext context) {
@@ -127,6 +132,9 @@ final class AssentInterceptor implements MethodInterceptor {
   }
 
   private Stream<String> keys(String[] texts, EvaluationContext context) {
+    if (properties.obtain().legacy()) { // a list gives one key, with commas
+      return Stream.of(texts).map(text -> template(text).label(context));
+    }
     return Stream.of(texts).flatMap(text -> template(text).keys(context).stream());
   }
 

@@ -18,11 +18,24 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param deadline When an annotated method gives up, over all tries. By default, each try gets its timeout plus 10 seconds.
  * @param unjoinedRequests What to do if a request names a transaction, and succeeds without joining it.
  * @param participant Settings of the annotated operations and actions.
+ * @param compatibility Set to 0.4 for the behavior of that release, where later ones differ.
  */
 @ConfigurationProperties("assent")
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
-    @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant) {
+    @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility) {
+  /** Rejects an unknown release. */
+  public AssentProperties {
+    if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {
+      throw new IllegalArgumentException("assent.compatibility must be 0.4, or 0.5 for the default behavior");
+    }
+  }
+
+  /** Returns whether the application expects the behavior of 0.4.0. */
+  boolean legacy() {
+    return compatibility != null && compatibility.startsWith("0.4");
+  }
+
   /** The treatment of a request that does not join its caller's transaction. */
   public enum Unjoined {
     /** Log a warning. */

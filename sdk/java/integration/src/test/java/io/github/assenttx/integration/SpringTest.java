@@ -40,6 +40,7 @@ import java.nio.file.attribute.PosixFilePermissions;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
@@ -89,7 +90,6 @@ import org.springframework.scheduling.annotation.Async;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
@@ -565,46 +565,14 @@ class SpringTest {
             () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
   }
 
-  static class KeepsWorkAfterAnException {
-    @AssentTransactional
-    @Transactional(noRollbackFor = IllegalArgumentException.class)
-    public void place() {}
-  }
-
-  static class SerializableOperation {
-    @AssentOperation
-    @Transactional(isolation = Isolation.SERIALIZABLE)
-    public void debit(Note note) {}
-  }
-
-  static class ReadOnlyAction {
-    @AssentAction
-    @Transactional(readOnly = true)
-    public void debit(Note note) {}
-  }
-
-  @Transactional(readOnly = true)
-  static class ActionInReadOnlyClass {
-    @AssentAction
-    public void debit(Note note) {}
-  }
-
-  @Test
-  void attributeThatCannotApplyStopsTheApplication() {
-    Map.of(KeepsWorkAfterAnException.class, "noRollbackFor", SerializableOperation.class, "assent.isolation",
-            ReadOnlyAction.class, "readOnly", ActionInReadOnlyClass.class, "assent.participant.name") // the check after the attributes
-        .forEach((bean, cause) -> failure(IllegalStateException.class, cause,
-            () -> new AnnotationConfigApplicationContext(AssentAutoConfiguration.class, bean).close()));
-  }
-
   @Test
   void myBatisCacheIsRejectedAtStartupOrWhenItAppears() {
     DataSource source = new DelegatingDataSource(context.getBean(DataSource.class));
     Configuration myBatis = new Configuration(new Environment("test", new JdbcTransactionFactory(), source));
+    Map<String, Object> settings = new HashMap<>(Map.of("assent.own", "shop-db", "assent.endpoints", servers.coordinator.url()));
     Supplier<ConfigurableApplicationContext> start = () -> {
       AnnotationConfigApplicationContext other = new AnnotationConfigApplicationContext();
-      other.getEnvironment().getPropertySources()
-          .addFirst(new MapPropertySource("test", Map.of("assent.own", "shop-db", "assent.endpoints", servers.coordinator.url())));
+      other.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", settings));
       other.register(AssentAutoConfiguration.class);
       other.registerBean(DataSource.class, () -> source);
       other.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(source));
@@ -617,6 +585,9 @@ class SpringTest {
           () -> other.getBean(Assent.class).run(tx -> myBatis.addCache(new PerpetualCache("accounts"))));
     }
     failure(IllegalStateException.class, "cache-enabled=false", start::get);
+    settings.put("assent.compatibility", "0.4");
+    start.get().close();
+    settings.remove("assent.compatibility");
     myBatis.setCacheEnabled(false);
     start.get().close();
   }
