@@ -122,6 +122,9 @@ public final class Assent {
    *
    * <p>After a conflict with other transactions, the function runs again, so it must have no effects outside the transaction. If the client
    * has {@linkplain Builder#own a database}, the transaction has an own branch there: see {@link Tx#db}.
+   *
+   * <p>If the transaction aborts while the function runs, its statement is canceled and its thread is interrupted. That interrupt is
+   * cleared when the function ends.
    */
   public <T extends @Nullable Object, E extends Throwable> T call(TxOptions options, Work<T, E> work) throws E {
     Tx.checkNotNested();
@@ -142,7 +145,8 @@ public final class Assent {
         return attempt.run(options, database, work);
       } catch (Throwable failure) {
         Transaction aborted = attempt.rollBack(failure);
-        if (aborted == null || failure instanceof Error || aborted.abort() == null || !aborted.abort().retry()) {
+        boolean fatal = failure instanceof Error || failure instanceof InterruptedException;
+        if (aborted == null || fatal || aborted.abort() == null || !aborted.abort().retry()) {
           throw failure;
         }
         // The function may have seen the conflict only as the failure of a service that it called.
@@ -172,7 +176,10 @@ public final class Assent {
           throw new ReplayedException(IdempotencyKeys.awaitHolder(session, response));
         }
         return id;
-      } catch (NoResponseException e) { // if it has begun, it is empty and times out
+      } catch (NoResponseException e) {
+        if (e.maybeAccepted) { // the rollback also stops a begin that arrives after it
+          session.postDetached(id, "/rollback", Json.object());
+        }
         throw new AssentException("cannot begin a transaction: " + e.getMessage(), null);
       } catch (RejectedException e) {
         if (!ids.learn(e) || corrections == MAX_CLOCK_CORRECTIONS) {

@@ -18,6 +18,8 @@ final class Attempt {
   /** How long a decided transaction's undos or own branch are awaited, unless the caller has set a deadline. */
   private static final Duration SETTLE_TIMEOUT = Duration.ofSeconds(90);
   private static final long POLL_MILLIS = 100;
+  /** How often a running function's transaction is checked for an abort. */
+  private static final long WATCH_MILLIS = 1000;
 
   private final Session session;
   private final String id;
@@ -35,8 +37,8 @@ final class Attempt {
   private volatile @Nullable RejectedException overloaded;
   private volatile @Nullable Transaction aborted;
   private boolean maybeCommitted;
-  private boolean beating;
-  private @Nullable Future<?> heartbeat;
+  private boolean watching;
+  private @Nullable Future<?> nextWatch;
 
   Attempt(Session session, String id, Deadline deadline, Payloads payloads) {
     this.session = session;
@@ -55,7 +57,7 @@ final class Attempt {
 
   /** Runs the function and commits. The local transaction has ended when this throws, because a rollback would wait for it. */
   <T extends @Nullable Object, E extends Throwable> T run(TxOptions options, @Nullable OwnDatabase own, Assent.Work<T, E> work) throws E {
-    startHeartbeats(options.idleTimeout);
+    startWatching(Math.min(WATCH_MILLIS, options.idleTimeout.toMillis() / 3), () -> heartbeat(options.idleTimeout));
     try (LocalWork local = own == null ? null : enter(own, options)) {
       T result = perform(local, work);
       Transaction committed = commit(local);
@@ -64,7 +66,7 @@ final class Attempt {
       }
       return result;
     } finally {
-      stopHeartbeats();
+      stopWatching();
     }
   }
 
@@ -73,6 +75,7 @@ final class Attempt {
     LocalWork entered = null;
     try (LocalWork local = enter(own, options)) {
       entered = local;
+      startWatching(WATCH_MILLIS, this::hasEnded);
       return perform(local, work);
     } catch (Throwable failure) {
       // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps.
@@ -80,11 +83,42 @@ final class Attempt {
         RefusedJoin.abort(session, id, own);
       }
       throw failure;
+    } finally {
+      stopWatching();
     }
   }
 
-  /** Runs the function, and prepares the own branch. */
+  /** Runs the function until it ends or is canceled. The exception that a cancellation provokes is replaced by the reason for it. */
   private <T extends @Nullable Object, E extends Throwable> T perform(@Nullable LocalWork local, Assent.Work<T, E> work) throws E {
+    // A join's deadline bounds only its requests: the transaction may still commit.
+    Canceler canceler = new Canceler(local, () -> aborted != null || joinKey == null && deadline.hasPassed());
+    try {
+      return runAndPrepare(local, work);
+    } catch (Exception failure) {
+      boolean canceled = canceler.stop();
+      if (!canceled && !endedByAbort(failure)) {
+        throw failure;
+      }
+      Transaction known = aborted;
+      AssentException reason = known == null ? pastDeadline() : known.toException();
+      reason.addSuppressed(failure);
+      throw reason;
+    } finally {
+      canceler.stop();
+    }
+  }
+
+  /** The database cancels a statement that outlasts the transaction's timeout, possibly before the abort is known here. */
+  private boolean endedByAbort(Exception failure) {
+    boolean statementCanceled = Sql.cause(failure, SQLException.class, e -> "57014".equals(e.getSQLState())) != null;
+    return statementCanceled && hasEnded() && aborted != null;
+  }
+
+  private AssentException pastDeadline() {
+    return new AssentException("transaction " + id + " is rolled back, because its deadline passed or its thread was interrupted", null);
+  }
+
+  private <T extends @Nullable Object, E extends Throwable> T runAndPrepare(@Nullable LocalWork local, Assent.Work<T, E> work) throws E {
     T result = new Tx(this, payloads, local).<T, E>call(tx -> {
       T value = work.call(tx);
       checkHealthy();
@@ -227,13 +261,16 @@ final class Attempt {
 
   private Transaction commit(@Nullable LocalWork local) {
     if (deadline.hasPassed()) {
-      throw new AssentException("transaction " + id + " is rolled back, because its deadline passed or its thread was interrupted", null);
+      throw pastDeadline();
     }
     maybeCommitted = true;
     Transaction decided;
     try {
       decided = session.decide(id, "/v1/transactions/" + id + "/commit", Json.object(), deadline);
     } catch (NoResponseException e) {
+      if (deadline.hasPassed()) {
+        session.postDetached(id, "/commit", Json.object("wait", "none"));
+      }
       throw new OutcomeUnknownException(id, e);
     } catch (RejectedException e) {
       maybeCommitted = e.reason().equals("ID_EXPIRED");
@@ -409,29 +446,34 @@ final class Attempt {
     }
   }
 
-  private synchronized void startHeartbeats(Duration idleTimeout) {
-    beating = true;
-    scheduleHeartbeat(idleTimeout);
+  private void heartbeat(Duration idleTimeout) {
+    try {
+      noteAbort(Transaction.of(session.post(id, "/heartbeat", Json.object(), Deadline.after(idleTimeout))));
+    } catch (NoResponseException | AssentException e) {
+      Assent.LOG.log(Level.DEBUG, () -> "a heartbeat of transaction " + id + " failed: " + e.getMessage());
+    }
   }
 
-  private synchronized void scheduleHeartbeat(Duration idleTimeout) {
-    if (!beating || aborted != null) {
+  /** Repeats a request in the background until it reveals an abort. */
+  private synchronized void startWatching(long intervalMillis, Runnable request) {
+    watching = true;
+    scheduleWatch(intervalMillis, request);
+  }
+
+  private synchronized void scheduleWatch(long intervalMillis, Runnable request) {
+    if (!watching || aborted != null) {
       return;
     }
-    heartbeat = Background.after(idleTimeout.toMillis() / 3, () -> {
-      try {
-        noteAbort(Transaction.of(session.post(id, "/heartbeat", Json.object(), Deadline.after(idleTimeout))));
-      } catch (NoResponseException | AssentException e) {
-        Assent.LOG.log(Level.DEBUG, () -> "a heartbeat of transaction " + id + " failed: " + e.getMessage());
-      }
-      scheduleHeartbeat(idleTimeout);
+    nextWatch = Background.after(intervalMillis, () -> {
+      request.run();
+      scheduleWatch(intervalMillis, request);
     });
   }
 
-  private synchronized void stopHeartbeats() {
-    beating = false;
-    if (heartbeat != null) {
-      heartbeat.cancel(false);
+  private synchronized void stopWatching() {
+    watching = false;
+    if (nextWatch != null) {
+      nextWatch.cancel(false);
     }
   }
 }

@@ -29,8 +29,7 @@ final class ClonedPool implements Reserve {
   static @Nullable Reserve of(DataSource source) {
     ClonedPool pool = new ClonedPool(source);
     try {
-      if (source.isWrapperFor(HikariDataSource.class) && source.unwrap(HikariDataSource.class).getClass() == HikariDataSource.class
-          && Reserve.borrow(source, ClonedPool::describe).equals(pool.run(ClonedPool::describe))) {
+      if (canClone(source) && Reserve.borrow(source, ClonedPool::describe).equals(pool.run(ClonedPool::describe))) {
         pool.watch();
         return pool;
       }
@@ -39,6 +38,16 @@ final class ClonedPool implements Reserve {
     }
     pool.close();
     return null;
+  }
+
+  static boolean canClone(DataSource source) throws SQLException {
+    return source.isWrapperFor(HikariDataSource.class) && source.unwrap(HikariDataSource.class).getClass() == HikariDataSource.class;
+  }
+
+  static <T> T runOnce(DataSource source, Use<T> use) throws SQLException {
+    try (HikariDataSource temporary = copy(source.unwrap(HikariDataSource.class))) {
+      return Reserve.borrow(temporary, use);
+    }
   }
 
   private static String describe(Connection connection) throws SQLException {

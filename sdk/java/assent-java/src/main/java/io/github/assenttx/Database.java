@@ -121,7 +121,7 @@ public final class Database implements AutoCloseable {
       return null;
     }
     try {
-      return new LocalWork(transactions.begin(), level == null ? isolation : level, release);
+      return new LocalWork(source, transactions.begin(), level == null ? isolation : level, release);
     } catch (Throwable failure) {
       release.run();
       throw failure;

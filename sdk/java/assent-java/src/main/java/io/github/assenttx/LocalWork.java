@@ -3,23 +3,30 @@ package io.github.assenttx;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
+import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /** The local transaction of one branch, from its entry to its end. Closing it discards whatever is neither committed nor prepared. */
 final class LocalWork implements AutoCloseable {
+  private final DataSource source;
   private final LocalTransaction transaction;
   private final Database.Isolation isolation;
   private final Runnable release;
+  /** Kept for {@link #cancel}, because a framework's transaction may be bound to its thread. */
+  private final Connection connection;
   private final ConnectionHandle handle;
   private @Nullable XaBranch xa;
   private boolean maybePrepared;
   private boolean ended;
+  private boolean canceled;
 
-  LocalWork(LocalTransaction transaction, Database.Isolation isolation, Runnable release) {
+  LocalWork(DataSource source, LocalTransaction transaction, Database.Isolation isolation, Runnable release) {
+    this.source = source;
     this.transaction = transaction;
     this.isolation = isolation;
     this.release = release;
-    this.handle = new ConnectionHandle(transaction.connection());
+    this.connection = transaction.connection();
+    this.handle = new ConnectionHandle(connection);
   }
 
   Connection handle() {
@@ -27,14 +34,14 @@ final class LocalWork implements AutoCloseable {
   }
 
   Json enter(String function, Json argument) throws SQLException {
-    return Sql.call(transaction.connection(), "SET TRANSACTION ISOLATION LEVEL " + level() + "; ", function, argument);
+    return Sql.call(connection, "SET TRANSACTION ISOLATION LEVEL " + level() + "; ", function, argument);
   }
 
   void enterOwn(Dialect dialect, Json ticket) throws SQLException {
     if (dialect == Dialect.POSTGRESQL) {
       enter("enter_own", ticket);
     } else {
-      xa = new XaBranch(transaction.connection());
+      xa = new XaBranch(connection);
       xa.enter(ticket, level());
     }
   }
@@ -51,13 +58,12 @@ final class LocalWork implements AutoCloseable {
   Json seal(@Nullable Json results) throws SQLException {
     handle.revoke();
     handle.checkUntouched();
-    Connection connection = transaction.connection();
     return results == null ? Sql.call(connection, "", "seal") : Sql.call(connection, "", "seal", results);
   }
 
   void prepare(String statement) throws SQLException {
     maybePrepared = true;
-    Sql.execute(transaction.connection(), statement);
+    Sql.execute(connection, statement);
     releaseIfUnneeded();
   }
 
@@ -97,6 +103,28 @@ final class LocalWork implements AutoCloseable {
     endQuietly(committed ? LocalTransaction.End.COMMITTED : LocalTransaction.End.ROLLBACK);
   }
 
+  /**
+   * Stops the running statement from another thread, and closes the session, which rolls back whatever is not prepared. The connection
+   * never returns to use, so a cancellation that arrives late cannot hit other work.
+   */
+  synchronized void cancel() {
+    if (ended) {
+      return;
+    }
+    canceled = true;
+    XaBranch branch = xa;
+    if (branch == null) {
+      Sql.cancelOnPostgres(connection);
+    } else {
+      Background.WORKERS.execute(() -> branch.kill(source));
+    }
+    try {
+      connection.abort(Runnable::run);
+    } catch (SQLException | RuntimeException e) {
+      Assent.LOG.log(Level.WARNING, "cannot close the connection of a canceled branch", e);
+    }
+  }
+
   @Override
   public void close() {
     endQuietly(maybePrepared ? LocalTransaction.End.IN_DOUBT : LocalTransaction.End.ROLLBACK);
@@ -112,13 +140,15 @@ final class LocalWork implements AutoCloseable {
   }
 
   private void end(LocalTransaction.End how) throws SQLException {
-    if (ended) {
-      return;
+    synchronized (this) { // with cancel
+      if (ended) {
+        return;
+      }
+      ended = true;
     }
-    ended = true;
     try {
       handle.revoke();
-      if (xa == null || xa.leave()) {
+      if (!canceled && (xa == null || xa.leave())) {
         transaction.end(how);
       } else {
         discard(how);
@@ -128,10 +158,10 @@ final class LocalWork implements AutoCloseable {
     }
   }
 
-  /** Closes a session that may be in an XA transaction. The failure of the rollback then makes the pool evict the connection. */
+  /** Closes a session that may be in a transaction. The failure of the rollback then makes the pool evict the connection. */
   private void discard(LocalTransaction.End how) throws SQLException {
     try {
-      transaction.connection().abort(Runnable::run);
+      connection.abort(Runnable::run);
     } finally {
       try {
         transaction.end(how);

@@ -19,8 +19,7 @@ interface Reserve {
   }
 
   static Reserve open(DataSource source) throws SQLException {
-    boolean hasHikari = Reserve.class.getClassLoader().getResource("com/zaxxer/hikari/HikariDataSource.class") != null;
-    Reserve cloned = hasHikari ? ClonedPool.of(source) : null;
+    Reserve cloned = hasHikari() ? ClonedPool.of(source) : null;
     return cloned == null ? new HeldConnection(source) : cloned;
   }
 
@@ -29,6 +28,15 @@ interface Reserve {
       connection.setAutoCommit(true);
       return use.on(connection);
     }
+  }
+
+  /** Like {@link #borrow}, but does not wait for a full pool that can be cloned. */
+  static <T> T borrowUrgently(DataSource source, Use<T> use) throws SQLException {
+    return hasHikari() && ClonedPool.canClone(source) ? ClonedPool.runOnce(source, use) : borrow(source, use);
+  }
+
+  private static boolean hasHikari() {
+    return Reserve.class.getClassLoader().getResource("com/zaxxer/hikari/HikariDataSource.class") != null;
   }
 
   <T> T run(Use<T> use) throws SQLException;

@@ -1,6 +1,7 @@
 package io.github.assenttx;
 
 import java.io.IOException;
+import java.lang.System.Logger.Level;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpConnectTimeoutException;
@@ -10,7 +11,9 @@ import java.net.http.HttpTimeoutException;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -25,6 +28,8 @@ final class Session {
   private static final long UNREADY_BACKOFF_MILLIS = 250;
   /** The least time that another wait for an idempotency key needs. */
   private static final long KEY_MARGIN_MILLIS = 1000;
+  private static final Duration DETACHED_TIMEOUT = Duration.ofSeconds(10);
+  private static final long DETACHED_WAIT_MILLIS = 250;
 
   /** Reasons that follow from the transaction's id or record, and so apply to earlier attempts too. */
   private static final Set<String> FINAL = Set.of(
@@ -53,6 +58,20 @@ final class Session {
   /** Posts to a route of a transaction, and returns the transaction. */
   Json post(String id, String route, Json body, Deadline deadline) throws NoResponseException {
     return call("POST", "/v1/transactions/" + id + route, body, deadline, view -> describes(view, id));
+  }
+
+  /**
+   * Ends a transaction whose caller has given up, so that it does not keep its idempotency key. The request runs in the background.
+   * The caller waits briefly, even if it is interrupted, because its process may be about to exit.
+   */
+  void postDetached(String id, String route, Json body) {
+    CompletableFuture.runAsync(() -> {
+      try {
+        post(id, route, body, Deadline.after(DETACHED_TIMEOUT));
+      } catch (NoResponseException | RuntimeException e) {
+        Assent.LOG.log(Level.DEBUG, () -> "transaction " + id + " is left to time out: " + e.getMessage());
+      }
+    }, Background.WORKERS).completeOnTimeout(null, DETACHED_WAIT_MILLIS, TimeUnit.MILLISECONDS).join();
   }
 
   Transaction get(String id, Deadline deadline) throws NoResponseException {
@@ -100,7 +119,7 @@ final class Session {
       }
     }
     String end = Thread.currentThread().isInterrupted() ? "the thread was interrupted" : "the deadline has passed";
-    throw new NoResponseException(end + "; last: " + attempts.last);
+    throw new NoResponseException(end + "; last: " + attempts.last, attempts.maybeAccepted);
   }
 
   /** What the attempts of one request have shown so far. */
@@ -155,6 +174,7 @@ final class Session {
           nodes.failed(url);
         }
       } catch (InterruptedException e) {
+        maybeAccepted |= sent;
         nodes.suspect(url);
         Thread.currentThread().interrupt(); // which ends the deadline
       }

@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
@@ -47,6 +48,16 @@ final class Sql {
     try (Statement statement = connection.createStatement()) {
       statement.setEscapeProcessing(false);
       statement.execute(sql);
+    }
+  }
+
+  /** Sends the protocol's cancel request. JDBC can cancel only a known statement, and a framework's statements are not known here. */
+  static void cancelOnPostgres(Connection connection) {
+    try {
+      Class<?> driver = Class.forName("org.postgresql.PGConnection");
+      driver.getMethod("cancelQuery").invoke(connection.unwrap(driver));
+    } catch (ReflectiveOperationException | SQLException | RuntimeException e) {
+      Assent.LOG.log(Level.WARNING, "cannot cancel the statement of a branch, which keeps its keys until the statement ends", e);
     }
   }
 

@@ -1,9 +1,12 @@
 package io.github.assenttx;
 
+import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Statement;
+import javax.sql.DataSource;
 
 /** An own branch on MySQL. It runs the statements that the agent's procedure returns; see sdk/sql/README.md. */
 final class XaBranch {
@@ -41,6 +44,22 @@ final class XaBranch {
       return script.isObject();
     } catch (SQLException e) { // as after a deadlock
       return false;
+    }
+  }
+
+  /** Ends the branch's session from another one. The server does not notice a closed socket while a statement runs. */
+  void kill(DataSource source) {
+    try {
+      Reserve.borrowUrgently(source, other -> {
+        try (Statement query = other.createStatement(); ResultSet row = query.executeQuery(script.get("session").string())) {
+          if (row.next() && row.getObject(1) != null) {
+            Sql.execute(other, "KILL CONNECTION " + row.getLong(1));
+          }
+          return true;
+        }
+      });
+    } catch (SQLException | RuntimeException e) {
+      Assent.LOG.log(Level.DEBUG, "cannot kill the session of a canceled branch, which may have ended by itself", e);
     }
   }
 

@@ -25,6 +25,9 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 import java.util.function.Function;
 
 /** Serves the requests of {@code assent conformance client}. */
@@ -33,11 +36,22 @@ record ClientProgram(Database database, Effects effects) {
 
   void serve() throws IOException {
     OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
-        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\"]}");
+        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\"]}");
+    Map<Integer, Thread> running = new ConcurrentHashMap<>();
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line = in.readLine(); line != null; line = in.readLine()) {
       JsonNode request = Effects.MAPPER.readTree(line);
-      new Thread(() -> OUT.println(respond(request))).start();
+      if (request.has("cancel")) {
+        Optional.ofNullable(running.get(request.get("cancel").asInt())).ifPresent(Thread::interrupt);
+        continue;
+      }
+      int n = request.get("n").asInt();
+      Thread call = new Thread(() -> {
+        OUT.println(respond(request));
+        running.remove(n);
+      });
+      running.put(n, call);
+      call.start();
     }
   }
 
@@ -134,6 +148,10 @@ record ClientProgram(Database database, Effects effects) {
       tx.add(operation(step.get("after_commit")).afterCommit());
     } else if (step.has("lock")) {
       step.get("lock").forEach(lock -> tx.lock(lock.get("service").asText(), lock(lock)));
+    } else if (step.has("wait")) {
+      new CountDownLatch(1).await();
+    } else if (step.path("own").has("sql")) {
+      Postgres.update(tx.db(), step.at("/own/sql").asText());
     } else if (step.has("own")) {
       effects.perform(tx.db(), Json.parse(step.get("own").toString()));
     } else if (step.has("throw")) {

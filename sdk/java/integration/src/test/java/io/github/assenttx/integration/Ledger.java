@@ -122,6 +122,13 @@ class Ledger {
       return Tx.current().id();
     }
 
+    @AssentTransactional(locks = "orders", idempotencyKey = "order/#{#id}", labels = "order=#{#id}", timeout = "10m")
+    public void order(String id) {
+      note(id);
+      Tx.current().lock("shop-db", Lock.exclusive("stock"));
+      Tx.current().afterCommit("ledger", "note", id + " receipt");
+    }
+
     @AssentTransactional(idempotencyKey = "#text")
     public void constantKey(String text) {}
 

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.zaxxer.hikari.HikariDataSource;
 import feign.Feign;
 import feign.RequestLine;
 import io.github.assenttx.AbortedException;
@@ -58,6 +59,7 @@ import org.springframework.boot.Banner;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -111,7 +113,8 @@ class LedgerTest {
   @BeforeAll
   static void start() throws Exception {
     servers = new Servers("SELECT 1");
-    context = new SpringApplicationBuilder(Ledger.class, SlowProvider.class).bannerMode(Banner.Mode.OFF).properties(
+    Class<?>[] beans = {Ledger.class, SlowProvider.class, InterruptingClient.class};
+    context = new SpringApplicationBuilder(beans).bannerMode(Banner.Mode.OFF).properties(
         "logging.level.root=error", "server.address=127.0.0.1", "server.port=0", "spring.datasource.url=" + servers.database.jdbcUrl(),
         "assent.endpoints=" + servers.coordinator.url(), "assent.own=shop-db", "assent.participant.name=ledger",
         "assent.participant.listen=127.0.0.1:0", "assent.unjoined-requests=reject", "management.endpoint.health.show-details=always").run();
@@ -236,6 +239,45 @@ class LedgerTest {
     assertEquals(id, assertThrows(ReplayedException.class, () -> accounts.once("click")).transaction().id());
     accounts.once("tap");
     Await.equal(List.of(1, 1), () -> List.of(notes("click"), notes("tap")));
+  }
+
+  @Test
+  void orderThatIsInterruptedAtAnyStepCommitsOnceWhenRetried() throws Exception {
+    InterruptingClient http = context.getBean(InterruptingClient.class);
+    int steps = 0;
+    for (boolean interrupted = true; interrupted; steps++) {
+      String id = "order-" + steps;
+      http.interruptAfter(steps);
+      try {
+        accounts.order(id);
+      } catch (AssentException e) {
+        assertTrue(Thread.currentThread().isInterrupted(), e::toString);
+      }
+      http.disarm();
+      interrupted = Thread.interrupted();
+
+      try {
+        accounts.order(id);
+      } catch (ReplayedException e) {
+        assertTrue(e.transaction().isCommitted());
+      }
+      Await.equal(List.of(1, 1), () -> List.of(notes(id), notes(id + " receipt")));
+      String attempts = new RestTemplate().getForObject(servers.coordinator.url() + "/v1/transactions?label=order:" + id, String.class);
+      assertTrue(attempts.contains(id), attempts);
+      assertFalse(attempts.contains("TIMEOUT"), attempts);
+    }
+    assertTrue(steps > 10, "an order takes at least five requests");
+  }
+
+  @Test
+  void abortStopsFunctionsInSpringAndInPlainJdbc() throws Exception {
+    JdbcTemplate jdbc = context.getBean(JdbcTemplate.class);
+    String sleep = "SELECT pg_sleep(600)";
+    try (HikariDataSource pool = servers.database.pool(10)) {
+      Assent plain = servers.coordinator.client().own("shop-db", Database.of(pool)).build();
+      Aborts.check(new Aborts(caller, context.getBean(Assent.class), tx -> jdbc.execute(sleep)),
+          new Aborts(caller, plain, tx -> Postgres.update(tx.db(), sleep)));
+    }
   }
 
   @Test

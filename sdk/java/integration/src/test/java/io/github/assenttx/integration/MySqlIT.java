@@ -4,6 +4,7 @@ import static io.github.assenttx.integration.Await.failure;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.spring.AssentTransactional;
 import io.github.assenttx.test.TestCoordinator;
@@ -139,6 +140,18 @@ class MySqlIT {
   @Test
   void timeoutCancelsAStatement() {
     assertThrows(QueryTimeoutException.class, () -> notes.runBriefly(() -> jdbc.execute("SELECT sleep(200)")));
+  }
+
+  @Test
+  void abortStopsFunctions() throws Exception {
+    try (Connection other = DriverManager.getConnection(DATABASE.jdbcUrl())) {
+      other.setAutoCommit(false);
+      Postgres.update(other, "INSERT INTO note VALUES ('held')");
+      Aborts.check(new Aborts(coordinator.client().build(), context.getBean(Assent.class), tx -> {
+        jdbc.execute("SET innodb_lock_wait_timeout = 600");
+        write("held"); // unlike sleep(), a lock wait does not notice that its client is gone
+      }));
+    }
   }
 
   @Test

@@ -102,15 +102,16 @@ class PoolTest {
     pool.setConnectionTimeout(0);
     Assent callee = servers.coordinator.client().own("shop-db", Database.of(pool)).build();
     exhaust();
+    List<Future<Boolean>> interrupted = new ArrayList<>();
     assertThrows(AbortedException.class, () -> caller.run(tx -> {
-      Future<Boolean> interrupted = THREADS.submit(() -> {
+      interrupted.add(THREADS.submit(() -> {
         assertThrows(AbortedException.class, () -> callee.join(tx.headers()::get, TxOptions.defaults(), joined -> true));
         return Thread.interrupted();
-      });
+      }));
       Await.equal(1, pool.getHikariPoolMXBean()::getThreadsAwaitingConnection);
       assertEquals(1, caller.rollback(tx.id()).branches().size());
-      assertFalse(interrupted.get());
     }));
+    assertFalse(interrupted.get(0).get());
   }
 
   @Test
