@@ -18,7 +18,8 @@ import (
 // These bound one request of a group. The server cannot bound a lock wait below a second, so the killer does.
 const (
 	groupPatience = 100 * time.Millisecond
-	callPatience  = 2 * time.Millisecond // more for each call
+	callPatience  = 2 * time.Millisecond   // more for each call
+	lockPatience  = 200 * time.Millisecond // for key locks, which the group of another instance may hold
 )
 
 // engine implements sqlagent.Engine.
@@ -32,7 +33,12 @@ type engine struct {
 func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 	operations = make([]*operation, len(steps))
 	for i, step := range steps {
-		if operations[i], err = parseOperation(step.Operation, step.Index); err != nil {
+		if step.Control {
+			operations[i] = &operation{Operation: step.Operation}
+			for _, s := range step.Statements {
+				operations[i].statements = append(operations[i].statements, statement{text: s.SQL})
+			}
+		} else if operations[i], err = parseOperation(step.Operation, step.Index); err != nil {
 			return nil, err
 		}
 	}
@@ -40,18 +46,24 @@ func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 }
 
 // RunAlone implements sqlagent.Engine.
-func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, steps []sqlagent.Step) (results []sqlagent.Result, err error) {
+func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) (results []sqlagent.Result, err error) {
 	operations, err := parseSteps(steps)
 	if err != nil {
 		return nil, err
 	}
 	err = onSession(ctx, tx, func(s *session) (err error) {
-		if err = beginBranch(ctx, s, false, slices.ContainsFunc(operations, (*operation).readsLastInsertID)); err == nil {
-			results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
+		if err := beginBranch(ctx, s, false, true); err != nil { // a trigger may read the last generated key
+			return err
 		}
+		if len(locks) > 0 {
+			if err := e.worker.killer.limit(ctx, s, func(ctx context.Context) error { return s.lockKeys(ctx, "", locks) }); err != nil {
+				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
+			}
+		}
+		results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
 		return err
 	})
-	return results, classify(err)
+	return results, sqlagent.WithCause(classify(err), err)
 }
 
 // A deadlock ends the transaction. Without autocommit, nothing that follows can then commit by itself.
@@ -89,6 +101,27 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 	})
 }
 
+// Lock implements sqlagent.GroupTx.
+func (tx *groupTx) Lock(ctx context.Context, locks sqlagent.KeyLocks) error {
+	savepoint := tx.nextSavepoint()
+	prefix := tx.begin + savepoint + "; "
+	tx.begin = ""
+	tx.killer.timeout = lockPatience
+	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error { return tx.session.lockKeys(ctx, prefix, locks) })
+	if !errors.Is(err, errStatementTimeout) && !hasCode(err, codeLockTimeout) {
+		return err
+	}
+	// The rollback fails if the transaction has ended, and has thereby lost its earlier locks.
+	return cmp.Or(tx.session.exec(ctx, "ROLLBACK TO "+savepoint), sqlagent.ErrBlocked)
+}
+
+// nextSavepoint returns the statement that sets a new savepoint. With one name for all, a request that failed before
+// its savepoint would undo earlier work.
+func (tx *groupTx) nextSavepoint() string {
+	tx.tries++
+	return fmt.Sprint("SAVEPOINT assent_", tx.tries)
+}
+
 var errNotJoinable = errors.New("a statement needs a request of its own")
 
 // Try implements sqlagent.GroupTx.
@@ -104,9 +137,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	if !joinable && len(work) > 1 {
 		return errNotJoinable
 	}
-	// With one name for all, a request that failed before its savepoint would undo earlier work.
-	tx.tries++
-	savepoint := fmt.Sprint("SAVEPOINT assent_", tx.tries)
+	savepoint := tx.nextSavepoint()
 	var failure error
 	sent := false
 	tx.killer.timeout = groupPatience + time.Duration(len(work))*callPatience
@@ -114,7 +145,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 		if failure = tx.worker.checkEngines(ctx, tx.session, slices.Concat(operations...)); failure != nil {
 			return errors.New(failure.Error()) // as above
 		}
-		begin := tx.begin + savepoint
+		begin := tx.begin + savepoint + "; " + forgetKey
 		switch tx.begin, sent = "", true; {
 		case len(work) > 1:
 			failure = tx.runSeveral(ctx, begin, rows, work, operations)

@@ -21,7 +21,7 @@ func canJoin(w *sqlagent.Work, operations []*operation) bool {
 	for i, op := range operations {
 		for _, st := range op.statements {
 			// Only the response to a single statement has its generated key. For the semicolon, see session.checkSingle.
-			mayGenerateKey := w.Steps[i].NeedsRows && slices.ContainsFunc(st.targets, func(t target) bool { return t.events&onInsert != 0 })
+			mayGenerateKey := w.Steps[i].NeedsRows && st.inserts()
 			if mayGenerateKey || st.lastInsertID || st.zoned != nil || strings.Contains(st.text, ";") {
 				return false
 			}
@@ -32,7 +32,7 @@ func canJoin(w *sqlagent.Work, operations []*operation) bool {
 
 // runEach runs one call with a request for each statement. opening ends with the statement for its outcome row.
 func (tx *groupTx) runEach(ctx context.Context, opening string, w *sqlagent.Work, operations []*operation) error {
-	row, err := tx.session.queryRow(ctx, opening+"; SELECT ROW_COUNT(), LAST_INSERT_ID(0)")
+	row, err := tx.session.queryRow(ctx, opening+"; SELECT ROW_COUNT()")
 	if err != nil || row[0] != "1" {
 		return cmp.Or(err, sqlagent.ErrRowState)
 	}
@@ -50,6 +50,7 @@ func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlin
 	}
 	var counted, queried []*sqlagent.Work
 	var queries [][]*operation
+	var positions []int  // in texts, of the statements of counted
 	queriesLock := false // then all later calls must follow them, so that rows are locked in order
 	for i, w := range work {
 		if queriesLock || slices.ContainsFunc(operations[i], tx.returnsRows) {
@@ -60,9 +61,11 @@ func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlin
 		counted = append(counted, w)
 		for _, op := range operations[i] {
 			for _, st := range op.statements {
+				positions = append(positions, len(texts))
 				texts = append(texts, st.text)
 			}
 		}
+		texts = endCall(texts, operations[i])
 	}
 	result, err := tx.session.driverConn.ExecContext(ctx, strings.Join(texts, separator), nil)
 	if err != nil {
@@ -76,17 +79,26 @@ func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlin
 	for _, n := range counts[:len(rows)] {
 		changed += int(n)
 	}
-	if counts = counts[len(rows):]; changed != len(work) {
+	if changed != len(work) {
 		return sqlagent.ErrRowState
 	}
 	err = setResults(counted, func(_, _, _ int, r *sqlagent.StatementResult) error {
-		r.RowCount, counts = counts[0], counts[1:]
+		r.RowCount = counts[positions[0]-1]
+		positions = positions[1:]
 		return nil
 	})
 	if err != nil || len(queried) == 0 {
 		return err
 	}
 	return tx.runJoined(ctx, "", queried, queries)
+}
+
+// endCall appends what must follow the statements of a call: a trigger of the next could read its generated key.
+func endCall(texts []string, operations []*operation) []string {
+	if slices.ContainsFunc(operations, (*operation).inserts) {
+		return append(texts, forgetKey)
+	}
+	return texts
 }
 
 func (tx *groupTx) returnsRows(op *operation) bool {
@@ -101,10 +113,16 @@ func (tx *groupTx) runJoined(ctx context.Context, opening string, work []*sqlage
 	if opening != "" {
 		texts = []string{opening, count}
 	}
-	for _, op := range slices.Concat(operations...) {
-		for _, st := range op.statements {
-			if texts = append(texts, st.text); !st.returnsRows(tx.session) {
-				texts = append(texts, count)
+	for i, call := range operations {
+		if i > 0 {
+			texts = endCall(texts, operations[i-1])
+		}
+		for _, op := range call {
+			for _, st := range op.statements {
+				texts = append(texts, st.text)
+				if !st.returnsRows(tx.session) {
+					texts = append(texts, count)
+				}
 			}
 		}
 	}

@@ -31,8 +31,8 @@ type statement struct {
 
 // decode returns the statements of the payload at index in its branch. Its error is a no vote, unless the call
 // must be retried.
-func decode(ctx context.Context, catalog *sqlagent.Catalog, payload []byte, index int) (*operation, error) {
-	decoded, err := catalog.Resolve(ctx, payload, index)
+func decode(ctx context.Context, catalog *sqlagent.Catalog, transaction string, payload []byte, index int) (*operation, error) {
+	decoded, err := catalog.Resolve(ctx, transaction, payload, index)
 	if err != nil {
 		return nil, err
 	}
@@ -51,6 +51,14 @@ func parseOperation(decoded *sqlagent.Operation, index int) (_ *operation, err e
 }
 
 func (st *statement) returnsRows(s *session) bool { return st.query || st.returning && s.mariaDB }
+
+func (st *statement) inserts() bool {
+	return slices.ContainsFunc(st.targets, func(t target) bool { return t.events&onInsert != 0 })
+}
+
+func (op *operation) inserts() bool {
+	return slices.ContainsFunc(op.statements, func(s statement) bool { return s.inserts() })
+}
 
 // mayWrite reports whether the operation's text shows that it writes or locks rows.
 func (op *operation) mayWrite() bool {

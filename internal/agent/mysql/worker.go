@@ -46,7 +46,7 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch)
 	operations := make([]*operation, len(b.Operations)-b.Executed)
 	for i, payload := range b.Operations[b.Executed:] {
 		var err error
-		if operations[i], err = decode(ctx, w.catalog, payload, b.Executed+i); err != nil {
+		if operations[i], err = decode(ctx, w.catalog, b.Transaction, payload, b.Executed+i); err != nil {
 			return nil, err
 		}
 	}
@@ -79,7 +79,7 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch)
 
 // Execute runs the last operation. It classifies errors in the same way as Prepare.
 func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
-	op, err := decode(ctx, w.catalog, b.Operations[b.Executed], b.Executed)
+	op, err := decode(ctx, w.catalog, b.Transaction, b.Operations[b.Executed], b.Executed)
 	if err != nil {
 		return nil, err
 	}
@@ -102,11 +102,14 @@ func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 	return results[0].Encoded, nil
 }
 
+// forgetKey keeps later statements from reading the key that the session has last generated.
+const forgetKey = `DO LAST_INSERT_ID(0)`
+
 // beginBranch prepares a session for a branch's first statement. Each step costs a round trip, so it is taken
 // only for a branch that may need it.
 func beginBranch(ctx context.Context, s *session, mayBeReadOnly, readsLastInsertID bool) (err error) {
 	if readsLastInsertID { // otherwise it could be the key of another transaction's row
-		if err := s.exec(ctx, `DO LAST_INSERT_ID(0)`); err != nil {
+		if err := s.exec(ctx, forgetKey); err != nil {
 			return err
 		}
 	}

@@ -98,7 +98,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	cfg := s.Config(env, d.db)
 	d.worker = &worker{metrics: d.metrics, catalog: d.catalog}
 	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), d.worker
-	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.catalog, &engine{d.worker, d.groups}, d.metrics.Metrics)
+	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.catalog, &engine{worker: d.worker, groups: d.groups}, d.metrics.Metrics)
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	// Not SetMaxOpenConns: at that limit, database/sql would pass a session to the next caller without resetSession.
 	cfg.PoolSize = s.MaxConnections

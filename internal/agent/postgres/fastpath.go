@@ -98,7 +98,7 @@ func (d *database) commit(ctx context.Context, sql string) bool {
 func (d *database) plainWork(ctx context.Context, c *participant.Call) ([]agentlink.Statement, bool) {
 	var work []agentlink.Statement
 	for index, payload := range c.Operations {
-		op, err := decode(ctx, d.catalog, payload, index)
+		op, err := decode(ctx, d.catalog, c.Transaction, payload, index)
 		if err != nil {
 			return nil, false
 		}

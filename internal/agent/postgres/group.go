@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,40 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/agentlink"
 )
-
-// engine implements sqlagent.Engine.
-type engine struct {
-	worker *worker
-	groups *pgxpool.Pool // one connection
-}
-
-// RunAlone implements sqlagent.Engine.
-func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, steps []sqlagent.Step) ([]sqlagent.Result, error) {
-	results := make([]sqlagent.Result, len(steps))
-	err := onSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		for i, step := range steps {
-			results[i], err = step.Run(func(statement int, r *sqlagent.StatementResult) error {
-				if err := checkText(&step.Statements[statement]); err != nil {
-					return sqlagent.Reject(sqlagent.ClassStatement, "%v", err)
-				}
-				return runStatement(ctx, conn, &step.Statements[statement], r)
-			})
-			if err != nil {
-				return err
-			}
-		}
-		return dropTemporaryObjects(ctx, conn)
-	})
-	if err != nil {
-		return nil, e.worker.classify(ctx, tx, err)
-	}
-	return results, nil
-}
 
 // groupSettings restores the session's role, and sets a group's short timeouts. Work that exceeds them runs alone.
 var groupSettings = fmt.Sprintf(`SELECT set_config('session_authorization', NULL, false), set_config('role', NULL, false), set_config('client_encoding', 'UTF8', false),
@@ -67,10 +36,11 @@ const (
 
 // groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
 type groupTx struct {
-	conn     *pgx.Conn
-	prepared map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
-	current  map[string]bool                         // the prepared statements that this transaction has found up to date
-	pending  []string                                // statements that the next pipeline must begin with
+	conn       *pgx.Conn
+	keyReaders *keyReaders
+	prepared   map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
+	current    map[string]bool                         // the prepared statements that this transaction has found up to date
+	pending    []string                                // statements that the next pipeline must begin with
 }
 
 // RunGroup implements sqlagent.Engine.
@@ -81,7 +51,11 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 	}
 	defer conn.Release()
 	pg := conn.Conn().PgConn()
-	tx := &groupTx{conn: conn.Conn(), current: map[string]bool{}, pending: []string{beginGroup, groupSettings, deferConstraints, setSavepoint}}
+	if err := e.keyReaders.refresh(ctx, pg); err != nil {
+		return err
+	}
+	tx := &groupTx{conn: conn.Conn(), keyReaders: &e.keyReaders, current: map[string]bool{}}
+	tx.pending = []string{beginGroup, groupSettings, deferConstraints, setSavepoint}
 	if tx.prepared, _ = pg.CustomData()[groupStatements].(map[string]*pgconn.StatementDescription); tx.prepared == nil {
 		tx.prepared = map[string]*pgconn.StatementDescription{}
 		pg.CustomData()[groupStatements] = tx.prepared
@@ -94,9 +68,26 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 
 func lost(cause error) error { return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost, cause) }
 
+// Lock implements sqlagent.GroupTx.
+func (tx *groupTx) Lock(ctx context.Context, locks sqlagent.KeyLocks) error {
+	if err := tx.prepare(ctx, lockKeys); err != nil {
+		return err
+	}
+	return tx.conclude(tx.exchange(ctx, func(p *pgconn.Pipeline) {
+		tx.sendOwn(p, lockKeys, lockArguments(locks))
+	}, func(p *pgconn.Pipeline) error {
+		_, err := skipResults(p, 1)
+		return err
+	}))
+}
+
 // Try implements sqlagent.GroupTx.
 func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work) error {
-	err := tx.try(ctx, rows, work)
+	return tx.conclude(tx.try(ctx, rows, work))
+}
+
+// conclude keeps or undoes what has followed the savepoint, and classifies its error.
+func (tx *groupTx) conclude(err error) error {
 	switch {
 	case len(tx.pending) > 0: // nothing was sent
 	case err == nil:
@@ -128,6 +119,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 	if err != nil {
 		return err
 	}
+	readsKeys := make([]bool, len(work))
 	err = tx.exchange(ctx, func(p *pgconn.Pipeline) {
 		for _, text := range unverified {
 			p.SendPrepare("", text, nil)
@@ -135,8 +127,12 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		for _, s := range rows {
 			tx.sendOwn(p, s.SQL, s.Params)
 		}
-		for _, w := range work {
-			for _, step := range w.Steps {
+		for call, w := range work {
+			readsKeys[call] = tx.keyReaders.mayRunIn(w.Steps)
+			for n, step := range w.Steps {
+				if readsKeys[call] && beginsPhase(w.Steps, n) {
+					tx.sendOwn(p, forgetKeys, nil)
+				}
 				for i := range step.Statements {
 					tx.send(p, step.Statements[i].SQL, args[0])
 					args = args[1:]
@@ -151,8 +147,8 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		if err := expectChanged(p, len(rows), len(work)); err != nil {
 			return err
 		}
-		for _, w := range work {
-			if err := readWork(p, w); err != nil {
+		for call, w := range work {
+			if err := readWork(p, w, readsKeys[call]); err != nil {
 				return err
 			}
 		}
@@ -197,7 +193,7 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args
 		for _, step := range w.Steps {
 			for i := range step.Statements {
 				s := &step.Statements[i]
-				values, err := tx.prepareStatement(ctx, s)
+				values, err := tx.prepareStatement(ctx, s, step.Control)
 				if err != nil { // not wrapped: it is no vote, because the branch may have an earlier one
 					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
 				}
@@ -218,9 +214,9 @@ func lostOrBlocked(err error) error {
 	return nil
 }
 
-func (tx *groupTx) prepareStatement(ctx context.Context, s *sqlagent.Statement) (args [][]byte, err error) {
+func (tx *groupTx) prepareStatement(ctx context.Context, s *sqlagent.Statement, control bool) (args [][]byte, err error) {
 	if tx.prepared[s.SQL] == nil {
-		if err = checkText(s); err == nil {
+		if err = checkText(s); err == nil || control {
 			err = tx.prepare(ctx, s.SQL)
 		}
 	}
@@ -281,9 +277,14 @@ func expectChanged(p *pgconn.Pipeline, statements, rows int) error {
 	return nil
 }
 
-func readWork(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
+func readWork(p *pgconn.Pipeline, w *sqlagent.Work, readsKeys bool) (err error) {
 	w.Results = make([]sqlagent.Result, len(w.Steps))
 	for i := 0; i < len(w.Steps) && err == nil; i++ {
+		if readsKeys && beginsPhase(w.Steps, i) {
+			if _, err := skipResults(p, 1); err != nil {
+				return err
+			}
+		}
 		w.Results[i], err = w.Steps[i].Run(func(_ int, r *sqlagent.StatementResult) error {
 			rows, err := nextResult(p)
 			if err != nil {

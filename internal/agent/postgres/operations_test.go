@@ -55,7 +55,7 @@ operations:
 	defer running.Wait()
 	defer stop()
 	eventually(t, func() error { // declared operations wait for the registration
-		_, err := decode(ctx, a.catalog, []byte(debit), 0)
+		_, err := decode(ctx, a.catalog, "", []byte(debit), 0)
 		return err
 	})
 	vote(t, a, prepareCall(newID(), op(take5)), "no", "--allow-sql")
@@ -77,7 +77,7 @@ operations:
 	a.mustExecute(t, executeCall(id, debit), `{"statements":[{"row_count":1}]}`)
 	writeOperations(t, path, fmt.Sprintf(file, "SELECT $1::int + $2::int"))
 	eventually(t, func() error {
-		if op, err := decode(t.Context(), a.catalog, []byte(debit), 0); err != nil || !onlyQueries(op) {
+		if op, err := decode(t.Context(), a.catalog, "", []byte(debit), 0); err != nil || !onlyQueries(op) {
 			return errors.Join(errors.New("the file was not reloaded"), err)
 		}
 		return nil

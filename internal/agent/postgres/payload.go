@@ -13,8 +13,8 @@ import (
 
 // decode returns the statements of the payload at index in its branch. Its error is a no vote, unless the call
 // must be retried. The result shares memory with payload.
-func decode(ctx context.Context, catalog *sqlagent.Catalog, payload []byte, index int) (*sqlagent.Operation, error) {
-	op, err := catalog.Resolve(ctx, payload, index)
+func decode(ctx context.Context, catalog *sqlagent.Catalog, transaction string, payload []byte, index int) (*sqlagent.Operation, error) {
+	op, err := catalog.Resolve(ctx, transaction, payload, index)
 	if err != nil {
 		return nil, err
 	}

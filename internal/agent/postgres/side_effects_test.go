@@ -88,7 +88,7 @@ func TestStatementsWithSessionEffectsAreRejected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := decode(t.Context(), nil, payload, 0); (err != nil) != refused {
+		if _, err := decode(t.Context(), nil, "", payload, 0); (err != nil) != refused {
 			t.Errorf("%s: %v", sql, err)
 		}
 	}

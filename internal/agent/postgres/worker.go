@@ -50,7 +50,7 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 		if i < b.Executed && w.catalog != nil {
 			continue // the file may have changed since; wroteSetting records what the operation did
 		}
-		op, err := decode(ctx, w.catalog, payload, i)
+		op, err := decode(ctx, w.catalog, b.Transaction, payload, i)
 		if err != nil {
 			return nil, err
 		}
@@ -95,7 +95,7 @@ func (*worker) RejectsCommits() {}
 
 // Execute runs the statements of the last operation. It classifies errors in the same way as Prepare.
 func (w *worker) Execute(ctx context.Context, tx *sql.Tx, b participant.Branch) (json.RawMessage, error) {
-	op, err := decode(ctx, w.catalog, b.Operations[b.Executed], b.Executed)
+	op, err := decode(ctx, w.catalog, b.Transaction, b.Operations[b.Executed], b.Executed)
 	if err != nil {
 		return nil, err
 	}

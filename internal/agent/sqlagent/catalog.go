@@ -34,15 +34,16 @@ const (
 //
 // A nil Catalog stands for an agent without a file, which accepts only SQL.
 type Catalog struct {
-	path     string
-	dialect  Dialect
-	allowSQL bool
-	check    CheckFunc
-	register func(context.Context) error // returns once the change is no longer pending
-	pending  func(context.Context) (bool, error)
-	log      *slog.Logger
-	versions atomic.Pointer[versions]
-	valid    prometheus.Gauge
+	path      string
+	dialect   Dialect
+	allowSQL  bool
+	isolation string // the value of --isolation
+	check     CheckFunc
+	register  func(context.Context) error // returns once the change is no longer pending
+	pending   func(context.Context) (bool, error)
+	log       *slog.Logger
+	versions  atomic.Pointer[versions]
+	valid     prometheus.Gauge
 
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
 	reserves     atomic.Bool // an operation of some file has reserved
@@ -108,7 +109,8 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 
 func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
-		path: s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
+		isolation: s.Isolation,
+		path:      s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
@@ -120,6 +122,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 		return nil, err
 	}
 	c.logWarnings(file.warnings)
+	c.warnAboutIsolation(file.operations)
 	c.loaded, c.groupMetrics = file.text, newGroupMetrics()
 	c.onlyReserves = !c.allowSQL && file.operations.countReserving() == len(file.operations)
 	c.reserves.Store(file.operations.countReserving() > 0)
@@ -146,6 +149,13 @@ func readFile(path string, dialect Dialect) (file parsedFile, err error) {
 func (c *Catalog) logWarnings(warnings []string) {
 	for _, warning := range warnings {
 		c.log.Warn("the operations file may have a mistake", "file", c.path, "warning", warning)
+	}
+}
+
+func (c *Catalog) warnAboutIsolation(file operationsFile) {
+	stricter := c.isolation == "serializable" || c.isolation == "repeatable read"
+	if stricter && file.countReserving() > 0 {
+		c.log.Warn("--isolation does not apply to operations that reserve: they run at read committed, and their lock keys isolate them", "isolation", c.isolation)
 	}
 }
 
@@ -185,6 +195,7 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	}
 	c.reserves.CompareAndSwap(false, file.countReserving() > 0)
 	c.logWarnings(warnings)
+	c.warnAboutIsolation(file)
 	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
 	if err := c.apply(ctx); err != nil {
@@ -211,7 +222,7 @@ func (c *Catalog) apply(ctx context.Context) error {
 
 // Resolve returns the statements of the payload at index in its branch. Its error is a no vote, or wraps
 // participant.ErrOverloaded if the call must be retried.
-func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Operation, error) {
+func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byte, index int) (*Operation, error) {
 	orVote := func(op *Operation, err error) (*Operation, error) {
 		if err != nil {
 			return nil, No(ClassPayload, "operations[%d]: %v", index, err)
@@ -237,6 +248,7 @@ func (c *Catalog) Resolve(ctx context.Context, payload []byte, index int) (*Oper
 	case in.reserves(): // Reservations.Prepare has taken every branch that can run it
 		return nil, refuseMixed(name)
 	default:
+		in.args.identify(transaction, index)
 		return in.args.bind(in.statements), nil
 	}
 }

@@ -100,7 +100,7 @@ func (c *testCatalog) write(text string, polls int) {
 func (c *testCatalog) expect(payload, want string) {
 	c.t.Helper()
 	var got string
-	switch op, err := c.Resolve(c.t.Context(), []byte(payload), 0); {
+	switch op, err := c.Resolve(c.t.Context(), "", []byte(payload), 0); {
 	case errors.Is(err, participant.ErrOverloaded):
 		got = "retry"
 	case err != nil:

@@ -27,6 +27,8 @@ type template struct {
 	definition    *definition            // nil unless the operation reserves
 	allStatements []templateStatement    // statements, and then those of definition
 	disabled      atomic.Pointer[string] // why the server rejects one of the statements; nil if it does not
+
+	deriveLocks func(declare.Payload) ([]wire.DeclaredLock, error) // nil unless the operation reserves
 }
 
 // templateStatement is a statement of the file. Its JSON is part of a stored definition.
@@ -36,6 +38,8 @@ type templateStatement struct {
 	Lists  []bool       `json:"lists,omitempty"`
 	Expect *Expectation `json:"expect,omitempty"`
 	line   int
+
+	readsGeneratedKey bool
 }
 
 // arguments has what the database gets for each parameter.
@@ -59,7 +63,8 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 // invocation is a declared operation with its arguments.
 type invocation struct {
 	*template
-	args arguments
+	args  arguments
+	locks []wire.DeclaredLock // in every spelling; only of an operation that reserves
 }
 
 // countReserving returns the number of operations that reserve.
@@ -103,7 +108,11 @@ func (f operationsFile) expand(name string, payload declare.Payload) (invocation
 			return invocation{}, fmt.Errorf("%s has no parameter %.64q%s", name, field, didYouMean(field, t.Params))
 		}
 	}
-	return invocation{t, values}, nil
+	if !t.reserves() {
+		return invocation{template: t, args: values}, nil
+	}
+	locks, err := t.deriveLocks(payload)
+	return invocation{t, values, locks}, err
 }
 
 // sameDeclaration reports whether the coordinator derives the same locks for both. nil equals nothing.

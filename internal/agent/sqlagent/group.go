@@ -33,6 +33,9 @@ const (
 
 // GroupTx is a local transaction at read committed that runs the work of several calls.
 type GroupTx interface {
+	// Lock takes key locks until the transaction ends. The error wraps ErrBlocked if they were not granted soon. After
+	// any other error, the transaction cannot continue.
+	Lock(ctx context.Context, locks KeyLocks) error
 	// Try runs the statements for the outcome rows and then the work, in as few round trips as it can, and sets the work's
 	// results. The error is ErrRowState unless those statements change one row for each Work. Nothing that one changes in
 	// the session may reach the next. After an error it undoes all of this work, but not that of earlier calls of Try.
@@ -44,7 +47,7 @@ type GroupTx interface {
 	Commit(ctx context.Context, closing []agentlink.Statement) error
 }
 
-// Errors of GroupTx.Try.
+// Errors of GroupTx.
 var (
 	ErrBlocked   = errors.New("the work is waiting for a lock, or is slow")
 	ErrGroupLost = errors.New("the group's transaction cannot continue")
@@ -64,6 +67,7 @@ type member struct {
 	plan       plan
 	wasRefused bool // it is the decision of a branch that voted no
 	keys       []string
+	locks      KeyLocks
 	left       chan struct{}
 
 	done      bool // the group has committed it
@@ -135,6 +139,7 @@ func (g *groups) run(ctx context.Context, m *member, alone func() error) error {
 	}
 	if !m.wasRefused {
 		m.keys = m.plan.keys()
+		m.locks = m.plan.keyLocks()
 	}
 	for first := true; first || m.postponed; first = false {
 		if err := g.blocked.await(ctx, m.keys); err != nil {
@@ -195,7 +200,11 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
 	run := groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked}
 	err := g.engine.RunGroup(ctx, func(tx GroupTx) error {
-		for rest := members; len(rest) > 0; {
+		rest, err := run.lock(ctx, tx, members)
+		if err != nil {
+			return err
+		}
+		for len(rest) > 0 {
 			n := len(rest)
 			if next := slices.IndexFunc(rest, (*member).prepares); g.refusing && next >= 0 { // trying them together would be wasted
 				n = max(next, 1)
@@ -232,26 +241,66 @@ type groupRun struct {
 	waits    int
 }
 
+// ready returns the candidates that can run now, and postpones the others.
+func (r *groupRun) ready(candidates []*member) []*member {
+	members := make([]*member, 0, len(candidates))
+	for _, m := range candidates {
+		m.postponed = r.blocked.find(m.keys) != nil || m.isSlow()
+		if !m.postponed && r.waits < maxBlockedMembers {
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
+// lock returns the candidates whose key locks it has taken. It asks for all at once, so that the groups of two instances
+// take turns instead of deadlocking. If that takes too long, it finds the calls that must wait alone.
+func (r *groupRun) lock(ctx context.Context, tx GroupTx, candidates []*member) (locked []*member, err error) {
+	members := r.ready(candidates)
+	var locks KeyLocks
+	for _, m := range members {
+		locks = append(locks, m.locks...)
+	}
+	if len(locks) == 0 {
+		return members, nil
+	}
+	if err := tx.Lock(ctx, locks.sorted()); !errors.Is(err, ErrBlocked) {
+		return members, err
+	}
+	if len(members) == 1 {
+		r.waits++
+		members[0].blockedOn = r.blocked.block(members[0].keys)
+		return nil, nil
+	}
+	for i := range members {
+		one, err := r.lock(ctx, tx, members[i:i+1])
+		if err != nil {
+			return nil, err
+		}
+		locked = append(locked, one...)
+	}
+	return locked, nil
+}
+
 // try runs members together. If that fails, it runs each by itself, so none runs more than twice, and none sees the
 // work of one that has failed.
 func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) error {
-	members, work := make([]*member, 0, len(candidates)), make([]*Work, 0, len(candidates))
-	calls := make([]agentlink.Member[participant.Call], 0, len(candidates))
-	for _, m := range candidates {
-		if m.postponed = r.blocked.find(m.keys) != nil || m.isSlow(); !m.postponed {
-			members, work = append(members, m), append(work, &m.Work)
-			calls = append(calls, agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused})
-		}
-	}
-	if len(members) == 0 || r.waits >= maxBlockedMembers {
+	members := r.ready(candidates)
+	if len(members) == 0 {
 		return nil
+	}
+	work := make([]*Work, len(members))
+	calls := make([]agentlink.Member[participant.Call], len(members))
+	for i, m := range members {
+		work[i] = &m.Work
+		calls[i] = agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused}
 	}
 	var no *voteError
 	switch m, err := members[0], tx.Try(ctx, r.script.Rows(calls), work); {
 	case err == nil:
 		for _, m := range members {
 			if m.prepares() {
-				m.vote = r.script.Accept(m.call, m.plan.voteResults(m.Results))
+				m.vote = r.script.Accept(m.call, m.plan.voteResults(m.Steps, m.Results))
 			}
 		}
 		r.finished = append(r.finished, members...)

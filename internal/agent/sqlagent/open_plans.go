@@ -65,6 +65,9 @@ func (p plan) bytes() (n int) {
 		for _, value := range in.args {
 			n += len(value)
 		}
+		for _, lock := range in.locks {
+			n += len(lock.Key)
+		}
 	}
 	return n
 }

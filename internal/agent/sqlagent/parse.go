@@ -124,6 +124,9 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 	if t.statements = t.allStatements[:len(fields.Statements)+len(fields.Reserve)]; len(reserving) == 0 {
 		return t, nil
 	}
+	if t.deriveLocks, err = declare.Deriver(t.Declaration); err != nil {
+		return nil, err
+	}
 	ending := t.allStatements[len(t.statements):]
 	t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
 	return t, cmp.Or(p.checkPhases(t, name.Line, fields.Cancel != nil), t.definition.seal())
@@ -202,8 +205,12 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 	if s.SQL, err = checkedText(&fields.SQL, `"sql"`, p.checkSQL); err != nil {
 		return s, err
 	}
+	s.readsGeneratedKey = readsGeneratedKey.MatchString(s.SQL)
 	for _, name := range fields.Args {
-		kind, declared := declare.ParseType(params[name])
+		kind, declared := declare.ParseType(cmp.Or(params[name], identityTypes[name]))
+		if !declared && strings.HasPrefix(name, "assent.") {
+			return s, fmt.Errorf("line %d: args names %.64q, but the agent provides only %s and %s", node.Line, name, transactionArgument, positionArgument)
+		}
 		if !declared {
 			return s, fmt.Errorf("line %d: args names %.64q, which is not among the operation's params%s; write constants in the SQL", node.Line, name, didYouMean(name, params))
 		}

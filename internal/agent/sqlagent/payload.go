@@ -23,6 +23,8 @@ const (
 // Operation is the payload of an operation.
 type Operation struct {
 	Statements []Statement `json:"statements"`
+
+	key string // how errors name the list; empty for "statements"
 }
 
 // Statement is one SQL statement with the values of its placeholders.

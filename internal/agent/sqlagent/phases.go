@@ -9,7 +9,7 @@ import (
 var (
 	writingClause     = regexp.MustCompile(`(?i)(?:^|[()])\s*(?:insert|update|delete|merge|replace)\s+[^\s(]`)
 	generatesKey      = regexp.MustCompile(`(?i)\b(?:insert|nextval)\b`)
-	readsGeneratedKey = regexp.MustCompile(`(?i)\b(lastval|currval|last_insert_id)\s*\(`)
+	readsGeneratedKey = regexp.MustCompile(`(?i)\b(lastval|currval|last_insert_id)"?\s*\(`)
 )
 
 // checkPhases reports where the reserve, confirm and cancel of an operation do not fit together.
@@ -25,7 +25,7 @@ func (p *parser) checkPhases(t *template, line int, cancelGiven bool) error {
 		for _, s := range phase {
 			code := p.dialect.code(s.SQL)
 			if match := readsGeneratedKey.FindSubmatch(code); match != nil {
-				return fmt.Errorf("line %d: %s() would return the key of another transaction, because each phase runs in its own: pass the row's key as a parameter", s.line, match[1])
+				return fmt.Errorf("line %d: %s() would return the key of another transaction, because each phase runs in its own: identify the row by assent.transaction and assent.position", s.line, match[1])
 			}
 			if generatesKey.Match(code) {
 				break

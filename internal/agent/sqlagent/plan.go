@@ -24,6 +24,7 @@ type definition struct {
 	encoded json.RawMessage
 	version string
 	pace    pace
+	proven  provenValues
 }
 
 // seal derives the version from the statements.
@@ -47,6 +48,7 @@ type reserved struct {
 	Version string    `json:"version"`
 	Args    arguments `json:"args"`
 	Keys    []string  `json:"keys,omitempty"`
+	Locks   KeyLocks  `json:"locks"` // nil in a record of 0.5.0
 }
 
 // plan is the operations of a branch that reserves.
@@ -58,8 +60,16 @@ type Step struct {
 	Index int // the operation's position in its branch
 	// NeedsRows is false if only the row counts of the statements matter.
 	NeedsRows bool
+	// Control marks the agent's own statements around a rehearsal, which a file could not have.
+	Control bool
 
-	source []templateStatement
+	source    []templateStatement
+	rehearsed bool // a later step undoes it
+}
+
+// ReadsGeneratedKey reports whether the text of a statement asks the session for the last key that it has generated.
+func (s Step) ReadsGeneratedKey() bool {
+	return slices.ContainsFunc(s.source, func(s templateStatement) bool { return s.readsGeneratedKey })
 }
 
 // Run is Operation.Run for the step.
@@ -69,7 +79,7 @@ func (s Step) Run(execute func(statement int, r *StatementResult) error) (Result
 
 // plan returns the operations of a branch that reserves. It returns neither a plan nor an error for any other branch.
 // Its errors are like those of Resolve.
-func (c *Catalog) plan(ctx context.Context, payloads []json.RawMessage) (plan, error) {
+func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.RawMessage) (plan, error) {
 	if c == nil || !c.reserves.Load() {
 		return nil, nil
 	}
@@ -93,6 +103,7 @@ func (c *Catalog) plan(ctx context.Context, payloads []json.RawMessage) (plan, e
 				return nil, err
 			}
 			if in.reserves() {
+				in.args.identify(transaction, i)
 				p = append(p, in)
 			}
 		}
@@ -112,7 +123,7 @@ func refuseMixed(name string) error {
 func (p plan) record() json.RawMessage {
 	record := make([]reserved, len(p))
 	for i, in := range p {
-		record[i] = reserved{in.definition.version, arguments{}, in.keys(nil)}
+		record[i] = reserved{in.definition.version, arguments{}, in.keys(nil), keyLocksOf(in.locks)}
 		for _, s := range in.allStatements[len(in.statements):] {
 			for _, name := range s.Params {
 				record[i].Args[name] = in.args[name]
@@ -149,8 +160,9 @@ func (p plan) endSteps(phase participant.Phase) []Step {
 	return steps
 }
 
-// voteResults returns the results to send with the vote, given those of reserveSteps.
-func (p plan) voteResults(results []Result) []json.RawMessage {
+// voteResults returns the results to send with the vote, given the prepare's steps and their results.
+func (p plan) voteResults(steps []Step, results []Result) []json.RawMessage {
+	results = results[slices.IndexFunc(steps, func(s Step) bool { return !s.rehearsed }):]
 	for i, in := range p {
 		if in.commutes() {
 			results[i] = Result{Encoded: json.RawMessage(null)}

@@ -1,6 +1,7 @@
 package sqlagent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -24,10 +25,11 @@ const (
 type StatementError struct {
 	Operation, Statement int
 	Err                  error
+	key                  string // see Operation
 }
 
 func (e *StatementError) Error() string {
-	return fmt.Sprintf("operations[%d].statements[%d]: %v", e.Operation, e.Statement, e.Err)
+	return fmt.Sprintf("operations[%d].%s[%d]: %v", e.Operation, cmp.Or(e.key, "statements"), e.Statement, e.Err)
 }
 
 func (e *StatementError) Unwrap() error { return e.Err }
@@ -71,16 +73,26 @@ func VoteFor(err error) error {
 type voteError struct {
 	class Class
 	error
+	cause error // see WithCause; not wrapped, or the SDK would act on it
 }
 
 func (e *voteError) Unwrap() error { return e.error }
 
+// WithCause returns err. If that is a vote, it records the error from which the vote was made.
+func WithCause(err, cause error) error {
+	var no *voteError
+	if errors.As(err, &no) {
+		no.cause = cause
+	}
+	return err
+}
+
 // No is participant.No with a class.
 func No(class Class, format string, args ...any) error {
-	return &voteError{class, participant.No(fmt.Sprintf(format, args...))}
+	return &voteError{class: class, error: participant.No(fmt.Sprintf(format, args...))}
 }
 
 // Conflict is participant.Conflict with a class.
 func Conflict(class Class, format string, args ...any) error {
-	return &voteError{class, participant.Conflict(fmt.Sprintf(format, args...))}
+	return &voteError{class: class, error: participant.Conflict(fmt.Sprintf(format, args...))}
 }

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,8 +24,9 @@ type Link = agentlink.Link[participant.Call, participant.Vote]
 
 // Engine runs the statements of reservations on one kind of server.
 type Engine interface {
-	// RunAlone runs steps in a local transaction of the SDK. Its errors are those of a participant.Preparer.
-	RunAlone(ctx context.Context, tx *sql.Tx, steps []Step) ([]Result, error)
+	// RunAlone takes the locks, runs the steps and then checks deferred constraints, in a local transaction of the SDK.
+	// Its errors are those of a participant.Preparer.
+	RunAlone(ctx context.Context, tx *sql.Tx, locks KeyLocks, steps []Step) ([]Result, error)
 	// RunGroup calls f with a new local transaction, which it rolls back unless f has committed it. It must not wait
 	// for a connection that anything else can take. Only one call runs at a time.
 	RunGroup(ctx context.Context, f func(GroupTx) error) error
@@ -79,21 +82,22 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 	if c.Executed > 0 {
 		return v, false, nil
 	}
-	p, unfit := r.catalog.plan(ctx, c.Operations)
+	p, unfit := r.catalog.plan(ctx, c.Transaction, c.Operations)
 	if p == nil && unfit == nil {
 		return v, false, nil
 	}
-	steps := p.reserveSteps(c.OnePhase)
+	steps, rehearsed := p.prepareSteps(c.OnePhase)
 	c = r.link.SDK.AsReservation(c, p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
 		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
 		results, err := []Result(nil), unfit
 		if err == nil {
-			results, err = r.engine.RunAlone(ctx, tx, steps)
+			results, err = r.engine.RunAlone(ctx, tx, p.keyLocks(), steps)
 		}
 		if r.metrics.CountVote(err, false); err != nil {
 			return nil, err
 		}
-		return p.voteResults(results), nil
+		p.markProven(rehearsed)
+		return p.voteResults(steps, results), nil
 	})
 	v, err = participant.Carry(ctx, r.sdk, c, func(ctx context.Context) (participant.Vote, error) {
 		if err := r.storeDefinitions(ctx, p); err != nil {
@@ -112,6 +116,9 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		}
 		if m.done {
 			r.metrics.CountVote(m.refusal, false)
+		}
+		if m.done && m.refusal == nil {
+			p.markProven(rehearsed)
 		}
 		// After a vote from the SDK, the row may be that of another instance, which had another file.
 		if m.done && !c.OnePhase {
@@ -186,21 +193,41 @@ func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, decision outcom
 		if err != nil {
 			return err
 		}
-		p[i], keys = invocation{&template{definition: d}, entry.Args}, append(keys, entry.Keys...)
+		p[i], keys = invocation{template: &template{definition: d}, args: entry.Args}, append(keys, entry.Keys...)
 	}
 	turn, err := r.ending.acquire(ctx, keys)
 	if err != nil {
 		return err
 	}
 	defer r.ending.unblock(turn)
-	for _, step := range p.endSteps(phase) {
-		if _, err := r.engine.RunAlone(ctx, tx, []Step{step}); err != nil {
-			d := p[step.Index].definition
-			_, key := d.ending(phase)
-			return fmt.Errorf("the %s of %s failed: %w", key, d.Name, err)
-		}
+	if _, err := r.engine.RunAlone(ctx, tx, storedKeyLocks(record), p.endSteps(phase)); err != nil {
+		return p.endingError(phase, err)
 	}
 	return nil
+}
+
+// endingError names the operation whose confirm or cancel has failed with err, or all if no statement has caused it.
+func (p plan) endingError(phase participant.Phase, err error) error {
+	cause := err
+	var no *voteError
+	if errors.As(err, &no) {
+		cause = no.cause
+	}
+	if errors.Is(cause, ErrKeyLocks) { // the reservation needs no repair
+		return err
+	}
+	var at *StatementError
+	if errors.As(cause, &at) {
+		p = p[at.Operation : at.Operation+1]
+	}
+	var names []string
+	for _, in := range p {
+		if !slices.Contains(names, in.definition.Name) {
+			names = append(names, in.definition.Name)
+		}
+	}
+	_, key := p[0].definition.ending(phase)
+	return fmt.Errorf("the %s of %s failed: %w", key, strings.Join(names, " and "), err)
 }
 
 func (r *Reservations) loadDefinition(ctx context.Context, tx *sql.Tx, version string) (*definition, error) {
@@ -211,6 +238,11 @@ func (r *Reservations) loadDefinition(ctx context.Context, tx *sql.Tx, version s
 	d := new(definition)
 	if err := json.Unmarshal(encoded, d); err != nil {
 		return nil, fmt.Errorf("read the stored statements of version %s: %w", version, err)
+	}
+	for _, statements := range [][]templateStatement{d.Confirm, d.Cancel} {
+		for i := range statements {
+			statements[i].readsGeneratedKey = readsGeneratedKey.MatchString(statements[i].SQL)
+		}
 	}
 	return d, nil
 }

@@ -39,7 +39,7 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 			err = s.Expect.unmet(r.RowCount)
 		}
 		if err != nil {
-			return Result{}, &StatementError{Operation: index, Statement: i, Err: err}
+			return Result{}, &StatementError{Operation: index, Statement: i, Err: err, key: op.key}
 		}
 		bytes = r.bytes
 		hasRows = hasRows || r.Rows != nil || r.LastInsertID != 0

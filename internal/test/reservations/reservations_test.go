@@ -36,6 +36,7 @@ var commonCases = cases{
 
 func (s server) run(t *testing.T, more cases) {
 	all := maps.Clone(commonCases)
+	maps.Copy(all, ledgerCases)
 	maps.Copy(all, more)
 	for name, run := range all {
 		t.Run(name, func(t *testing.T) { run(t, s(t)) })
@@ -46,6 +47,7 @@ var postgresCases = cases{
 	"settings stay in their branch":    settingsStayInTheirBranch,
 	"a slow operation avoids groups":   slowOperationAvoidsGroups,
 	"deferred constraints":             deferredConstraints,
+	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
 	"statements follow a changed type": statementsFollowAChangedType,
 }
 
@@ -304,7 +306,11 @@ func besideStatements(t *testing.T, d *database) {
   empty:
     locks: [account/2]
     statements: [{sql: UPDATE account SET balance = 0 WHERE id = 2}]
+  whoami:
+    statements: [{sql: "SELECT concat(lower($1), '/', 0 + $2) AS me", args: [assent.transaction, assent.position]}]
 `)
+	asking := prepare(`{"op":"whoami"}`, `{"op":"whoami"}`)
+	in.vote(asking, "read.only .*"+asking.Transaction+"/0.*"+asking.Transaction+"/1")
 	const empty = `{"op":"empty"}`
 	in.vote(prepare(empty, debit(1, 1)), "no debit reserves, so it cannot")
 	early := prepare(debit(1, 1))

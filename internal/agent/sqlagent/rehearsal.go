@@ -1,0 +1,131 @@
+package sqlagent
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/participant"
+)
+
+// A rehearsal runs statements behind a savepoint and undoes them, to find a reason for refusing the branch while that
+// is still possible. A prepare has up to three, shown here in brackets for two operations:
+//
+//	[reserve 0, confirm 0, reserve 1, confirm 1]   reserve 0, reserve 1   [confirm 0, confirm 1]   [cancel 1, cancel 0]
+
+var (
+	beginRehearsal = &Operation{Statements: []Statement{{SQL: "SAVEPOINT assent_rehearsal"}}}
+	undoRehearsal  = &Operation{Statements: []Statement{{SQL: "ROLLBACK TO SAVEPOINT assent_rehearsal"}, {SQL: "RELEASE SAVEPOINT assent_rehearsal"}}}
+
+	decisions = [...]participant.Phase{participant.PhaseCommit, participant.PhaseRollback}
+)
+
+func rehearse(steps []Step) []Step {
+	steps = slices.Concat([]Step{{Operation: beginRehearsal, Control: true}}, steps, []Step{{Operation: undoRehearsal, Control: true}})
+	for i := range steps {
+		steps[i].rehearsed = true
+		steps[i].NeedsRows = false
+	}
+	return steps
+}
+
+// prepareSteps returns reserveSteps with the rehearsals that the branch needs, and the decisions that those include.
+func (p plan) prepareSteps(onePhase bool) (steps []Step, rehearsed []participant.Phase) {
+	steps = p.reserveSteps(onePhase)
+	if p.dependsOnOwnConfirm() {
+		steps = append(rehearse(p.sequentialSteps()), steps...)
+	}
+	if onePhase { // its confirms precede the vote anyway
+		return steps, nil
+	}
+	for _, phase := range decisions {
+		if slices.ContainsFunc(p, func(in invocation) bool { return !in.isProven(phase) }) {
+			steps = append(steps, rehearse(p.trialSteps(phase))...)
+			rehearsed = append(rehearsed, phase)
+		}
+	}
+	return steps, rehearsed
+}
+
+// sequentialSteps returns the work of the operations as if each committed before the next began.
+func (p plan) sequentialSteps() (steps []Step) {
+	confirms := p.endSteps(participant.PhaseCommit)
+	for i, reserve := range p.reserveSteps(false) {
+		confirms[i].key = "confirm"
+		steps = append(steps, reserve, confirms[i])
+	}
+	return steps
+}
+
+// trialSteps returns the work of a decision without its expectations, which are about the rows at the time of the decision.
+func (p plan) trialSteps(phase participant.Phase) []Step {
+	steps := p.endSteps(phase)
+	for _, step := range steps {
+		_, step.key = p[step.Index].definition.ending(phase)
+		for i := range step.Statements {
+			step.Statements[i].Expect = nil
+		}
+	}
+	return steps
+}
+
+// dependsOnOwnConfirm reports whether an operation shares a key with an earlier one that has a confirm, and one of the
+// two has it exclusively. Its reserve would not see that confirm. A key includes the keys below it.
+func (p plan) dependsOnOwnConfirm() bool {
+	if len(p) < 2 {
+		return false
+	}
+	var all, exclusive keyTree // of the earlier operations that have a confirm
+	for _, in := range p {
+		for _, lock := range in.locks {
+			if exclusive.overlaps(lock.Key) || lock.Mode == wire.Exclusive && all.overlaps(lock.Key) {
+				return true
+			}
+		}
+		if len(in.definition.Confirm) == 0 {
+			continue
+		}
+		for _, lock := range in.locks {
+			all.add(lock.Key)
+			if lock.Mode == wire.Exclusive {
+				exclusive.add(lock.Key)
+			}
+		}
+	}
+	return false
+}
+
+// keyTree is a set of keys.
+type keyTree struct {
+	nodes map[string]bool // true for a member, and false for any other ancestor of one
+}
+
+func (t *keyTree) add(key string) {
+	if t.nodes == nil {
+		t.nodes = map[string]bool{}
+	}
+	t.nodes[key] = true
+	for key != wire.WholeService {
+		key = parentKey(key)
+		if _, known := t.nodes[key]; !known {
+			t.nodes[key] = false
+		}
+	}
+}
+
+// overlaps reports whether key is a member, or is above or below one.
+func (t *keyTree) overlaps(key string) bool {
+	_, found := t.nodes[key]
+	for !found && key != wire.WholeService {
+		key = parentKey(key)
+		found = t.nodes[key]
+	}
+	return found
+}
+
+func parentKey(key string) string {
+	if at := strings.LastIndexByte(key, '/'); at > 0 {
+		return key[:at]
+	}
+	return wire.WholeService
+}

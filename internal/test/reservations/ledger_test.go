@@ -1,0 +1,222 @@
+//go:build integration
+
+package reservations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/participant"
+)
+
+var ledgerCases = cases{
+	"two instances do not overdraw a sum":  twoInstancesDoNotOverdraw,
+	"decisions take the key locks":         decisionsTakeKeyLocks,
+	"a value that a decision cannot take":  unfitValueIsRefused,
+	"operations on an exclusive key":       exclusiveOperationsSeeEachOther,
+	"generated keys stay in their branch":  generatedKeysStayInTheirBranch,
+	"a decision finds the row it reserved": decisionFindsItsRow,
+}
+
+// either returns the text for the database's kind.
+func (d *database) either(postgres, mysql string) string {
+	if d.kind == "mysql" {
+		return mysql
+	}
+	return postgres
+}
+
+// withEntries creates a ledger whose balances are sums, and returns its file. The pause lets other debits overtake.
+func (d *database) withEntries() string {
+	d.exec("CREATE TABLE entry (txn varchar(36), leg int, owner varchar(20), amount int, posted int, PRIMARY KEY (txn, leg))")
+	return bank + `
+  take:
+    params: {owner: string, amount: integer, padding: {type: string, default: ""}}
+    locks: [{key: "owner/{owner}", mode: commute}]
+    reserve:
+      - {sql: "SELECT 1 FROM entry WHERE owner = lower($1) HAVING coalesce(sum(amount), 0) + $2 <= 100", args: [owner, amount], expect: {rows: 1}}
+      - {sql: "SELECT ` + d.either("pg_sleep", "sleep") + `(0.003)"}
+      - {sql: "INSERT INTO entry VALUES ($1, $2, lower($3), $4, 0)", args: [assent.transaction, assent.position, owner, amount]}
+    confirm:
+      - {sql: "UPDATE entry SET posted = 1 WHERE txn = $1 AND leg = $2", args: [assent.transaction, assent.position], expect: {rows: 1}}
+    cancel:
+      - {sql: "DELETE FROM entry WHERE txn = $1 AND leg = $2", args: [assent.transaction, assent.position], expect: {rows: 1}}
+`
+}
+
+func take(owner string, amount int) string {
+	return fmt.Sprintf(`{"op":"take","owner":%q,"amount":%d}`, owner, amount)
+}
+
+// alone makes a payload too large for a group.
+func alone(payload string) string {
+	return `{"padding":"` + strings.Repeat("x", 40<<10) + `",` + payload[1:]
+}
+
+func twoInstancesDoNotOverdraw(_ *testing.T, d *database) {
+	file := d.withEntries()
+	instances := []*instance{d.start(file), d.start(file)}
+	for round := range 9 {
+		concurrently(4, func(i int) {
+			payload := take(fmt.Sprint([]string{"ann", "Ann", "ANN", "anN"}[i], round), 100)
+			if i < 2*(round%3) {
+				payload = alone(payload)
+			}
+			instances[i%2].vote(prepare(payload), "(yes|no .*expected 1 rows)")
+		})
+	}
+	d.expect("SELECT concat(count(*), ' of ', count(DISTINCT owner)) FROM entry", "9 of 9")
+}
+
+// The test locks the key itself, and thereby pins the bucket and the locks that all releases must share.
+func decisionsTakeKeyLocks(t *testing.T, d *database) {
+	file := d.withEntries()
+	reserver, other := d.start(file), d.start("")
+	waiting := d.either("SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted",
+		"SELECT count(*) > 0 FROM information_schema.processlist WHERE info LIKE 'INSERT%reservation:lock%'")
+	for _, test := range []struct {
+		name   string
+		end    func(*participant.Call)
+		record string // what becomes of the record's member "locks"
+	}{
+		{"confirm in a group", reserver.commit, "locks"},
+		{"cancel alone", other.rollBack, "locks"},
+		{"confirm of a record from 0.5.0", other.commit, "other"},
+	} {
+		c := reserver.vote(prepare(take("Ann", 1)), "yes")
+		d.exec(fmt.Sprintf("UPDATE assent_outcome SET operations = "+d.either("replace(encode(operations, 'escape'), 'locks', '%s')::bytea",
+			"replace(operations, 'locks', '%s')")+" WHERE txn = '%s'", test.record, c.Transaction))
+		holder, err := d.db.Begin()
+		must(t, err)
+		_, err = holder.Exec(d.either("SELECT pg_advisory_xact_lock(1634954868, 3237)", // owner/ann
+			"UPDATE assent_outcome SET term = term + 0 WHERE txn = 'reservation:lock' AND branch = 3237"))
+		must(t, err)
+		running, ended := context.WithCancel(t.Context())
+		go func() {
+			defer ended()
+			test.end(c)
+		}()
+		for waits := false; !waits && err == nil; {
+			err = d.db.QueryRowContext(running, waiting).Scan(&waits)
+		}
+		d.expect("SELECT count(*) FROM entry WHERE posted = 0", "1")
+		if err := errors.Join(err, holder.Rollback()); err != nil {
+			t.Errorf("%s did not wait for its key: %v", test.name, err)
+		}
+		<-running.Done()
+	}
+}
+
+func decisionFindsItsRow(_ *testing.T, d *database) {
+	in := d.start(d.withEntries())
+	first := in.vote(prepare(take("ann", 1), take("ann", 1)), "yes")
+	second := in.vote(prepare(take("ann", 1), take("ann", 1)), "yes")
+	in.rollBack(first)
+	d.start("").commit(second)
+	d.expect("SELECT concat(min(txn), max(txn), sum(leg), sum(posted)) FROM entry", second.Transaction+second.Transaction+"12")
+}
+
+func unfitValueIsRefused(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE note (memo varchar(4), day date, n smallint)")
+	in := d.start(bank + `
+  note:
+    params: {memo: {type: string, default: null}, day: {type: string, default: null}, n: {type: integer, default: 1}}
+    reserve: [{sql: "SELECT count(*) AS notes FROM note"}]
+    confirm: [{sql: "INSERT INTO note (memo, n) VALUES ($1, $2)", args: [memo, n]}]
+    cancel: [{sql: "INSERT INTO note (day) VALUES ($1)", args: day}]
+`)
+	for members, phase := range map[string]string{
+		`"memo":"rent\u0000"`: "confirm", `"memo":"rental"`: "confirm", `"n":32768`: "confirm", `"n":-32769`: "confirm", `"day":"2027-02-29"`: "cancel",
+	} {
+		in.vote(prepare(`{"op":"note","memo":"rent","day":"2027-02-28"}`), `yes .*"notes":0`)
+		in.vote(prepare(`{"op":"note","n":32767}`), "yes")
+		for range 2 {
+			in.vote(prepare(debit(1, 1), `{"op":"note",`+members+`}`), `no operations\[1\].`+phase+`\[0\]`)
+			in.vote(prepare(`{"op":"note",`+members+`}`), `no operations\[0\].`+phase+`\[0\]`)
+		}
+	}
+	d.expect("SELECT count(*) FROM note", "0")
+	d.expectAccount(1, 100, 0)
+}
+
+func exclusiveOperationsSeeEachOther(_ *testing.T, d *database) {
+	in := d.start(bank + `
+  capped:
+    params: {amount: integer, padding: {type: string, default: ""}}
+    locks: [account/1]
+    reserve: [{sql: "SELECT balance FROM account WHERE id = 1 AND balance + $1 <= 200", args: amount, expect: {rows: 1, message: over the cap}}]
+    confirm: [{sql: "UPDATE account SET balance = balance + $1 WHERE id = 1", args: amount}]
+`)
+	const small, large = `{"op":"capped","amount":10}`, `{"op":"capped","amount":60}`
+	in.vote(prepare(large, large), "no over the cap")
+	in.vote(prepare(large, alone(large)), "no over the cap")
+	in.vote(prepare(credit(1, 60), large), "no over the cap")
+	onePhase := prepare(large, large)
+	onePhase.OnePhase = true
+	in.vote(onePhase, "no over the cap")
+	c := in.vote(prepare(small, large), `yes .*"balance":100.*"balance":100`)
+	d.expectAccount(1, 100, 0)
+	in.commit(c)
+	d.expectAccount(1, 170, 0)
+}
+
+// The confirm's first insert generates no key. PostgreSQL then has none to return, and MySQL returns 0.
+func generatedKeysStayInTheirBranch(t *testing.T, d *database) {
+	lastKey := d.either("currval('orders_id_seq')", "last_insert_id()")
+	d.exec("CREATE TABLE orders (id serial PRIMARY KEY, n int)", "CREATE TABLE payment (of_order bigint)")
+	file := bank + `
+  order:
+    locks: [{key: orders, mode: commute}]
+    reserve: [&order {sql: "INSERT INTO orders (n) VALUES (1)"}]
+  own:
+    confirm: [*order, {sql: "SELECT 1 FROM orders WHERE id = ` + lastKey + `", expect: {rows: 1}}]
+  pay:
+    params: {padding: {type: string, default: ""}}
+    locks: [{key: orders, mode: commute}]
+    confirm: [{sql: "INSERT INTO payment VALUES (0)"}, {sql: "INSERT INTO payment VALUES (READ)"}]
+`
+	for _, read := range []string{lastKey, d.either("last_key()", "0")} {
+		if read != lastKey { // the file does not show it
+			d.exec(d.either("CREATE FUNCTION last_key() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN "+lastKey+"; END $$",
+				"CREATE TRIGGER link BEFORE INSERT ON payment FOR EACH ROW SET NEW.of_order = "+lastKey))
+		}
+		in := d.start(strings.Replace(file, "READ", read, 1))
+		in.commit(in.vote(prepare(`{"op":"own"}`), "yes"))
+		var accepted atomic.Int64
+		concurrently(8, func(i int) {
+			in.vote(prepare(`{"op":"order"}`), "yes")
+			c := prepare(`{"op":"pay"}`)
+			if i == 0 {
+				c = prepare(alone(`{"op":"pay"}`))
+			}
+			if v, _ := retried(t, c, in.Prepare); v.Vote == "yes" {
+				accepted.Add(1)
+				in.commit(c)
+			}
+		})
+		if got, want := fmt.Sprint(accepted.Load()), d.either("0", "8"); got != want {
+			t.Errorf("with %s, %s payments were accepted, want %s", read, got, want)
+		}
+		d.expect("SELECT count(*) FROM payment WHERE of_order <> 0", "0")
+		in.stop()
+	}
+}
+
+func journalIsCheckedAsAWhole(t *testing.T, d *database) {
+	d.exec("CREATE TABLE leg (amount int)", `CREATE FUNCTION balanced() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+		IF (SELECT sum(amount) FROM leg) <> 0 THEN RAISE 'not balanced'; END IF; RETURN NULL; END $$`,
+		"CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON leg DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION balanced()")
+	in, other := d.start(bank+`
+  post: {params: {amount: integer}, confirm: [{sql: "INSERT INTO leg VALUES ($1)", args: amount}]}
+`), d.start("")
+	other.commit(in.vote(prepare(`{"op":"post","amount":5}`, `{"op":"post","amount":-5}`), "yes"))
+	_, err := other.Finish(t.Context(), decision(in.vote(prepare(`{"op":"post","amount":5}`), "yes"), participant.PhaseCommit))
+	if want := "the confirm of post failed: ERROR: not balanced"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("commit of one leg: %v, want %q", err, want)
+	}
+	d.expect("SELECT count(*) FROM leg", "2")
+}
