@@ -34,13 +34,14 @@ func TestReservationsGuide(t *testing.T) {
 		{"merchants", "account", "(1, 0)"},
 		{"stock", "item", "(1, 1)"},
 		{"seats", "seat", "('12A'), ('12B')"},
+		{"ledger", "wallet", "(1), (2)"},
 	} {
 		schema, operations := reservationRecipe(t, s.table)
 		expectRows(ctx, t, server, "postgres", "CREATE DATABASE "+s.service, "")
 		expectRows(ctx, t, server, s.service, schema+"INSERT INTO "+s.table+" VALUES "+s.rows, "")
 		startDeclaredAgent(t, dir, "postgres", s.service, server.DSN(s.service), operations, proc.URL)
 	}
-	registered(ctx, t, proc, []string{"customers", "merchants", "stock", "seats"})
+	registered(ctx, t, proc, []string{"customers", "merchants", "stock", "seats", "ledger"})
 	client, err := assent.New(assent.Config{Endpoints: []string{proc.URL}})
 	if err != nil {
 		t.Fatal(err)
@@ -94,6 +95,14 @@ func TestReservationsGuide(t *testing.T) {
 		reads(t, balance("customers", 1), recipeRow{Balance: 70})
 		reads(t, balance("merchants", 1), recipeRow{Balance: 30})
 	})
+	t.Run("ledger", func(t *testing.T) {
+		commits(t, declaredCall("ledger", `{"op":"deposit","amount":100}`), ledgerEntry("credit", 1, 100))
+		commits(t, ledgerEntry("debit", 1, 30), ledgerEntry("credit", 2, 20), ledgerEntry("credit", 2, 10))
+		refuses(t, "insufficient funds", ledgerEntry("debit", 1, 71), ledgerEntry("credit", 2, 71))
+		refuses(t, "do not add up to zero", ledgerEntry("debit", 1, 1), ledgerEntry("credit", 2, 2))
+		refuses(t, "foreign key", ledgerEntry("debit", 1, 1), ledgerEntry("credit", 9, 1))
+		reads(t, declaredCall("ledger", `{"op":"balance","wallet":1}`), recipeRow{Balance: 70})
+	})
 	t.Run("sale", func(t *testing.T) {
 		const buy = `{"op":"buy","item":1,"buyer":%d}`
 		stock := declaredCall("stock", `{"op":"stock","item":1}`)
@@ -143,7 +152,7 @@ func TestReservationsGuide(t *testing.T) {
 // reservationRecipe returns the schema and the operations file of the guide's recipe for a table.
 func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 	t.Helper()
-	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+table)[0], blocks(t, reservationsGuide, "yaml", "UPDATE "+table)[0]
+	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+table)[0], blocks(t, reservationsGuide, "yaml", table+"/{")[0]
 }
 
 // startDeclaredAgent starts an agent with an operations file, and kills it when the test ends.
@@ -169,6 +178,10 @@ func startDeclaredAgent(t *testing.T, dir, kind, service, dsn, operations, coord
 
 func declaredCall(service, payload string, args ...any) assent.Operation {
 	return assent.Operation{Service: service, Payload: json.RawMessage(fmt.Sprintf(payload, args...))}
+}
+
+func ledgerEntry(op string, wallet, amount int) assent.Operation {
+	return declaredCall("ledger", `{"op":%q,"wallet":%d,"amount":%d}`, op, wallet, amount)
 }
 
 // recipeRow is the result of the guide's operations balance and stock.
