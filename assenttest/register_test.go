@@ -42,8 +42,7 @@ func (stock) Rollback(ctx context.Context, tx *sql.Tx, b participant.Branch) err
 	return nil
 }
 
-// A real service and a fake one can take part in the same transaction.
-func TestRealAndFakeServicesShareATransaction(t *testing.T) {
+func openStock(t *testing.T) (*participant.Participant, *sql.DB) {
 	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "stock.db")+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +56,12 @@ func TestRealAndFakeServicesShareATransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.Close)
+	return p, db
+}
 
+// A real service and a fake one can take part in the same transaction.
+func TestRealAndFakeServicesShareATransaction(t *testing.T) {
+	p, db := openStock(t)
 	c := assenttest.Start(t)
 	c.Register("stock", p.Handler(), p.Registration)
 	bank := c.Service("bank")

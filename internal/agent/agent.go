@@ -99,6 +99,9 @@ func (a *Agent) attach(backend Backend, registerer prometheus.Registerer) error 
 // Resource returns the handler of the coordinator's calls, whether they arrive over HTTP or in process.
 func (a *Agent) Resource() participant.Resource { return a.resource }
 
+// Registered reports whether the coordinator has accepted a registration of this agent.
+func (a *Agent) Registered() bool { return a.registered.Load() }
+
 // Run registers the agent, maintains its registration and sweeps for orphans until ctx is done. It then deregisters
 // the agent, so keep serving until it returns. It returns early if the coordinator rejects the registration permanently.
 func (a *Agent) Run(ctx context.Context) error {

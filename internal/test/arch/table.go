@@ -154,7 +154,7 @@ var Table = map[string]Package{
 		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/rm/reach", "internal/wire", "internal/history",
 	}},
 
-	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog", "internal/history"}}, // imported by users' tests only
+	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog", "internal/history", "internal/agent", "internal/agent/mysql", "internal/agent/postgres"}}, // imported by users' tests only
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
 	"examples/stripe":   {Ring: Edge},
@@ -222,7 +222,7 @@ var Libraries = map[string][]string{
 	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/demo/..."},
 	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
 	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/cluster/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"internal/agent/...", "internal/conformance/clientsuite", "internal/test/publishtest", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
+	"github.com/prometheus/client_golang": {"assenttest", "internal/agent/...", "internal/conformance/clientsuite", "internal/test/publishtest", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
 	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
 	"github.com/tidwall/btree":            {"internal/driver", "internal/agent/kafka"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},

@@ -1,0 +1,114 @@
+package assenttest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"regexp"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/mysql"
+	"github.com/assent-tx/assent/internal/agent/postgres"
+)
+
+const (
+	agentStartTimeout = time.Minute
+	agentDrainTimeout = 10 * time.Second
+	agentPollInterval = 10 * time.Millisecond
+)
+
+// mysqlDSN matches a URL for MySQL or MariaDB, or a DSN of their Go driver.
+var mysqlDSN = regexp.MustCompile(`^\s*(jdbc:)?(mysql|mariadb):|(^|@)(tcp6?|unix)\(|^[^/]*@/`)
+
+// StartAgent runs an agent for a PostgreSQL, MySQL or MariaDB database until the test ends, and waits until it
+// has registered under the given name. Own branches and joins need one. dsn is a URL, or a DSN of the database's Go driver.
+//
+// A database stays bound to its first coordinator, so give each test a new one.
+func (c *Coordinator) StartAgent(service, dsn string) {
+	c.t.Helper()
+	if err := c.startAgent(service, dsn); err != nil {
+		c.t.Fatalf("assenttest: start the agent of %s: %v", service, err)
+	}
+}
+
+func (c *Coordinator) startAgent(service, dsn string) error {
+	if dsn == "" { // the driver would choose a database
+		return errors.New("the DSN is empty")
+	}
+	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: c.URL}
+	settings.Database = &postgres.Settings{Connection: agent.Connection{DSN: dsn}}
+	if mysqlDSN.MatchString(dsn) {
+		settings.Database = &mysql.Settings{Connection: agent.Connection{DSN: dsn}}
+	}
+	starting, cancel := context.WithTimeout(c.t.Context(), agentStartTimeout)
+	defer cancel()
+	a, err := agent.Start(starting, settings, &agent.Process{
+		Registry: prometheus.NewRegistry(),
+		Logger:   slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Guard:    func(h http.Handler, _ string) http.Handler { return h },
+	})
+	if err != nil {
+		return err
+	}
+	running, stop := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() {
+		defer cancel() // a rejected registration ends the wait below
+		ended <- a.Run(running)
+	}()
+	c.t.Cleanup(func() {
+		stop()
+		if err := <-ended; err != nil {
+			c.t.Errorf("assenttest: the agent of %s: %v", service, err)
+		}
+	})
+	binding, err := a.Binding(starting)
+	if err != nil {
+		return err
+	}
+	if binding.Cluster != "" && binding.Cluster != binding.Coordinator {
+		return errors.New("the database is bound to another coordinator: create a new database for each test")
+	}
+	if binding.Cluster == "" { // drain sees only the branches of the bound cluster
+		if err := a.Rebind(starting, &agent.Binding{Coordinator: binding.Coordinator}, nil); err != nil {
+			return err
+		}
+	}
+	if !poll(starting, a.Registered) {
+		return fmt.Errorf("it has not registered: %w", starting.Err())
+	}
+	c.t.Cleanup(func() { c.drain(service, a) })
+	return nil
+}
+
+// drain lets the agent end its prepared branches. They would outlive the test, and block DROP DATABASE.
+func (c *Coordinator) drain(service string, a *agent.Server) {
+	ctx, cancel := context.WithTimeout(context.Background(), agentDrainTimeout)
+	defer cancel()
+	if !poll(ctx, func() bool {
+		branches, err := a.Prepared(ctx, "")
+		for _, b := range branches {
+			_, _ = c.Client.Rollback(ctx, b.Transaction) // a decided transaction keeps its outcome
+		}
+		return len(branches) == 0 && (err == nil || ctx.Err() == nil) // the test may have dropped the database
+	}) {
+		c.t.Logf("assenttest: the database of %s may still have prepared branches", service)
+	}
+}
+
+// poll reports whether done returned true before ctx ended.
+func poll(ctx context.Context, done func() bool) bool {
+	for !done() {
+		select {
+		case <-time.After(agentPollInterval):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
