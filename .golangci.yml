@@ -209,8 +209,8 @@ linters:
         text: outside the edges
       - path: _test\.go$
         linters: [forbidigo, noctx, exhaustive, interfacebloat, usestdlibvars]
-      # This module packages the checkout that it is in.
-      - path: ^deploy/go\.mod$
+      # These modules use the checkout that they are in.
+      - path: ^(deploy|examples/gorm)/go\.mod$
         linters: [gomoddirectives]
         text: local replacement
       # Open lists: who switches over them picks.

@@ -156,6 +156,7 @@ test-real-time:
 	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) -skip '$(SLOW_RACES)' ./participant ./internal/agent/postgres ./internal/cluster \
 		$$($(GO) list $(INTEGRATION) ./... | grep -E '$(CONCURRENT)' $(if $(GO_ONLY),| grep -vE '$(TOOLCHAIN_PACKAGES)'))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
+	@$(RECORD) $(GO) -C examples/gorm test -vet=off -count=1 $(JSON) $(INTEGRATION) .
 
 # Tests in virtual time. They run at low priority, on the CPU time that test-real-time leaves idle.
 # mutants.sh lowers its own priority.
@@ -206,6 +207,7 @@ lint-go:
 	$(GOTEST) ./internal/test/arch
 	$(GOLANGCI) run --build-tags integration,deep,servers ./...
 	cd deploy && $(GOLANGCI) run --build-tags integration,deep ./...
+	cd examples/gorm && $(GOLANGCI) run --build-tags integration ./...
 	$(GO) vet -tags integration,mutants,failpoints,previouslevel $(VET)
 	scripts/proto.sh --check
 

@@ -17,13 +17,32 @@
 // immediately, and its undo (a compensation) runs if the transaction aborts. Tx.AfterCommit runs an
 // action after the commit.
 //
-// Labels, such as an order number, let Search find a transaction days later. An idempotency key
-// keeps a repeated call from committing twice; see WithIdempotencyKey.
+// Labels, such as an order number, let Search find a transaction days later.
+//
+// # Your own database
+//
+// Tx.Own runs your SQL or ORM in a local transaction that commits or rolls back with the distributed
+// one. An agent must serve the same database. In tests, package assenttest starts one.
+//
+// # Calling another service
+//
+// If the service is a registered participant, use Tx.Now or Tx.Defer, and the coordinator calls it.
+// If you call its HTTP API yourself, we recommend Client.Join: add Tx.Headers to the request, and let
+// the handler do its database work inside Join. Client.Enlist, with Transport and Middleware from
+// package participant, is for a handler that only adds operations.
+//
+// # Replays
+//
+// WithIdempotencyKey keeps a repeated call from committing twice. If an earlier call with the key has
+// committed, Run does not call its function, and returns a *ReplayedError. Treat that as success.
+// Submit returns the earlier transaction, with Replayed set.
+//
+// # Retries and errors
 //
 // Every request carries an id or a step number and is idempotent, so the client retries it after a
 // broken connection, a coordinator restart or a lost response. Run retries a transaction that was
 // aborted by a deadlock or a lock timeout. The retry keeps the original age, so it cannot starve.
-// The caller handles three kinds of error:
+// An abort cancels the function's context. The caller handles three kinds of failure:
 //
 //   - *Error: the request was rejected.
 //   - *AbortedError: the transaction did not commit.

@@ -46,7 +46,7 @@ func dispatch(args []string) error {
 	}
 	var names, packages []string
 	for _, t := range tests {
-		if !strings.HasPrefix(t.pkg, module+"/deploy/") {
+		if !strings.HasPrefix(t.pkg, module+"/deploy/") && t.pkg != module+"/examples/gorm" { // modules of their own
 			names, packages = append(names, t.name), append(packages, t.pkg)
 		}
 	}

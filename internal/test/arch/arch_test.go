@@ -32,9 +32,9 @@ func TestSourceTreeFollowsArchitectureRules(t *testing.T) {
 	if len(tree.Dirs) < 10 || tree.Dirs["internal/test/arch"] == nil {
 		t.Fatalf("only %d packages below %s: not the module's root?", len(tree.Dirs), *root)
 	}
-	// deploy is a module of its own, which nothing here can import: it has no rings.
+	// These are modules of their own, which nothing here can import: they have no rings.
 	product := &Tree{Fset: tree.Fset, Dirs: maps.Clone(tree.Dirs)}
-	maps.DeleteFunc(product.Dirs, func(dir string, _ []*File) bool { return under(dir, "deploy") })
+	maps.DeleteFunc(product.Dirs, func(dir string, _ []*File) bool { return under(dir, "deploy") || under(dir, "examples/gorm") })
 	t.Run("imports", func(t *testing.T) { report(t, Imports(product, Table, Libraries)) })
 	t.Run("clock", func(t *testing.T) { report(t, Clock(product, Table)) })
 	t.Run("inputs", func(t *testing.T) { report(t, Inputs(product, RawInputs)) })
@@ -80,6 +80,8 @@ func TestGoModHasNoReplacesOrUndocumentedDependencies(t *testing.T) {
 		t.Fatal(err)
 	}
 	product, deploy, _ := strings.Cut(string(page), "\n## In `deploy/`")
+	deploy, gorm, _ := strings.Cut(deploy, "\n## In `examples/gorm/`")
+	report(t, Dependencies(read("examples/gorm"), []byte(gorm)))
 	report(t, Dependencies(mod, []byte(product)))
 	report(t, Dependencies(read("deploy"), []byte(deploy)))
 }

@@ -132,13 +132,17 @@ func (c *chaos) hangApplication(ctx context.Context) {
 		opened := sync.OnceFunc(open.Done)
 		running.Go(func() {
 			defer opened()
-			err := c.client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
-				return tx.Own(ctx, app, func(ctx context.Context, _ *sql.Tx) error {
+			heartbeats, stopHeartbeats := context.WithCancel(ctx)
+			defer stopHeartbeats()
+			err := c.client.Run(heartbeats, func(_ context.Context, tx *assent.Tx) error {
+				err := tx.Own(ctx, app, func(ctx context.Context, _ *sql.Tx) error {
+					stopHeartbeats() // or the client would see the abort, and end the branch
 					_, err := c.client.Rollback(ctx, tx.ID())
 					opened()
 					<-resume
 					return err
 				}, assent.Exclusive("note/"+tx.ID()))
+				return errors.Join(err, tx.Lock(ctx, assent.Shared("note").Of("pg-b"))) // this step reports the abort
 			}, assent.WithTries(1), assent.WithTimeout(patience), assent.WithIdleTimeout(patience))
 			if !errors.As(err, new(*assent.AbortedError)) {
 				c.t.Errorf("a hung transaction ended with %v, want an abort", err)

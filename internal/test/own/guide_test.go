@@ -5,10 +5,17 @@ package own
 import (
 	"context"
 	"database/sql"
+	"errors"
+	"fmt"
+	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent"
 )
@@ -41,18 +48,67 @@ func reserveHandler(client *assent.Client, db *sql.DB) http.HandlerFunc {
 	}
 }
 
+func reserve(ctx context.Context, tx *assent.Tx, stockURL, item string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, stockURL+"?item="+url.QueryEscape(item), nil)
+	if err != nil {
+		return err
+	}
+	maps.Copy(req.Header, tx.Headers())
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("reserve %s: %s", item, resp.Status)
+	}
+	return nil
+}
+
+func shopOnPool(pool *pgxpool.Pool) assent.OwnDatabase {
+	db := stdlib.OpenDBFromPool(pool)
+	db.SetMaxOpenConns(int(pool.Config().MaxConns))
+	return assent.OwnDatabase{Service: "shop-db", DB: db}
+}
+
+// More orders than connections each query the pool inside their branch.
+func (s *system) pgxPool(t *testing.T) {
+	pool, err := pgxpool.New(t.Context(), s.server.DSN("shop")+"&pool_max_conns=4")
+	check(t, err)
+	defer pool.Close()
+	shop := shopOnPool(pool)
+	defer shop.DB.Close()
+	ended := make(chan error, 8)
+	for i := range cap(ended) {
+		go func() {
+			ended <- s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+				return tx.Own(ctx, shop, func(ctx context.Context, local *sql.Tx) error {
+					return errors.Join(statements(insertOrder(fmt.Sprint("pgx", i)), `SELECT pg_sleep(0.05)`)(ctx, local), pool.Ping(ctx))
+				}, assent.Exclusive(tx.ID()))
+			})
+		}()
+	}
+	for range cap(ended) {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestGuideShowsThisCode(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/guides/own-branches.md")
 	check(t, err)
 	source, err := os.ReadFile("guide_test.go")
 	check(t, err)
+	gorm, err := os.ReadFile("../../../examples/gorm/shop.go")
+	check(t, err)
 	blocks := strings.Split(string(guide), "```go\n")[1:]
-	if len(blocks) != 2 {
-		t.Fatalf("the guide has %d blocks of Go, want 2", len(blocks))
+	if len(blocks) != 5 {
+		t.Fatalf("the guide has %d blocks of Go, want 5", len(blocks))
 	}
 	for _, block := range blocks {
-		if code, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source), code) {
-			t.Errorf("not in this file:\n%s", code)
+		if code, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source)+string(gorm), code) {
+			t.Errorf("not in a tested file:\n%s", code)
 		}
 	}
 }

@@ -45,13 +45,13 @@ func TestMySQLOwnBranches(t *testing.T) {
 	stop()
 	s.query(t, `GRANT CREATE ROUTINE ON shop.* TO agent`)
 	s.query(t, `GRANT INSERT ON shop.assent_outcome TO app`)
-	s.startAgent(t, s.shop, dsn)
+	s.StartAgent(s.shop.Service, "agent@tcp("+s.mysql.Address+")/shop")
 	s.awaitAgent(t, s.shop)
 
 	for name, test := range map[string]func(*testing.T){
 		"session": s.session, "failures": s.failedWork, "misconfiguration": s.misconfiguration, "late client": s.lateClient,
 		"rollback of an open branch": s.rollbackWhileOpen, "hung client": s.hungClient, "lost response to XA PREPARE": s.lostXAPrepare,
-		"canceled statement": s.canceledStatement,
+		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool,
 	} {
 		t.Run(name, test)
 	}
@@ -277,7 +277,7 @@ func (s *mysqlSystem) rollbackWhileOpen(t *testing.T) {
 }
 
 func (s *mysqlSystem) hungClient(t *testing.T) {
-	err := s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+	err := s.unaware(t).Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
 		return tx.Own(context.WithoutCancel(ctx), s.shop, func(ctx context.Context, local *sql.Tx) error {
 			check(t, statements(insertOrder("hung"))(ctx, local))
 			s.wantOrders(t, tx.ID(), "hung", 0) // the server has to end the session first
@@ -307,6 +307,25 @@ func (s *mysqlSystem) canceledStatement(t *testing.T) {
 	})
 	wantError(t, err, "context canceled")
 	s.wantOrders(t, id, "canceled", 0)
+}
+
+// Another user takes the pool's only connection, and keeps it until Run has returned.
+func (s *mysqlSystem) abortWithFullPool(t *testing.T) {
+	const slow = `SELECT BENCHMARK(1000000000000, SHA2('a', 256))` // unlike SLEEP, it does not notice a closed socket
+	taken := make(chan *sql.Conn, 1)
+	id := s.abortWhen(t, s.shop, func(ctx context.Context, local *sql.Tx) error {
+		go func() {
+			conn, _ := s.shop.DB.Conn(t.Context())
+			taken <- conn
+		}()
+		return statements(insertOrder("full"), slow)(ctx, local)
+	}, func() bool {
+		return s.query(t, `SELECT count(*) FROM information_schema.processlist WHERE user = 'app' AND info LIKE '%BENCHMARK%'`) == "1"
+	})
+	other := <-taken
+	check(t, other.PingContext(t.Context()))
+	check(t, other.Close())
+	s.wantOrders(t, id, "full", 0)
 }
 
 // Work that was reported as failed must not commit, although it is prepared.

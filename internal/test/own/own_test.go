@@ -78,7 +78,9 @@ func TestOwnBranches(t *testing.T) {
 		"commit and abort": s.commitAndAbort, "failures": s.failures, "misuse": s.misuse, "abort during the work": s.abortDuringWork, "join": s.join,
 		"abort before the work": s.abortBeforeWork, "lost response to PREPARE": s.lostPrepare,
 		"retried join": s.retriedJoin, "no connection": s.noConnection, "missing tables": s.missingTables, "spare connections": s.spareConnections,
-		"holder of a key connects": s.holderConnects,
+		"holder of a key connects": s.holderConnects, "pgxpool": s.pgxPool, "canceled at every step": s.canceledAtEveryStep,
+		"abort behind a pooler": s.abortBehindPooler, "statement without a context": s.timeoutEndsStatementWithoutContext,
+		"agent of one test": s.agentOfOneTest,
 	} {
 		t.Run(name, test)
 	}
@@ -97,8 +99,7 @@ func (s *system) startDatabase(t *testing.T, name, table string) assent.OwnDatab
 	check(t, err)
 	t.Cleanup(func() { db.Close() })
 	d := assent.OwnDatabase{Service: name + "-db", DB: db}
-	s.startAgent(t, d, s.server.DSN(name))
-	s.awaitAgent(t, d)
+	s.StartAgent(d.Service, s.server.DSN(name))
 	return d
 }
 
@@ -166,9 +167,9 @@ func (s *system) wantRows(t *testing.T, transaction, key string, orders, reserva
 	}
 }
 
-// run is Client.Run that also returns the id of the last attempt.
+// run is Client.Run that also returns the id of the last attempt. An abort does not stop f.
 func (s *system) run(t *testing.T, f func(context.Context, *assent.Tx) error) (id string, err error) {
-	err = s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+	err = s.unaware(t).Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
 		id = tx.ID()
 		return f(ctx, tx)
 	})
