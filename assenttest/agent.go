@@ -14,12 +14,15 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/participant"
 )
 
 const (
 	agentStartTimeout = time.Minute
 	agentDrainTimeout = 10 * time.Second
 	agentPollInterval = 10 * time.Millisecond
+
+	unusedID = "00000000-0000-7000-8000-000000000000"
 )
 
 // mysqlDSN matches a URL for MySQL or MariaDB, or a DSN of their Go driver.
@@ -56,6 +59,11 @@ func (c *Coordinator) startAgent(service, dsn string) error {
 		return err
 	}
 	running, stop := context.WithCancel(context.Background())
+	if err := bind(starting, a); err != nil {
+		stop()
+		_ = a.Run(running) // only closes it
+		return err
+	}
 	ended := make(chan error, 1)
 	go func() {
 		defer cancel() // a rejected registration ends the wait below
@@ -67,23 +75,24 @@ func (c *Coordinator) startAgent(service, dsn string) error {
 			c.t.Errorf("assenttest: the agent of %s: %v", service, err)
 		}
 	})
-	binding, err := a.Binding(starting)
-	if err != nil {
-		return err
-	}
-	if binding.Cluster != "" && binding.Cluster != binding.Coordinator {
-		return errors.New("the database is bound to another coordinator: create a new database for each test")
-	}
-	if binding.Cluster == "" { // drain sees only the branches of the bound cluster
-		if err := a.Rebind(starting, &agent.Binding{Coordinator: binding.Coordinator}, nil); err != nil {
-			return err
-		}
-	}
 	if !poll(starting, a.Registered) {
 		return fmt.Errorf("it has not registered: %w", starting.Err())
 	}
 	c.t.Cleanup(func() { c.drain(service, a) })
 	return nil
+}
+
+// bind binds a new database to the coordinator, as any first call does. Until then, drain would see no branches.
+func bind(ctx context.Context, a *agent.Server) error {
+	binding, err := a.Binding(ctx)
+	switch {
+	case err != nil, binding.Cluster == binding.Coordinator:
+		return err
+	case binding.Cluster != "":
+		return errors.New("the database is bound to another coordinator: create a new database for each test")
+	}
+	unused := participant.InDoubt{Cluster: binding.Coordinator, Transaction: unusedID, Branch: 1}
+	return a.Finish(ctx, unused, participant.PhaseRollback)
 }
 
 // drain lets the agent end its prepared branches. They would outlive the test, and block DROP DATABASE.

@@ -120,7 +120,7 @@ func (s *mysqlSystem) session(t *testing.T) {
 	if after := describe(); after != before {
 		t.Errorf("session = %q, want %q", after, before)
 	}
-	if homes := s.query(t, `SELECT count(DISTINCT home >> 20) FROM assent_outcome`); homes != "1" {
+	if homes := s.query(t, `SELECT count(DISTINCT home >> 20) FROM assent_outcome WHERE txn NOT LIKE '00000000-%'`); homes != "1" { // without the row of StartAgent
 		t.Errorf("the rows of the agent and the application have %s scopes, want 1", homes)
 	}
 }
