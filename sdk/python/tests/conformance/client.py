@@ -64,6 +64,10 @@ class Request:
                 return tx.after_commit(op["service"], op["action"], op["payload"], order=op.get("order"))
             case {"lock": [lock]}:
                 return tx.lock(lock["service"], Lock(lock["key"], lock["mode"]))
+            case {"own": {"op": "sql", "sql": statement}}:
+                return effects.execute(tx.db, statement)
+            case {"wait": True}:
+                return self.sleep(3600) if effects.adapter.is_async else tx.aborted.wait()
             case {"own": payload}:
                 return effects.perform(tx.db, payload)
             case {"sleep_ms": ms}:
@@ -92,6 +96,8 @@ class Request:
             yield
         except Replayed as replay:
             self.returned(replay.transaction)
+        except asyncio.CancelledError:
+            self.response |= {"outcome": "unknown", "message": "canceled"}
         except Exception as error:
             outcome = {Aborted: "aborted", Rejected: "rejected", OutcomeUnknown: "unknown"}.get(type(error), "thrown")
             self.response |= {"outcome": outcome, "message": f"{type(error).__name__}: {error}"}
@@ -131,9 +137,14 @@ async def serve_async(line):
 
 
 async def main_async():
+    running = {}
     async with asyncio.TaskGroup() as tasks:
         while line := await asyncio.to_thread(sys.stdin.readline):
-            tasks.create_task(serve_async(line))
+            fields = json.loads(line)
+            if "cancel" in fields:
+                running[fields["cancel"]].cancel()
+            else:
+                running[fields["n"]] = tasks.create_task(serve_async(line))
 
 
 features = [
@@ -149,7 +160,10 @@ features = [
     "bounded_pool",
     "idempotency_keys",
     "bounded_retries",
+    "stop_on_abort",
 ]
+if effects.adapter.is_async:  # a thread cannot be canceled
+    features.append("cancel")
 print(json.dumps({"features": features}), flush=True)
 if effects.adapter.is_async:
     asyncio.run(main_async())

@@ -13,6 +13,7 @@ const steps = {
   lock: (tx, locks) => tx.lock(locks),
   own: async (tx, payload) => void (await perform(tx.db, payload)),
   sleep_ms: (_tx, ms) => sleep(ms),
+  wait: ({ signal }) => sleep(3_600_000, undefined, { signal }),
   throw: (_tx, message) => Promise.reject(new Error(message)),
 };
 
@@ -30,8 +31,7 @@ async function take(tx, list) {
   return results;
 }
 
-async function call(assent, request, progress) {
-  const signal = AbortSignal.timeout(request.deadline_ms);
+async function call(assent, request, progress, signal) {
   const options = { signal, timeoutMs: request.timeout_ms, labels: request.labels };
   if ("idempotency_key" in request) options.idempotencyKey = request.idempotency_key;
   const locks = request.own?.locks;
@@ -76,14 +76,23 @@ console.log(
       "bounded_pool",
       "idempotency_keys",
       "bounded_retries",
+      "cancel",
+      "stop_on_abort",
     ],
   }),
 );
+const running = new Map();
 createInterface({ input: process.stdin }).on("line", async (line) => {
   const request = parse(line);
+  if ("cancel" in request) return running.get(request.cancel)?.abort();
+  const caller = new AbortController();
+  const timer = setTimeout(() => caller.abort(), request.deadline_ms);
+  running.set(request.n, caller);
   const assent = new Assent({ endpoints: request.endpoints, token: request.token, own: database });
   const progress = { tries: 0 };
-  const response = await call(assent, request, progress).catch(describe);
+  const response = await call(assent, request, progress, caller.signal).catch(describe);
+  clearTimeout(timer);
+  running.delete(request.n);
   assent.close();
   console.log(stringify({ n: request.n, ...progress, ...response }));
 });

@@ -55,6 +55,7 @@ export const operations = {
 };
 
 export async function perform(db, payload) {
+  if (payload.op === "sql") return execute(db, payload.sql);
   await insert(db, payload.marker, 1);
   return operations[payload.op](db, payload);
 }
