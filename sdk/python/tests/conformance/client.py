@@ -44,7 +44,7 @@ class Request:
         self.response["outcome"] = "ok"
         if "join" in fields:
             headers = {"assent-transaction": fields["join"]} if fields["join"] else {}
-            return client.join_tx(headers, function, locks=locks(fields["own"]), **options)
+            return client.join_tx(headers, function, locks=locks(fields["own"]), deadline=options["deadline"])
         return (
             client.get(fields["get"], **options) if "get" in fields else client.rollback(fields["rollback"], **options)
         )
