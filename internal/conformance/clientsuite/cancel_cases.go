@@ -117,7 +117,7 @@ func cancelInStatement(s *scene) *request {
 func (s *scene) cancel(r *request, responses <-chan []byte) {
 	s.Logf("to the program: cancel %d", r.N)
 	s.world.program.write(fmt.Appendf(nil, "{\"cancel\":%d}\n", r.N))
-	s.await(responses, thrown, unknown, aborted, committed)
+	s.await(responses, thrown, rejected, unknown, aborted, committed)
 }
 
 func (s *scene) rollback(id string) {
