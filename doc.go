@@ -3,7 +3,7 @@
 //
 // Run executes a function as an interactive transaction, step by step. What the function reads
 // through the transaction remains valid until the commit. Submit sends a whole transaction in one
-// request.
+// request. Commit does the same, atomically with an ordinary transaction in the application's own database.
 //
 //	client, err := assent.New(assent.Config{})
 //	...

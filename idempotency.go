@@ -27,13 +27,17 @@ const (
 func WithIdempotencyKey(key string) Option { return func(o *options) { o.key = &key } }
 
 // ReplayedError means that the work is done: another call with the same idempotency key has committed. It is an
-// error because the variables that Run's function would have set hold no result.
+// error because the variables that Run's function would have set hold no result, and because Commit has rolled its
+// local work back.
 type ReplayedError struct {
 	Transaction *Transaction // the one that committed
 }
 
 // Error implements error.
 func (e *ReplayedError) Error() string {
+	if e.Transaction.IdempotencyKey == "" {
+		return fmt.Sprintf("transaction %s has already committed", e.Transaction.ID)
+	}
 	return fmt.Sprintf("transaction %s has already committed with the idempotency key %q", e.Transaction.ID, e.Transaction.IdempotencyKey)
 }
 

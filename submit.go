@@ -119,32 +119,7 @@ func (c *Client) Submit(ctx context.Context, s Submission) (*Transaction, error)
 
 // decide repeats a submission until it has the outcome that s waits for.
 func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error) {
-	body := struct {
-		ID         string            `json:"id"`
-		Operations []request         `json:"operations"`
-		Timeout    string            `json:"timeout,omitempty"`
-		Wait       string            `json:"wait,omitempty"`
-		Labels     map[string]string `json:"labels,omitempty"`
-		Key        *string           `json:"idempotency_key,omitempty"`
-	}{ID: s.ID, Labels: s.Labels, Key: s.IdempotencyKey}
-	for i := range s.Operations {
-		body.Operations = append(body.Operations, s.Operations[i].request())
-	}
-	var keys []home.Key
-	switch {
-	case body.ID != "":
-	case body.Key != nil:
-		body.ID = c.clock.newIDAt(keyDigits(*body.Key))
-	default:
-		keys = lockedKeys(s.Operations)
-		body.ID = c.newIDNear(keys)
-	}
-	if s.Timeout > 0 {
-		body.Timeout = s.Timeout.String()
-	}
-	if s.Completed {
-		body.Wait = "completed"
-	}
+	body, keys := c.submitBody(s)
 	accepted := false
 	var reported *Transaction
 	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
@@ -152,7 +127,7 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 		if accepted {
 			work = noNewWork
 		}
-		t, err := c.submit(ctx, work, body.ID, body.Key, body, keys)
+		got, err := c.submit(ctx, work, body, keys)
 		if s.ID == "" && !accepted && c.clock.learn(body.ID, err) {
 			body.ID = c.clock.newID(body.ID)
 			continue
@@ -160,7 +135,9 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 		if accepted {
 			err = fromRetry(err)
 		}
+		var t *Transaction
 		if err == nil {
+			t = &got.Transaction
 			accepted, reported = true, t
 			if body.Key != nil && s.ID == "" {
 				t.Replayed = t.ID != body.ID // a retry within this call is not a duplicate
@@ -210,22 +187,64 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 	}
 }
 
+// submitBody is the wire format of a submission.
+type submitBody struct {
+	ID          string            `json:"id"`
+	Operations  []request         `json:"operations"`
+	Timeout     string            `json:"timeout,omitempty"`
+	Wait        string            `json:"wait,omitempty"`
+	Labels      map[string]string `json:"labels,omitempty"`
+	Key         *string           `json:"idempotency_key,omitempty"`
+	DecidedBy   *decidedBy        `json:"decided_by,omitempty"`
+	IdleTimeout string            `json:"idle_timeout,omitempty"`
+}
+
+// submitted is the response to a submission.
+type submitted struct {
+	Transaction
+	Partitions map[string]uint32 `json:"lock_partitions"`
+	Mark       struct {
+		SQL string `json:"sql"`
+	} `json:"mark"`
+}
+
+// submitBody returns the request for s, which always has an id, and the keys by which that id was chosen.
+func (c *Client) submitBody(s Submission) (*submitBody, []home.Key) {
+	body := &submitBody{ID: s.ID, Labels: s.Labels, Key: s.IdempotencyKey}
+	for i := range s.Operations {
+		body.Operations = append(body.Operations, s.Operations[i].request())
+	}
+	var keys []home.Key
+	switch {
+	case body.ID != "":
+	case body.Key != nil:
+		body.ID = c.clock.newIDAt(keyDigits(*body.Key))
+	default:
+		keys = lockedKeys(s.Operations)
+		body.ID = c.newIDNear(keys)
+	}
+	if s.Timeout > 0 {
+		body.Timeout = s.Timeout.String()
+	}
+	if s.Completed {
+		body.Wait = "completed"
+	}
+	return body, keys
+}
+
 const submitPath = "/v1/transactions"
 
 // submit sends a submission, and learns from the response how the locks of keys are partitioned.
-func (c *Client) submit(ctx context.Context, work newWork, id string, idempotencyKey *string, body any, keys []home.Key) (*Transaction, error) {
-	var answer struct {
-		Transaction
-		Partitions map[string]uint32 `json:"lock_partitions"`
-	}
-	if err := c.callAdding(ctx, work, id, idempotencyKey, http.MethodPost, submitPath, body, &answer); err != nil {
+func (c *Client) submit(ctx context.Context, work newWork, body *submitBody, keys []home.Key) (*submitted, error) {
+	var answer submitted
+	if err := c.callAdding(ctx, work, body.ID, body.Key, http.MethodPost, submitPath, body, &answer); err != nil {
 		return nil, err
 	}
-	if answer.ID != id && !answer.replays(idempotencyKey) {
+	if answer.ID != body.ID && !answer.replays(body.Key) {
 		return nil, errUnexpectedResponse
 	}
 	c.homes.Learn(keys, answer.Partitions)
-	return &answer.Transaction, nil
+	return &answer, nil
 }
 
 // lockedKeys returns the keys that the operations are known to lock.

@@ -1,0 +1,267 @@
+package assent
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// This file lets the application's own COMMIT decide a submission:
+//
+//	submit with decided_by --> run the mark --> COMMIT --> request the commit, which calls the agent's check
+//
+// A failure before COMMIT rolls the local transaction back, so nothing can commit. After that only the check knows.
+
+// LocalTx is an open transaction in the application's own database, for Client.Commit. Local and LocalPgx return one.
+// For any other library, set the functions yourself. They must act on the outermost transaction, not on a savepoint.
+type LocalTx struct {
+	Service string // of the database's PostgreSQL or MySQL agent
+	// Locks are keys of that service. Transactions that lock them see both the local work and the operations, or
+	// neither. By default nothing is locked there.
+	Locks []Lock
+	// IdleTimeout is how long the other services wait for an application that has died. 0 means the coordinator's
+	// default, 10 s.
+	IdleTimeout time.Duration
+
+	Exec     func(ctx context.Context, statement string) error // the statement differs each time, so do not cache it
+	Commit   func(context.Context) error
+	Rollback func(context.Context) error
+
+	savepoint bool
+}
+
+// Local adapts a transaction of database/sql, or of a library on top of it.
+func Local(service string, tx *sql.Tx, locks ...Lock) LocalTx {
+	return LocalTx{
+		Service: service, Locks: locks,
+		Exec: func(ctx context.Context, statement string) error {
+			_, err := tx.ExecContext(ctx, statement)
+			return err
+		},
+		Commit:   func(context.Context) error { return tx.Commit() },
+		Rollback: func(context.Context) error { return tx.Rollback() },
+	}
+}
+
+// pgxTx is the part of pgx.Tx that is needed. Tag stands for pgconn.CommandTag, so that pgx is not imported.
+type pgxTx[Tag any] interface {
+	Exec(ctx context.Context, statement string, args ...any) (Tag, error)
+	Commit(context.Context) error
+	Rollback(context.Context) error
+}
+
+// LocalPgx adapts a pgx.Tx.
+func LocalPgx[Tag any](service string, tx pgxTx[Tag], locks ...Lock) LocalTx {
+	return LocalTx{
+		Service: service, Locks: locks, Commit: tx.Commit, Rollback: tx.Rollback,
+		Exec: func(ctx context.Context, statement string) error {
+			_, err := tx.Exec(ctx, statement)
+			return err
+		},
+		// pgx has no method that reports this. An undetected savepoint is safe, but Commit waits until its context ends.
+		savepoint: fmt.Sprintf("%T", tx) == "*pgx.dbSimulatedNestedTx",
+	}
+}
+
+// LocalCommitLostError means that the database confirmed the local COMMIT, but the transaction aborted at all other
+// services. The database has lost the commit in a failover, or the application writes to a copy of the agent's
+// database, or an operator forced the abort. The local rows may exist, so do not repeat the work.
+type LocalCommitLostError struct {
+	Transaction *Transaction
+}
+
+// Error implements error.
+func (e *LocalCommitLostError) Error() string {
+	return fmt.Sprintf("the local COMMIT succeeded, but %v; check the local rows before you repeat the work", e.Transaction.err())
+}
+
+// Permanent reports that the work must not be retried.
+func (e *LocalCommitLostError) Permanent() bool { return true }
+
+// Commit takes the place of a local transaction's own commit. It commits that transaction and the submission
+// atomically, without preparing the former. It always ends the local transaction, and never repeats its work.
+//
+// It returns the committed transaction, or one of these errors:
+//
+//   - *ReplayedError: an earlier call with the same idempotency key or ID has committed. This call's local work is
+//     rolled back.
+//   - *UnknownOutcomeError: the local COMMIT was sent, and the operations will follow its outcome.
+//   - *LocalCommitLostError: the agent does not find the local commit.
+//   - Any other: this call has committed nothing. The error wraps the cause, such as an *AbortedError, an *Error or
+//     the database's error.
+//
+// Commit may continue for a few seconds after ctx has ended, to release the other services.
+func (c *Client) Commit(ctx context.Context, local LocalTx, s Submission) (*Transaction, error) {
+	if local.Exec == nil || local.Commit == nil || local.Rollback == nil {
+		return nil, errors.New("assent: a LocalTx needs Exec, Commit and Rollback")
+	}
+	call := &localCall{c: c, local: local, submission: s}
+	t, err := call.mark(ctx)
+	switch {
+	case call.undecided && err != nil:
+		return nil, call.release(ctx, err)
+	case err != nil:
+		return t, err
+	case t.Committed():
+		return nil, call.replay(ctx, t)
+	}
+	commitErr := local.Commit(ctx)
+	if commitErr != nil {
+		call.rollBackLocal(ctx) // a COMMIT that was never sent leaves it open
+	}
+	t, err = call.outcome(ctx)
+	switch {
+	case err != nil && commitErr != nil: // as text, or a retry loop might take the database's error for a rollback
+		return t, fmt.Errorf("%w; the local COMMIT returned: %s", err, commitErr.Error())
+	case err != nil, t.Committed():
+		return t, err
+	case commitErr == nil:
+		return t, &LocalCommitLostError{Transaction: t}
+	}
+	return t, fmt.Errorf("assent: local COMMIT: %w; %w", commitErr, t.err())
+}
+
+// localCall is one call of Client.Commit.
+type localCall struct {
+	c          *Client
+	local      LocalTx
+	submission Submission
+	id         string
+	undecided  bool // the coordinator may be waiting for this call
+}
+
+type decidedBy struct {
+	Service string `json:"service"`
+	Locks   []Lock `json:"locks,omitempty"`
+}
+
+// mark submits the operations and runs the mark. Unless the mark has run, it rolls the local transaction back, and
+// returns an error or an earlier call's committed transaction.
+func (l *localCall) mark(ctx context.Context) (*Transaction, error) {
+	marked := false
+	defer func() { // also if a payload's MarshalJSON panics
+		if !marked {
+			l.rollBackLocal(ctx)
+		}
+	}()
+	if l.local.savepoint {
+		return nil, errors.New("assent: a nested transaction cannot decide: pass the outermost one to Commit")
+	}
+	if err := checkKey(l.submission.IdempotencyKey); err != nil {
+		return nil, err
+	}
+	got, err := l.submit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := &got.Transaction
+	if !l.undecided {
+		return t, t.err()
+	}
+	if got.Mark.SQL == "" {
+		return nil, fmt.Errorf("the coordinator issued no mark: %s", t.waits())
+	}
+	if err := l.local.Exec(ctx, got.Mark.SQL); err != nil {
+		return nil, fmt.Errorf("run the mark for the database of service %q: %w", l.local.Service, err)
+	}
+	marked = true
+	return t, nil
+}
+
+// submit sends the submission, and sets id and undecided.
+func (l *localCall) submit(ctx context.Context) (*submitted, error) {
+	body, keys := l.c.submitBody(l.submission)
+	body.DecidedBy = &decidedBy{Service: l.local.Service, Locks: l.local.Locks}
+	body.Wait = "decided" // an abort must not keep the local rows locked while it completes
+	if l.local.IdleTimeout != 0 {
+		body.IdleTimeout = l.local.IdleTimeout.String()
+	}
+	l.id = body.ID
+	got, err := l.c.submit(ctx, newTransaction, body, keys)
+	if err == nil {
+		l.undecided = !got.Committed() && !got.Aborted()
+		return got, nil
+	}
+	if l.submission.ID == "" && l.c.clock.learn(l.id, err) {
+		return l.submit(ctx)
+	}
+	l.undecided = errors.As(unknown(l.id, err, nil), new(*UnknownOutcomeError))
+	if later, ok := errors.AsType[*retryRejectedError](err); ok { // without its mark, no earlier attempt can commit
+		return nil, later.refused
+	}
+	return nil, err
+}
+
+func (l *localCall) rollBackLocal(ctx context.Context) {
+	ctx, cancel := rollbackContext(ctx)
+	defer cancel()
+	if err := l.local.Rollback(ctx); err != nil { // it has ended already, or ends with its connection
+		l.c.log.DebugContext(ctx, "assent: local rollback", "transaction", l.id, "error", err)
+	}
+}
+
+// release follows a local rollback, so that the other services need not wait for the idle timeout. It returns the
+// error for the caller. Unlike a commit request, a rollback also stops a submission that is still on its way.
+func (l *localCall) release(ctx context.Context, cause error) error {
+	within, cancel := rollbackContext(ctx)
+	defer cancel()
+	t, err := l.c.Rollback(within, l.id)
+	switch {
+	case rejectedWith(err, ReasonAlreadyCommitted):
+		return l.replay(ctx, &Transaction{ID: l.id, State: "committing"})
+	case err == nil && t.Aborted():
+		return fmt.Errorf("assent: %w; %w", cause, t.err())
+	}
+	return fmt.Errorf("assent: the local work of transaction %s is rolled back: %w", l.id, cause)
+}
+
+// replay returns the error for a transaction that has committed without this call's local work.
+func (l *localCall) replay(ctx context.Context, t *Transaction) error {
+	if t.ID == l.id && l.submission.ID == "" { // no other call had this id
+		return &UnknownOutcomeError{ID: l.id, Err: errors.New("an operator has committed it, but its local work is rolled back")}
+	}
+	t.Replayed = true
+	wait := untilDecided
+	if l.submission.Completed {
+		wait = untilCompleted
+	}
+	t, err := l.c.awaitHolder(ctx, t, wait)
+	if err != nil {
+		return err
+	}
+	return &ReplayedError{Transaction: t}
+}
+
+// outcome requests the commit until the check has decided. Its only error is an *UnknownOutcomeError.
+func (l *localCall) outcome(ctx context.Context) (*Transaction, error) {
+	// A caller that has just left must not make the other services wait for the idle timeout.
+	within, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(lateRollback, cancel) })
+	defer stop()
+
+	tx, wait := &Tx{c: l.c, id: l.id}, ""
+	if l.submission.Completed {
+		wait = "completed"
+	}
+	var reported *Transaction
+	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+		t, err := tx.requestCommit(within, wait)
+		switch {
+		case reported != nil && reported.Committed() && forgotten(err):
+			reported.State = "committed" // only ended transactions are forgotten
+			return reported, nil
+		case err != nil && ctx.Err() != nil:
+			return reported, unknown(l.id, fmt.Errorf("%w: %s", ended(ctx), err.Error()), reported)
+		case err != nil: // as text: an *Error in the chain would mean that nothing was changed
+			return reported, unknown(l.id, errors.New(err.Error()), reported)
+		case t.Aborted(), t.State == "committed", t.Committed() && !l.submission.Completed:
+			t.Replayed = false // a retry within this call is not a duplicate
+			return t, nil
+		}
+		reported = t
+		sleep(within, pause)
+	}
+}
