@@ -93,6 +93,9 @@ type sqlActions struct {
 }
 
 func (p *Participant) actionResource() ActionResource {
+	if p.decisions != nil {
+		return localCheck{p}
+	}
 	if len(p.cfg.Actions) == 0 {
 		return nil
 	}

@@ -33,6 +33,7 @@ type Participant struct {
 	shares       *pool.Shares
 	incarnations fence.Incarnations
 	agent        *agentSDK
+	decisions    *backend.Decisions // nil unless an agent checks local commits
 }
 
 // table is a table of outcome rows, and the calls that are working on them.
@@ -114,6 +115,7 @@ func (p *Participant) Close() {
 		t.jobs.running.Wait()
 		t.Forget.Close()
 	}
+	p.decisions.Close()
 	p.branches.Close()
 }
 

@@ -27,6 +27,9 @@ func (cfg *Config) newShares() *pool.Shares {
 // takeCallSlot waits until c may use a connection. Calls that run no new work need no slot, and an open branch has
 // its own. A reservation takes one only if it runs alone.
 func (p *Participant) takeCallSlot(ctx context.Context, c *Call) (release func(), err error) {
+	if c.Phase == PhaseDo && p.decisions != nil { // a check releases locks, so it must not queue behind work
+		return func() {}, nil
+	}
 	works := c.Phase == PhaseDo || c.Phase == PhaseUndo ||
 		c.Phase == PhasePrepare && len(c.Operations) > 0 && c.reservation == nil && !p.open.has(c) && !p.branches.Holds(keyOf(c))
 	if works {

@@ -4,6 +4,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/localcommit"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
@@ -41,12 +42,12 @@ func (c *schemaPostgresCmd) Run(std *streams) error {
 	script := sdksql.PostgreSQL
 	switch {
 	case len(c.Role) > 0:
-		script += "\nSELECT assent_v1.create_tables();\n"
+		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema
 	case !c.NoTables:
 		script += createTablesIfSoleCreator
 	}
 	for _, role := range c.Role {
-		script += "GRANT SELECT, INSERT, UPDATE, DELETE ON assent_outcome, assent_action, assent_watermark, assent_cluster TO " +
+		script += "GRANT SELECT, INSERT, UPDATE, DELETE ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision TO " +
 			`"` + strings.ReplaceAll(role, `"`, `""`) + "\";\n"
 	}
 	_, err := io.WriteString(std.out, script)

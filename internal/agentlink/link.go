@@ -51,6 +51,8 @@ type SDK[Call, Vote any] interface {
 
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
+
+	AllowLocalCommits()
 }
 
 // Statement is an SQL statement that is the same for every branch, with its parameters in text format.

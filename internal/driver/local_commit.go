@@ -6,6 +6,7 @@ import (
 	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -70,6 +71,16 @@ func markOf(reg *registry, v *shard.View) string {
 		return ""
 	}
 	return localcommit.Mark(check.Act.Name, v.Txn.ID.String(), e.service.Identity, localcommit.Scope(check.Service, v.MarkToken))
+}
+
+// completeLocalCheck adds what an agent needs to delete old marks without hiding lost commits. Package verify knows one
+// watermark for each service and shard, so a check's must hold for prepared branches too.
+func (r *runner) completeLocalCheck(out *rm.Call) {
+	out.Operations = [][]byte{localcommit.Request{VerifiedRun: out.VerifiedRun}.Encode()}
+	asBranch := &shard.Call{Phase: shard.PhaseCommit, Service: out.Service, Forgotten: r.sh.State().ForgottenAt(out.Service)}
+	if below := r.forgotten(asBranch, out.Identity); below.Less(out.Forgotten) {
+		out.Forgotten = below
+	}
 }
 
 // readLocalCheck reinterprets the response to a do as that of an agent's check.

@@ -336,6 +336,9 @@ func (r *runner) call(c *shard.Call) {
 		out.Token = c.OriginalToken
 	}
 	localCheck := c.LocalCheck
+	if localCheck {
+		r.completeLocalCheck(out)
+	}
 	traced := r.traceCall(out)
 	r.d.caller.Call(out, e.endpoint, func(res rm.Result) {
 		failpointCall("after-call", done.Phase) // the shard may have reused c by now

@@ -20,6 +20,9 @@ type Request struct {
 	Branches []Branch `json:"branches,omitempty"`
 }
 
+// LocalCommit is the branch number that stands for a transaction's local commit. Real branches start at 1.
+const LocalCommit = 0
+
 // Branch identifies a branch whose outcome is requested.
 type Branch struct {
 	Transaction string `json:"transaction"`

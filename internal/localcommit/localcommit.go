@@ -9,6 +9,7 @@ package localcommit
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"strings"
 )
 
@@ -20,6 +21,17 @@ const (
 
 // IsCheck reports whether an action is an agent's check.
 func IsCheck(action string) bool { return action == PostgreSQLCheck || action == MySQLCheck }
+
+// Request is the payload of a check. The call's forgotten_below holds for the service's prepared branches too.
+type Request struct {
+	VerifiedRun string `json:"verified_run,omitempty"` // as in a prepare
+}
+
+// Encode returns r as JSON.
+func (r Request) Encode() []byte {
+	encoded, _ := json.Marshal(r) // a string cannot fail
+	return encoded
+}
 
 // Result is the JSON body of a check's successful response. No status code decides, since a proxy may send any.
 type Result string

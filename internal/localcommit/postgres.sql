@@ -20,6 +20,10 @@ BEGIN
 
 	CREATE OR REPLACE FUNCTION assent_local.mark(id uuid, wanted_identity text, row_scope text) RETURNS text LANGUAGE plpgsql AS $$
 	BEGIN
+		IF to_regclass('assent_watermark') IS NULL THEN
+			RAISE 'the mark cannot identify the database: assent_watermark is not on the search path' USING ERRCODE = 'AS010',
+				HINT = 'Add the schema of the agent''s tables to the search path, and grant USAGE on it.';
+		END IF;
 		IF NOT EXISTS (SELECT FROM assent_watermark WHERE shards = -3 AND shard = 0 AND forgotten = wanted_identity) THEN
 			RAISE 'the mark is for another database' USING ERRCODE = 'AS010',
 				HINT = 'Set decided_by to the service of this database''s agent.';

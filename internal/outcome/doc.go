@@ -21,5 +21,5 @@
 //   - A forgotten transaction gets no new row. Its prepare votes no, and its actions fail with ErrForgotten.
 //
 // A mark and its check share a row, and the first of them decides: a mark writes committed, and a check writes
-// refused. Both respond yes if the row is committed.
+// refused. Both respond yes if the row is committed, except that a LocalMark cannot be repeated.
 package outcome

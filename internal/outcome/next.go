@@ -16,6 +16,9 @@ const (
 	Undo     Kind = "undo"
 	Mark     Kind = "mark"
 	Check    Kind = "check"
+
+	// LocalMark is the mark of decided_by. Unlike Mark, it succeeds only once, and reads no watermark.
+	LocalMark Kind = "local_mark"
 )
 
 // AlwaysNeedsWatermark reports whether Call.Forgotten matters even if the branch has a row.
@@ -53,7 +56,9 @@ func Next(row Row, c Call) (Step, error) {
 		return Step{Row: row, Response: Response{Value: row.status()}}, nil
 	case c.Forgotten && (c.Kind.AlwaysNeedsWatermark() || c.Kind == Do && row.State == None):
 		return Step{}, ErrForgotten // it is no longer known whether the action ran
-	case c.Kind == Mark, c.Kind == Check:
+	case c.Kind == LocalMark && row.State != None:
+		return Step{Row: row, Response: no("the mark is too late, or has already run")}, nil
+	case c.Kind == Mark, c.Kind == LocalMark, c.Kind == Check:
 		return mark(row, c), nil
 	}
 	if err := row.Stale(c.Stamp); err != nil {
@@ -140,7 +145,7 @@ func end(row Row, c Call) Step {
 // mark handles a mark or its check. The client has no term or token, so their row stores none.
 func mark(row Row, c Call) Step {
 	switch {
-	case row.State == Committed, row.State == None && c.Kind == Mark:
+	case row.State == Committed, row.State == None && c.Kind != Check:
 		row.State = Committed
 		return Step{Row: row, Response: Response{Value: Yes}}
 	case row.State == None:

@@ -163,6 +163,10 @@ func (c *comparison) commitsIn(page []wire.Transaction) (commits []commit) {
 				commits = append(commits, commit{id: id, branch: uint32(j + 1)})
 			}
 		}
+		// An ordinary status call does not know local commits.
+		if b := t.LocalCheck(); b != nil && b.Service == c.service.Name && b.Settlement == nil && c.server.Run != "" {
+			commits = append(commits, commit{id: id, branch: evidence.LocalCommit})
+		}
 	}
 	return commits
 }

@@ -94,6 +94,9 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if err := d.allowOwnBranches(ctx); err != nil {
 		return err
 	}
+	if err := d.allowLocalCommits(ctx); err != nil {
+		return err
+	}
 	if err := d.worker.catalog.Start(ctx, d); err != nil {
 		return err
 	}

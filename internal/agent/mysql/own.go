@@ -38,18 +38,25 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// installProcedures looks each procedure up first, because even IF NOT EXISTS needs the right to create it.
 func (d *database) installProcedures(ctx context.Context) error {
 	for _, match := range createProcedure.FindAllStringSubmatch(sdksql.MySQL, -1) {
 		statement, name := match[1], match[2]
-		var exists bool
-		err := d.db.QueryRowContext(ctx, `SELECT count(*) > 0 FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name = ?`, name).Scan(&exists)
-		if err == nil && !exists {
-			_, err = d.db.ExecContext(ctx, statement)
+		if err := d.installProcedure(ctx, name, statement); err != nil {
+			return err
 		}
-		if err != nil {
-			return fmt.Errorf("create the procedure %s: %w", name, err)
-		}
+	}
+	return nil
+}
+
+// installProcedure looks the procedure up first, because even IF NOT EXISTS needs the right to create it.
+func (d *database) installProcedure(ctx context.Context, name, statement string) error {
+	var exists bool
+	err := d.db.QueryRowContext(ctx, `SELECT count(*) > 0 FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name = ?`, name).Scan(&exists)
+	if err == nil && !exists {
+		_, err = d.db.ExecContext(ctx, statement)
+	}
+	if err != nil {
+		return fmt.Errorf("create the procedure %s: %w", name, err)
 	}
 	return nil
 }

@@ -605,10 +605,9 @@ func hostileIDs(t *testing.T, b *fixture) {
 
 // Errors of Open name the fix and omit the password.
 func TestOpenErrorsNameTheFixAndOmitThePassword(t *testing.T) {
-	c := pgtest.Start(t, "max_prepared_transactions = 0")
+	c := pgtest.Start(t)
 	secret := strings.Replace(c.DSN("postgres"), "postgres@", "postgres:s3cret@", 1)
 	for dsn, want := range map[string]string{
-		secret:                                                    "max_prepared_transactions",
 		"postgres://u:s3cret@[::1/db":                             "cannot be parsed",
 		"host=h password=s3cret a-b=1":                            "cannot be parsed", // the driver would take it for a parameter
 		"postgres://u:s3cret@h/d?sslmode=required":                "an invalid sslmode",

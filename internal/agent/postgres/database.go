@@ -99,6 +99,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	d.worker = &worker{metrics: d.metrics, catalog: d.catalog}
 	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), d.worker
 	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.catalog, &engine{worker: d.worker, groups: d.groups}, d.metrics.Metrics)
+	if d.catalog == nil { // it may only be there to check local commits, and the server itself refuses any prepare
+		d.worker.Reservations.Only = true
+	}
 	cfg.LockTimeout, cfg.StatementTimeout = s.LockTimeout, s.StatementTimeout
 	// Not SetMaxOpenConns: at that limit, database/sql would pass a session to the next caller without resetSession.
 	cfg.PoolSize = s.MaxConnections
@@ -106,6 +109,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	if err == nil {
 		d.reservations.Start(d.Participant)
 		err = d.allowOwnBranches(ctx)
+	}
+	if err == nil {
+		err = d.allowLocalCommits(ctx)
 	}
 	if err == nil {
 		err = d.warnAboutSettings(ctx, &s, env.MaxInFlight)
@@ -151,7 +157,12 @@ func (d *database) warnAboutSettings(ctx context.Context, s *Settings, maxInFlig
 		d.log.Warn("the lock timeout or the statement timeout is not above the server's deadlock_timeout: branches in a deadlock vote no instead of being retried",
 			"lock_timeout", s.LockTimeout, "statement_timeout", s.StatementTimeout, "deadlock_timeout", limit)
 	}
-	if slots < maxInFlight && !d.catalog.OnlyReserves() {
+	switch {
+	case d.catalog.OnlyReserves():
+	case slots == 0:
+		d.log.Warn("PostgreSQL has max_prepared_transactions = 0: decided_by works, but branches that must prepare here vote no; " +
+			"if you need those, run ALTER SYSTEM SET max_prepared_transactions = 200 and restart the server")
+	case slots < maxInFlight:
 		d.log.Warn("max_prepared_transactions is below the maximum number of concurrent calls: branches beyond it vote no",
 			"max_prepared_transactions", slots, "max_in_flight", maxInFlight)
 	}

@@ -43,7 +43,7 @@ func parseFile(text []byte, dialect Dialect) (file operationsFile, warnings []st
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case len(entries) == 0:
+	case len(entries) == 0 && top.Operations.Kind != yaml.MappingNode: // an explicit {} is for an agent that only checks local commits
 		return nil, nil, errors.New(`it declares no operations: list them under "operations:"`)
 	}
 	p := &parser{dialect: dialect, source: yamlfile.NewSource(text)}

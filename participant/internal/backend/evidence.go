@@ -127,6 +127,11 @@ func (b *Backend) readOutcomes(ctx context.Context, s store.Querier, branches []
 	if err := store.ForEachRow(ctx, s, b.Queries.ReadMany, ids, columns, func() { found[key] = row }); err != nil {
 		return nil, fmt.Errorf("read outcome rows: %w", err)
 	}
+	if slices.ContainsFunc(branches, func(b evidence.Branch) bool { return b.Branch == evidence.LocalCommit }) {
+		if err := b.readLocalCommits(ctx, s, ids, found); err != nil {
+			return nil, fmt.Errorf("read local commits: %w", err)
+		}
+	}
 	outcomes := make([]string, len(branches))
 	for i, branch := range branches {
 		step, err := outcome.Next(found[branch], outcome.Call{Kind: outcome.Status})

@@ -80,15 +80,7 @@ func (b *Backend) DeleteForgotten(ctx context.Context, h protocol.Home, from, be
 		default:
 			old = noShard
 		}
-		for _, m := range marks {
-			if _, err := tx.ExecContext(ctx, b.Queries.InsertForgotten, m.shards, m.shard, m.below); err != nil {
-				return err
-			}
-			if _, err := tx.ExecContext(ctx, b.Queries.RaiseForgotten, m.below, m.shards, m.shard, m.below); err != nil {
-				return err
-			}
-		}
-		return nil
+		return b.raise(ctx, tx, marks)
 	})
 	if err != nil {
 		return fmt.Errorf("raise watermark: %w", err)
@@ -110,6 +102,19 @@ func (b *Backend) DeleteForgotten(ctx context.Context, h protocol.Home, from, be
 			return fmt.Errorf("delete rows: %w", err)
 		}
 		from = to
+	}
+	return nil
+}
+
+// raise stores the marks, but lowers none.
+func (b *Backend) raise(ctx context.Context, tx *sql.Tx, marks []mark) error {
+	for _, m := range marks {
+		if _, err := tx.ExecContext(ctx, b.Queries.InsertForgotten, m.shards, m.shard, m.below); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, b.Queries.RaiseForgotten, m.below, m.shards, m.shard, m.below); err != nil {
+			return err
+		}
 	}
 	return nil
 }

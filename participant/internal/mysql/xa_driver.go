@@ -150,7 +150,8 @@ func (d *xaDriver) explainRecover(err error) error {
 	case IsError(err, xaFatal) && d.B.Reservations.Only:
 		return nil // this account cannot have prepared any
 	case IsError(err, xaFatal):
-		return protocol.Known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account: %w", err))
+		return protocol.Known(fmt.Errorf("the account may not list prepared transactions: run GRANT XA_RECOVER_ADMIN ON *.* TO the account "+
+			"(an agent whose operations file has only reservations, or `operations: {}`, does not need that): %w", err))
 	case err != nil:
 		return fmt.Errorf("look for prepared transactions: %w", err)
 	}

@@ -18,6 +18,7 @@ const (
 	idleTimeout          = "25P03"
 	ReadOnlyTransaction  = "25006"
 	outOfSlots           = "53200"
+	noSlots              = "55000" // as an error of PREPARE TRANSACTION
 	objectInUse          = "55000"
 	undefinedObject      = "42704"
 	invalidCursorName    = "34000"
@@ -100,6 +101,8 @@ func preparedRefusalReason(err error) string {
 	var preparing *prepareError
 	if errors.As(err, &preparing) {
 		switch {
+		case state == noSlots:
+			return ServerMessage(err) + ": raise max_prepared_transactions, or use reservations"
 		case state == outOfSlots:
 			return "the database holds as many prepared transactions as max_prepared_transactions allows"
 		case state != "" && state != idleTimeout && !slices.ContainsFunc(connectionClasses, func(class string) bool { return strings.HasPrefix(state, class) }):

@@ -12,6 +12,9 @@ const (
 	ActionTable  = "assent_action"
 )
 
+// AmongMany is an SQL condition that takes evidence.MaxBranches transaction ids.
+var AmongMany = `txn IN (?` + strings.Repeat(", ?", evidence.MaxBranches-1) + `)`
+
 // These values of the column shards mark the rows of assent_watermark that are not watermarks. sdk/sql and older
 // versions depend on them, and docs/internals/formats.md describes them. Store nothing new this way.
 const (
@@ -80,7 +83,7 @@ func PlainQueries() Queries {
 		Page:                `SELECT txn FROM assent_outcome WHERE txn >= ? AND txn < ? ORDER BY txn LIMIT 1 OFFSET ?`,
 		Find:                `SELECT txn FROM assent_outcome WHERE ` + ForgottenCondition + ` ORDER BY txn LIMIT 1`,
 		Remove:              `DELETE FROM assent_outcome WHERE ` + ForgottenCondition,
-		ReadMany:            `SELECT txn, branch, state, one_phase FROM assent_outcome WHERE txn IN (?` + strings.Repeat(", ?", evidence.MaxBranches-1) + `)`,
+		ReadMany:            `SELECT txn, branch, state, one_phase FROM assent_outcome WHERE ` + AmongMany,
 		Watermarks: `SELECT shards, shard, forgotten FROM assent_watermark
 			WHERE shards > 0 AND (shard < ` + legacyScopeEnd + ` OR shard BETWEEN ? AND ?)`,
 	}

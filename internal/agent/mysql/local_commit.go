@@ -1,0 +1,42 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/localcommit"
+)
+
+// allowLocalCommits prepares the database for transactions with decided_by. If the account does not allow that, the
+// agent starts without its check, and the coordinator rejects them.
+func (d *database) allowLocalCommits(ctx context.Context) error {
+	within, cancel := context.WithTimeout(ctx, installTimeout)
+	defer cancel()
+	switch err := d.installMark(within); {
+	case err == nil:
+		d.worker.SDK.AllowLocalCommits()
+	case within.Err() == nil && unreachable(err):
+		return err
+	default:
+		d.log.Info("local commits are off: if you need decided_by, grant CREATE, CREATE ROUTINE and EXECUTE, and restart the agent", "error", err)
+	}
+	return ctx.Err()
+}
+
+func (d *database) installMark(ctx context.Context) error {
+	if err := d.installProcedure(ctx, "assent_mark", localcommit.MySQLProcedure); err != nil {
+		return err
+	}
+	var engine sql.NullString
+	err := d.db.QueryRowContext(ctx, `SELECT max(engine) FROM information_schema.tables
+		WHERE table_schema = DATABASE() AND table_name = 'assent_decision'`).Scan(&engine)
+	switch {
+	case err != nil:
+	case !engine.Valid:
+		_, err = d.db.ExecContext(ctx, localcommit.MySQLTable)
+	case engine.String != "InnoDB": // a mark would survive its rollback
+		err = fmt.Errorf("assent_decision uses the engine %s: run ALTER TABLE assent_decision ENGINE = InnoDB", engine.String)
+	}
+	return err
+}

@@ -1,0 +1,71 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+func (d driver) DecisionTable() backend.DecisionTable {
+	return backend.DecisionTable{
+		Action: localcommit.MySQLCheck, Check: d.checkDecision, Remove: removeDecisions,
+		Committed: `SELECT txn FROM assent_decision WHERE committed AND ` + store.AmongMany,
+		Find: `SELECT txn FROM assent_decision WHERE txn >= ? AND txn < ? AND scope = ?
+			AND CONV(SUBSTRING(txn, 16, 3), 16, 10) % ? = ? ORDER BY txn LIMIT ?`,
+	}
+}
+
+// checkDecision writes the row that it reports. Its commit then waits until that server's log and replica have the row.
+func (d driver) checkDecision(ctx context.Context, transaction string) (result localcommit.Result, err error) {
+	err = d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
+		result, err = d.writeDecision(ctx, tx, transaction)
+		if IsLockTimeout(err) {
+			result, err = localcommit.Open, nil
+		}
+		return result == localcommit.Committed || result == localcommit.RolledBack, err
+	})
+	return result, err
+}
+
+func (d driver) writeDecision(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
+	var committed bool
+	err := tx.QueryRowContext(ctx, `SELECT committed FROM assent_decision WHERE txn = ? FOR UPDATE NOWAIT`, transaction).Scan(&committed)
+	if errors.Is(err, sql.ErrNoRows) {
+		return d.insertRefusal(ctx, tx, transaction)
+	}
+	if err != nil {
+		return "", err
+	}
+	_, err = tx.ExecContext(ctx, `UPDATE assent_decision SET checks = checks + 1 WHERE txn = ?`, transaction)
+	if committed {
+		return localcommit.Committed, err
+	}
+	return localcommit.RolledBack, err
+}
+
+func (d driver) insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
+	switch _, err := tx.ExecContext(ctx, `INSERT INTO assent_decision (txn, committed) VALUES (?, FALSE)`, transaction); {
+	case IsError(err, duplicateKey):
+		return "", store.ErrRaced
+	case err != nil:
+		return "", err
+	}
+	return d.B.Unmarked(ctx, tx, transaction)
+}
+
+// removeDecisions uses a join for the reasons given in Remove: a scan would wait for the marks of open transactions.
+func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
+	keys := make([]string, len(transactions))
+	for i, transaction := range transactions {
+		keys[i] = fmt.Sprintf("SELECT X'%x' AS txn", transaction)
+	}
+	_, err := tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ d
+		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn`)
+	return err
+}

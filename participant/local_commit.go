@@ -1,0 +1,39 @@
+package participant
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/localcommit"
+)
+
+// AllowLocalCommits makes the participant serve and register the check of transactions with decided_by. Call it at most
+// once, before anything is served. The objects of package localcommit must exist.
+func (a *agentSDK) AllowLocalCommits() {
+	a.p.decisions = a.StartDecisions(a.p.actions.Backend, a.p.cfg.ForgetInterval)
+}
+
+// localCheck is the ActionResource of an SQL agent, whose only action is that check.
+type localCheck struct{ p *Participant }
+
+func (l localCheck) Actions() map[string]ActionInfo {
+	return map[string]ActionInfo{l.p.decisions.Action: {}}
+}
+
+func (l localCheck) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
+	var request localcommit.Request
+	if err := json.Unmarshal(c.Operations[0], &request); err != nil {
+		return nil, fmt.Errorf("decode the payload of the check: %w", err)
+	}
+	call := *c
+	call.VerifiedRun = request.VerifiedRun
+	return carryChecked(ctx, l.p, &call, func(ctx context.Context) (json.RawMessage, error) {
+		l.p.decisions.Observe(c.home(), localcommit.Scope(l.p.cfg.Service, c.Token), c.ForgottenBelow, call.VerifiedRun)
+		result, err := l.p.decisions.Check(ctx, c.Transaction)
+		return json.RawMessage(result), err
+	})
+}
+
+func (localCheck) Undo(context.Context, *Call) error     { return errUnknownAction }
+func (localCheck) Validate(context.Context, *Call) error { return errUnknownAction }
