@@ -31,7 +31,7 @@ run_part() {
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
 		run ./internal/test/mysqltest ./internal/agent/mysql ./internal/test/transitiontest
-		run ./participant ./internal/test/reservations -run MySQL
+		run ./participant ./internal/test/reservations ./internal/test/local -run MySQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^TestDatabase(Failover|Restore)/mysql'
 		run_tagged ./internal/test/own ./examples/conformance/client ./internal/test/sdks -run '^TestMySQL'

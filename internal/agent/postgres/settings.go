@@ -31,8 +31,8 @@ send their own SQL and name the lock keys themselves. In that case, use --isolat
 'read committed' where those keys protect the data: at serializable, operations on
 different rows may have to wait for each other.
 
-The server needs max_prepared_transactions above 0: ALTER SYSTEM SET
-max_prepared_transactions = 200, then restart it. The agent creates its tables,
+Prepared branches need max_prepared_transactions above 0: ALTER SYSTEM SET
+max_prepared_transactions = 200, then restart the server. The agent creates its tables,
 registers itself and keeps itself registered. It can be stopped and started at any
 time; prepared branches stay prepared. See docs/guides/postgresql.md for details.`,
 		DSNExample: "postgres://user@host:port/database?sslmode=verify-full, or key=value pairs",

@@ -98,6 +98,7 @@ var Table = map[string]Package{
 	"internal/test/sdks":         {Ring: Quiet},
 	"internal/test/overload":     {Ring: Quiet},
 	"internal/test/reservations": {Ring: Quiet},
+	"internal/test/local":        {Ring: Quiet},
 	"internal/test/own":          {Ring: Quiet},
 	"internal/test/client":       {Ring: Quiet},
 	"internal/test/sim/single":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
