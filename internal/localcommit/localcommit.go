@@ -61,7 +61,7 @@ func ValidIdentity(identity string) bool {
 func Mark(check, transaction, identity, scope string) string {
 	call := "SELECT assent_local.mark"
 	if check == MySQLCheck {
-		call = "CALL assent_mark"
+		call = "CALL assent_v1_mark"
 	}
 	return call + "('" + transaction + "', '" + identity + "', '" + scope + "')"
 }

@@ -20,7 +20,7 @@ const (
 )
 
 // agentTables must not be written by a branch: without its outcome row, a branch could be applied twice.
-var agentTables = []string{"assent_outcome", "assent_watermark", "assent_cluster", "assent_decision"}
+var agentTables = []string{"assent_outcome", "assent_watermark", "assent_cluster", "assent_v1_decision"}
 
 // engineCheck rejects a write to a table outside InnoDB before it runs, because neither server can undo it. It
 // follows views and triggers as far as the account may read their definitions. It does not follow stored

@@ -25,18 +25,18 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 }
 
 func (d *database) installMark(ctx context.Context) error {
-	if err := d.installProcedure(ctx, "assent_mark", localcommit.MySQLProcedure); err != nil {
+	if err := d.installProcedure(ctx, "assent_v1_mark", localcommit.MySQLProcedure); err != nil {
 		return err
 	}
 	var engine sql.NullString
 	err := d.db.QueryRowContext(ctx, `SELECT max(engine) FROM information_schema.tables
-		WHERE table_schema = DATABASE() AND table_name = 'assent_decision'`).Scan(&engine)
+		WHERE table_schema = DATABASE() AND table_name = 'assent_v1_decision'`).Scan(&engine)
 	switch {
 	case err != nil:
 	case !engine.Valid:
 		_, err = d.db.ExecContext(ctx, localcommit.MySQLTable)
 	case engine.String != "InnoDB": // a mark would survive its rollback
-		err = fmt.Errorf("assent_decision uses the engine %s: run ALTER TABLE assent_decision ENGINE = InnoDB", engine.String)
+		err = fmt.Errorf("assent_v1_decision uses the engine %s: run ALTER TABLE assent_v1_decision ENGINE = InnoDB", engine.String)
 	}
 	return err
 }

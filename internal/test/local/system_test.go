@@ -88,7 +88,7 @@ func TestMySQLLocalCommits(t *testing.T) {
 	noOperations := filepath.Join(t.TempDir(), "operations.yaml")
 	check(t, os.WriteFile(noOperations, []byte("operations: {}\n"), 0o600))
 	start(t, &server{
-		driver: "mysql", action: localcommit.MySQLCheck, table: "assent_decision", query: my.Query, admin: "root",
+		driver: "mysql", action: localcommit.MySQLCheck, table: "assent_v1_decision", query: my.Query, admin: "root",
 		dsn: func(user, database string) string { return user + "@tcp(" + my.Address + ")/" + database },
 		settings: func(dsn string) agent.Opener {
 			s := &mysql.Settings{Connection: agent.Connection{DSN: dsn}}
@@ -99,10 +99,10 @@ func TestMySQLLocalCommits(t *testing.T) {
 		},
 
 		grantApp: []string{
-			`GRANT SELECT ON assent_watermark TO app`, `GRANT INSERT ON assent_decision TO app`, `GRANT EXECUTE ON PROCEDURE assent_mark TO app`,
+			`GRANT SELECT ON assent_watermark TO app`, `GRANT INSERT ON assent_v1_decision TO app`, `GRANT EXECUTE ON PROCEDURE assent_v1_mark TO app`,
 		},
 		grantAgent: []string{`GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON shop.* TO agent`},
-		uninstall:  []string{`DROP PROCEDURE assent_mark`, `DROP TABLE assent_decision`},
+		uninstall:  []string{`DROP PROCEDURE assent_v1_mark`, `DROP TABLE assent_v1_decision`},
 
 		requireStandby: []string{set + "timeout = 3600000", set + "enabled = ON"},
 		dropStandby:    []string{set + "enabled = OFF"},

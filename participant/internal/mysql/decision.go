@@ -15,8 +15,8 @@ import (
 func (d driver) DecisionTable() backend.DecisionTable {
 	return backend.DecisionTable{
 		Action: localcommit.MySQLCheck, Check: d.checkDecision, Remove: removeDecisions,
-		Committed: `SELECT txn FROM assent_decision WHERE committed AND ` + store.AmongMany,
-		Find: `SELECT txn FROM assent_decision WHERE txn >= ? AND txn < ? AND scope = ?
+		Committed: `SELECT txn FROM assent_v1_decision WHERE committed AND ` + store.AmongMany,
+		Find: `SELECT txn FROM assent_v1_decision WHERE txn >= ? AND txn < ? AND scope = ?
 			AND CONV(SUBSTRING(txn, 16, 3), 16, 10) % ? = ? ORDER BY txn LIMIT ?`,
 	}
 }
@@ -35,14 +35,14 @@ func (d driver) checkDecision(ctx context.Context, transaction string) (result l
 
 func (d driver) writeDecision(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
 	var committed bool
-	err := tx.QueryRowContext(ctx, `SELECT committed FROM assent_decision WHERE txn = ? FOR UPDATE NOWAIT`, transaction).Scan(&committed)
+	err := tx.QueryRowContext(ctx, `SELECT committed FROM assent_v1_decision WHERE txn = ? FOR UPDATE NOWAIT`, transaction).Scan(&committed)
 	if errors.Is(err, sql.ErrNoRows) {
 		return d.insertRefusal(ctx, tx, transaction)
 	}
 	if err != nil {
 		return "", err
 	}
-	_, err = tx.ExecContext(ctx, `UPDATE assent_decision SET checks = checks + 1 WHERE txn = ?`, transaction)
+	_, err = tx.ExecContext(ctx, `UPDATE assent_v1_decision SET checks = checks + 1 WHERE txn = ?`, transaction)
 	if committed {
 		return localcommit.Committed, err
 	}
@@ -50,7 +50,7 @@ func (d driver) writeDecision(ctx context.Context, tx *sql.Tx, transaction strin
 }
 
 func (d driver) insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
-	switch _, err := tx.ExecContext(ctx, `INSERT INTO assent_decision (txn, committed) VALUES (?, FALSE)`, transaction); {
+	switch _, err := tx.ExecContext(ctx, `INSERT INTO assent_v1_decision (txn, committed) VALUES (?, FALSE)`, transaction); {
 	case IsError(err, duplicateKey):
 		return "", store.ErrRaced
 	case err != nil:
@@ -66,6 +66,6 @@ func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) err
 		keys[i] = fmt.Sprintf("SELECT X'%x' AS txn", transaction)
 	}
 	_, err := tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ d
-		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn`)
+		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn`)
 	return err
 }
