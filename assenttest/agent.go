@@ -29,7 +29,8 @@ const (
 var mysqlDSN = regexp.MustCompile(`^\s*(jdbc:)?(mysql|mariadb):|(^|@)(tcp6?|unix)\(|^[^/]*@/`)
 
 // StartAgent runs an agent for a PostgreSQL, MySQL or MariaDB database until the test ends, and waits until it
-// has registered under the given name. Own branches and joins need one. dsn is a URL, or a DSN of the database's Go driver.
+// has registered under the given name. Local commits, own branches and joins need one.
+// dsn is a URL, or a DSN of the database's Go driver.
 //
 // A database stays bound to its first coordinator, so give each test a new one.
 func (c *Coordinator) StartAgent(service, dsn string) {

@@ -22,6 +22,7 @@ import (
 const (
 	token              = "00000002-0000000000000001"
 	tokenBeforeRestore = "00000001-0000000000000001"
+	cluster            = "0123456789abcdef0123456789abcdef"
 )
 
 // checks calls an agent in the coordinator's place. Its service and its database have the same name.
@@ -41,7 +42,7 @@ func newChecks(t *testing.T, on *server, name string) *checks {
 
 func (c *checks) call(ctx context.Context, id, forgottenBelow, verifiedRun string) (localcommit.Result, error) {
 	result, err := participant.ActionsOf(c.agent).Do(ctx, &participant.Call{
-		Phase: participant.PhaseDo, Action: c.action, Cluster: "test", Service: c.name,
+		Phase: participant.PhaseDo, Action: c.action, Cluster: cluster, Service: c.name,
 		Transaction: id, Branch: 2, Token: token, Term: 1, Shards: 2,
 		ForgottenBelow: forgottenBelow, Operations: []json.RawMessage{localcommit.Request{VerifiedRun: verifiedRun}.Encode()},
 	})
