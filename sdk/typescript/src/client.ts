@@ -6,15 +6,27 @@ import { Aborted, OutcomeUnknown, Rejected, Replayed, UsageError } from "./error
 import { asHolder, awaitHolder, keyOf } from "./idempotency.js";
 import { Ids } from "./ids.js";
 import { Joined } from "./joined.js";
+import type { Local } from "./local.js";
+import { LocalCommit, type LocalWork } from "./local-commit.js";
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
 import type { ConnectionOptions } from "./settings.js";
-import { duration, encodeOperation, isAborted, isCommitted, type Lock, type Operation, type Transaction } from "./transaction.js";
+import {
+  duration,
+  encodeLocks,
+  encodeOperation,
+  isAborted,
+  isCommitted,
+  type Lock,
+  type Operation,
+  type Transaction,
+} from "./transaction.js";
 import { Tx } from "./tx.js";
 
 const SUBMIT_TIMEOUT_MS = 10_000;
 const RUN_TIMEOUT_MS = 60_000;
+const TRIES = 10;
 const IDLE_TIMEOUT_MS = 10_000;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
@@ -60,6 +72,13 @@ export interface RunOptions extends CallOptions {
   wait?: "decided";
   /** Names and values by which to find the transaction later. */
   labels?: Record<string, string>;
+}
+
+export interface CommitOptions extends RunOptions {
+  /** The time allowed from the end of the function until its COMMIT. Default: 10 seconds. */
+  timeoutMs?: number;
+  /** Keys of the local service. A transaction that locks them sees both the local work and the operations, or neither. */
+  locks?: readonly Lock[];
 }
 
 export interface OwnOptions extends CallOptions {
@@ -131,6 +150,46 @@ export class Assent<Db = never> {
   }
 
   /**
+   * Calls `work` in an ordinary local transaction, and returns its value. The operations that it pushes commit if and only
+   * if that transaction does. After a conflict at one of them, `work` is called again in a new local transaction.
+   *
+   * @throws {Replayed} if another call with the same `idempotencyKey` has committed. The local work is rolled back.
+   * @throws {OutcomeUnknown | LocalCommitLost} if the local work may have committed. After any other error, no operation has.
+   */
+  commit<LocalDb, T>(local: Local<LocalDb>, work: LocalWork<LocalDb, T>): Promise<T>;
+  commit<LocalDb, T>(local: Local<LocalDb>, options: CommitOptions, work: LocalWork<LocalDb, T>): Promise<T>;
+  async commit<LocalDb, T>(
+    local: Local<LocalDb>,
+    second: CommitOptions | LocalWork<LocalDb, T>,
+    third?: LocalWork<LocalDb, T>,
+  ): Promise<T> {
+    const options = typeof second === "function" ? {} : second;
+    const work = typeof second === "function" ? second : third;
+    if (!local?.service || typeof local.execute !== "function" || typeof work !== "function")
+      throw new UsageError('commit needs a database and a function, as in commit(localPg("shop-db", pool), work)');
+    assertOutside();
+    const { locks, timeoutMs, idleTimeoutMs, tries = TRIES, labels, wait, signal } = options;
+    const fields = {
+      decided_by: { service: local.service, locks: encodeLocks(locks) },
+      timeout: duration(timeoutMs),
+      idle_timeout: duration(idleTimeoutMs),
+      labels,
+      idempotency_key: keyOf(options),
+    };
+    const newScope = (): Scope => this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    for (let tried = 1; ; tried++) {
+      signal?.throwIfAborted();
+      const attempt = new LocalCommit(this.#api, this.#ids, { fields, wait, newScope });
+      try {
+        return await attempt.run(local, work);
+      } catch (error) {
+        if (tried >= tries || !(await attempt.mayRetry())) throw error;
+      }
+      await new Deadline(Infinity, signal).sleep(backoffMs(tried - 1, 25));
+    }
+  }
+
+  /**
    * Calls `work` in a transaction, commits that, and returns the function's value. With `locks`, the transaction
    * has an own branch in `tx.db`. If `work` throws, the transaction is rolled back and the error is rethrown.
    *
@@ -147,7 +206,7 @@ export class Assent<Db = never> {
     const work = (typeof first === "function" ? first : second) as Work<Tx<Db>, T>;
     if (typeof work !== "function") throw new UsageError("run needs a function as its last argument");
     assertOutside();
-    const { locks, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = 10, labels } = options;
+    const { locks, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = TRIES, labels } = options;
     const own = locks && this.#ownBranches();
     const begin = {
       timeout: duration(timeoutMs),

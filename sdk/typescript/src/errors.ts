@@ -42,7 +42,7 @@ export class Rejected extends Error {
   }
 }
 
-/** The work is done: another call with the same idempotency key has committed, so this `run` has no value to return. */
+/** The work is done: another call with the same idempotency key has committed, so this one has no value to return. */
 export class Replayed extends Error {
   override readonly name = "Replayed";
   /** The transaction that committed. Once it is archived, it has no results. */
@@ -66,6 +66,20 @@ export class OutcomeUnknown extends Error {
 
   constructor(id: string, why: string) {
     super(`the outcome of transaction ${id} is unknown: ${why}`);
+    this.id = id;
+  }
+}
+
+/**
+ * The database confirmed the local COMMIT, but the transaction aborted at all other services. A failover has lost the
+ * commit, or the application writes to a copy of the agent's database, or an operator forced the abort. Do not retry.
+ */
+export class LocalCommitLost extends Error {
+  override readonly name = "LocalCommitLost";
+  readonly id: string;
+
+  constructor(id: string, abort: string) {
+    super(`the local COMMIT succeeded, but ${abort}; check the local rows before you repeat the work`);
     this.id = id;
   }
 }

@@ -2,13 +2,14 @@ export {
   Assent,
   type AssentOptions,
   type CallOptions,
+  type CommitOptions,
   type IncomingHeaders,
   type OwnOptions,
   type RunOptions,
   type SubmitOptions,
 } from "./client.js";
 export type { Database, DatabaseOptions } from "./database.js";
-export { Aborted, OutcomeUnknown, Refusal, Rejected, Replayed, TablesMissing, UsageError } from "./errors.js";
+export { Aborted, LocalCommitLost, OutcomeUnknown, Refusal, Rejected, Replayed, TablesMissing, UsageError } from "./errors.js";
 export type {
   ActionOptions,
   Call,
@@ -21,6 +22,7 @@ export type {
 } from "./handlers.js";
 export { newId } from "./ids.js";
 export type { AsJson } from "./json.js";
+export { type Local, localDrizzle, localPg, localPrisma } from "./local.js";
 export { participant, type Participant, type ParticipantOptions } from "./participant.js";
 export type { ConnectionOptions } from "./settings.js";
 export {

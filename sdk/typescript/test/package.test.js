@@ -49,7 +49,7 @@ test("the guide's example works with the tarball", async (t) => {
     "prisma.config.ts",
   ]);
 
-  const [bank, shop] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
+  const [shop, bank] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
   defer(bank.drop, shop.drop);
   const coordinator = await startCoordinator();
   defer(coordinator.stop);

@@ -1,7 +1,6 @@
 // Aborts and cancellations. The transactions' timeouts are longer than the tests', so no test can pass by waiting for one.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { buffer } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Assent } from "@assent-tx/sdk";
@@ -13,7 +12,7 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import oldest from "pg-oldest";
 import { library } from "./library/app.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { cleanupsOf, createDatabase, gate, listen, until } from "./support.js";
+import { cleanupsOf, createDatabase, gate, listen, lossyProxy, until } from "./support.js";
 
 const LONG = { timeoutMs: 600_000, idleTimeoutMs: 600_000 };
 const timeout = 240_000;
@@ -143,31 +142,12 @@ void describe("an abort", { concurrency: 7, timeout }, () => {
   });
 });
 
-/** Forwards requests to the coordinator. It drops a transaction's request, or its response, if `drops` returns true. */
-function proxy(drops) {
-  return listen(async (request, response) => {
-    const step = /begin$|operations$|commit$/.exec(request.url)?.[0];
-    try {
-      const body = await buffer(request);
-      if (step && drops(step)) return;
-      const { method } = request;
-      const headers = { "content-type": "application/json" };
-      const reply = await fetch(coordinator.url + request.url, { method, headers, ...(body.length > 0 && { body }) });
-      const text = await reply.text();
-      if (step && drops(step)) return;
-      response.writeHead(reply.status, { "assent-cluster": reply.headers.get("assent-cluster") }).end(text);
-    } catch (error) {
-      response.destroy(error);
-    }
-  });
-}
-
 test("a loan that is canceled at any step commits once when it is retried", { timeout }, async (t) => {
   const defer = cleanupsOf(t);
   const canceledAt = [];
   let reader;
   let stepsLeft = 0;
-  const node = await proxy((step) => {
+  const node = await lossyProxy(coordinator.url, (step) => {
     if (--stepsLeft !== 0) return false;
     canceledAt.push(step);
     reader.abort();

@@ -2,6 +2,7 @@ import { execFile } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
@@ -46,6 +47,25 @@ export async function listen(handler, server = createServer()) {
   }
   const { port } = server.address();
   return { server, port, url: `http://127.0.0.1:${port}`, close: () => server.close().closeAllConnections() };
+}
+
+/** Forwards requests to the coordinator. It drops a transaction's request, or its response, if `drops` returns true. */
+export function lossyProxy(url, drops) {
+  return listen(async (request, response) => {
+    const step = /transactions$|begin$|operations$|commit$/.exec(request.url)?.[0];
+    try {
+      const body = await buffer(request);
+      if (step && drops(step)) return;
+      const { method } = request;
+      const headers = { "content-type": "application/json" };
+      const reply = await fetch(url + request.url, { method, headers, ...(body.length > 0 && { body }) });
+      const text = await reply.text();
+      if (step && drops(step)) return;
+      response.writeHead(reply.status, { "assent-cluster": reply.headers.get("assent-cluster") }).end(text);
+    } catch (error) {
+      response.destroy(error);
+    }
+  });
 }
 
 /** Returns a function that registers a cleanup. Unlike the hooks of `t.after`, these run in reverse order. */

@@ -1,5 +1,5 @@
 // This file is only compiled: it checks the types of the Prisma handle.
-import { Assent, participant } from "@assent-tx/sdk";
+import { Assent, localPg, localPrisma, participant } from "@assent-tx/sdk";
 import { AssentPrismaPg, fromPrisma } from "@assent-tx/sdk/prisma";
 import { Pool } from "pg";
 import { z } from "zod";
@@ -21,3 +21,10 @@ void new Assent({ own: fromPrisma(extended, adapter) }).run({ locks: [] }, async
   await db.$disconnect();
   return (await db.order.findFirstOrThrow()).free satisfies boolean;
 });
+
+void new Assent().commit(localPrisma("shop-db", prisma, { isolationLevel: "Serializable" }), firstLine);
+void new Assent().commit(
+  localPrisma("shop-db", extended),
+  async (db) => (await db.order.findFirstOrThrow()).free satisfies boolean,
+);
+void new Assent().commit(localPg("shop-db", new Pool()), async (db) => (await db.query<{ n: number }>("SELECT $1 n", [1])).rows);

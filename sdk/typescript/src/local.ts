@@ -1,0 +1,77 @@
+// Ordinary transactions of the common libraries. Their types are structural, so that none of them is imported.
+import { ignore } from "./deadline.js";
+import { UsageError } from "./errors.js";
+
+/** The application's database, for `commit`. Use `localPg`, `localDrizzle` or `localPrisma`, or write the methods yourself. */
+export interface Local<Db> {
+  /** The `--service` of the database's PostgreSQL or MySQL agent. */
+  readonly service: string;
+  /** Calls `work` once in a new, outermost transaction, and commits. If `work` throws, it rolls back and rethrows. */
+  transaction(work: (db: Db) => Promise<void>): PromiseLike<unknown>;
+  /** Runs a statement without parameters. Its text differs each time, so do not cache it. */
+  execute(db: Db, statement: string): PromiseLike<unknown>;
+  /** Sends the writes that the ORM has buffered, if it does that. */
+  flush?(db: Db): PromiseLike<unknown>;
+}
+
+interface PgClient {
+  query(statement: string): Promise<{ command: string }>;
+  on(event: "error", listener: () => void): unknown;
+  off(event: "error", listener: () => void): unknown;
+  release(discard?: boolean): void;
+}
+
+interface PgPool<Client> {
+  totalCount: number;
+  connect(): Promise<Client>;
+  connect(callback: never): void; // without pg's second overload, Client cannot be inferred
+}
+
+/** Runs transactions on a node-postgres pool. The handle is one of its clients. */
+export function localPg<Client extends PgClient>(service: string, pool: PgPool<Client>): Local<Client> {
+  if (typeof pool?.totalCount !== "number") throw new UsageError("localPg needs a service name and a pg.Pool");
+  async function transaction(work: (db: Client) => Promise<void>): Promise<void> {
+    const client = await pool.connect();
+    let broken = false;
+    client.on("error", ignore); // otherwise a lost connection ends the process
+    try {
+      await client.query("BEGIN");
+      await work(client);
+      const { command } = await client.query("COMMIT");
+      if (command !== "COMMIT") throw new UsageError("the function ignored an SQL error, which aborted its local transaction");
+    } catch (error) {
+      await client.query("ROLLBACK").catch(() => (broken = true));
+      throw error;
+    } finally {
+      client.release(broken);
+      client.off("error", ignore);
+    }
+  }
+  return { service, transaction, execute: (client, statement) => client.query(statement) };
+}
+
+/** Runs transactions with Drizzle's `transaction`, which gets `config`. */
+export function localDrizzle<Db extends { execute(statement: string): PromiseLike<unknown> }, Config>(
+  service: string,
+  db: { transaction(work: (tx: Db) => Promise<void>, config?: Config): Promise<unknown> },
+  config?: Config,
+): Local<Db> {
+  if (typeof db?.transaction !== "function" || "rollback" in db)
+    throw new UsageError("localDrizzle needs a service name and the database itself: a nested transaction cannot decide");
+  return { service, transaction: (work) => db.transaction(work, config), execute: (tx, statement) => tx.execute(statement) };
+}
+
+/** Runs transactions with Prisma's `$transaction`, which gets `options`. Its `timeout` includes the wait for the other services. */
+export function localPrisma<Db extends { $executeRawUnsafe(statement: string): PromiseLike<unknown> }, Options>(
+  service: string,
+  prisma: { $connect: unknown; $transaction(work: (tx: Db) => Promise<void>, options?: Options): Promise<unknown> },
+  options?: Options,
+): Local<Db> {
+  if (typeof prisma?.$connect !== "function")
+    throw new UsageError("localPrisma needs a service name and the client itself: a nested transaction cannot decide");
+  return {
+    service,
+    transaction: (work) => prisma.$transaction(work, options),
+    execute: (tx, statement) => tx.$executeRawUnsafe(statement),
+  };
+}
