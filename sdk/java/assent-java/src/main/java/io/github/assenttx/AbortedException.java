@@ -9,6 +9,7 @@ public final class AbortedException extends AssentException {
   private final String id;
   private final String reason;
   private final @Nullable String service;
+  private final boolean retryable;
 
   AbortedException(String id, Transaction.Abort abort) {
     super("transaction " + id + " is aborted: " + abort.reason() + (abort.service() == null ? "" : " at " + abort.service())
@@ -16,6 +17,7 @@ public final class AbortedException extends AssentException {
     this.id = id;
     this.reason = abort.reason();
     this.service = abort.service();
+    this.retryable = abort.retry();
   }
 
   public String id() {
@@ -25,6 +27,11 @@ public final class AbortedException extends AssentException {
   /** Returns the stable reason, such as {@code VOTED_NO}. */
   public String reason() {
     return reason;
+  }
+
+  /** Returns whether the same work may succeed in a new transaction, as after a conflict. */
+  public boolean isRetryable() {
+    return retryable;
   }
 
   /** Returns the service that caused the abort, if one did. */

@@ -4,6 +4,8 @@ import java.lang.System.Logger;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.nio.file.Path;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -18,11 +20,12 @@ import org.jspecify.annotations.Nullable;
  *
  * <p>A transaction has committed if its method returns. It may have committed after an {@link OutcomeUnknownException}, and has not
  * committed after any other exception. A {@link ReplayedException} means that another call with the same idempotency key has committed.
+ * After a {@link LocalCommitLostException}, only the local work may have committed.
  */
 public final class Assent {
   static final Logger LOG = System.getLogger("io.github.assenttx");
 
-  private static final Duration SUBMIT_TIMEOUT = Duration.ofSeconds(10);
+  static final Duration SUBMIT_TIMEOUT = Duration.ofSeconds(10);
   private static final Duration RUN_TIMEOUT = Duration.ofMinutes(1);
   private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(20);
   private static final int MAX_CLOCK_CORRECTIONS = 3;
@@ -73,25 +76,31 @@ public final class Assent {
     if (!options.locks.isEmpty()) {
       throw new IllegalArgumentException("a submission has no own branch: give the locks to its operations");
     }
+    return Transaction.of(send(session(null), options, operations, null, options.nextDeadline(SUBMIT_TIMEOUT)));
+  }
+
+  /** Sends a submission until it has committed or, with {@code decidedBy}, until it has a mark. */
+  Json send(Session session, TxOptions options, List<Operation> operations, @Nullable Json decidedBy, Deadline deadline) {
+    boolean local = decidedBy != null;
     boolean keyed = options.idempotencyKey != null;
     List<Json> encoded = operations.stream().map(op -> keyed ? op.encodeSorted(payloads) : op.encode(payloads)).toList();
-    Deadline deadline = options.nextDeadline(SUBMIT_TIMEOUT);
-    Session session = session(null);
     for (int corrections = 0; ; corrections++) {
       String id = options.id == null ? ids.next(options.idempotencyKey, null) : options.id;
       Json body = Json.object("id", id, "operations", encoded, "timeout", options.timeout, "labels", labels(options),
-          "idempotency_key", options.idempotencyKey);
+          "idempotency_key", options.idempotencyKey, "decided_by", decidedBy, "idle_timeout", local ? options.idleTimeout : null,
+          "wait", local ? "decided" : null); // an abort must not keep the local rows locked while it completes
       try {
         Json response = session.call(NewWork.TRANSACTION, "POST", "/v1/transactions", body, deadline,
-            view -> Session.describes(view, id) ? Transaction.isDecided(view) : IdempotencyKeys.replays(view, options.idempotencyKey));
+            view -> Session.describes(view, id) ? Transaction.isDecided(view) || local && view.get("mark").isObject()
+                : IdempotencyKeys.replays(view, options.idempotencyKey));
         if (!Session.describes(response, id)) {
           throw new ReplayedException(response);
         }
-        Transaction decided = Transaction.of(response);
-        if (decided.isAborted()) {
-          throw decided.toException();
+        Transaction transaction = Transaction.of(response);
+        if (transaction.isAborted()) {
+          throw transaction.toException();
         }
-        return decided;
+        return response;
       } catch (NoResponseException e) {
         throw new OutcomeUnknownException(id, e, keyed ? "; repeat the call with the same idempotency key" : "");
       } catch (RejectedException e) {
@@ -103,6 +112,43 @@ public final class Assent {
         }
       }
     }
+  }
+
+  public Transaction commit(String service, Connection connection, Operation... operations) throws SQLException {
+    return commit(service, connection, TxOptions.defaults(), List.of(operations));
+  }
+
+  /**
+   * Takes the place of {@code connection.commit()}: it commits the connection's transaction and the operations atomically. It always ends
+   * that transaction, and never repeats its work. After a {@link ReplayedException}, this call's local work is rolled back.
+   *
+   * @param service the name of the agent on the connection's database, to which the locks of the options belong
+   * @throws SQLException if the database has refused to commit, so that nothing is committed
+   * @throws LocalCommitLostException if the agent does not find the commit that the database has confirmed
+   */
+  public Transaction commit(String service, Connection connection, TxOptions options, List<Operation> operations) throws SQLException {
+    LocalCommit local = localCommit(service, connection);
+    try {
+      local.mark(options, operations);
+    } catch (Throwable failure) {
+      local.rollBack();
+      throw failure;
+    }
+    try {
+      connection.commit();
+    } catch (SQLException | RuntimeException failure) {
+      Transaction outcome = local.commitFailed();
+      if (outcome.isAborted()) {
+        throw failure;
+      }
+      return outcome;
+    }
+    return local.committed();
+  }
+
+  /** Returns the steps of {@link #commit}, for a framework that commits the connection itself. */
+  public LocalCommit localCommit(String service, Connection connection) {
+    return new LocalCommit(this, service, connection);
   }
 
   public <E extends Throwable> void run(Task<E> task) throws E {

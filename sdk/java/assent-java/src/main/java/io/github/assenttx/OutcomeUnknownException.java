@@ -8,6 +8,8 @@ public final class OutcomeUnknownException extends AssentException {
   private static final long serialVersionUID = 1L;
 
   private final String id;
+  /** The message of the cause. */
+  final String why;
 
   OutcomeUnknownException(String id, Exception cause) {
     this(id, cause, "");
@@ -17,6 +19,13 @@ public final class OutcomeUnknownException extends AssentException {
   OutcomeUnknownException(String id, Exception cause, String advice) {
     super("the outcome of transaction " + id + " is unknown: " + cause.getMessage() + advice, null);
     this.id = id;
+    this.why = String.valueOf(cause.getMessage());
+  }
+
+  OutcomeUnknownException(Transaction committed) {
+    super("transaction " + committed.id() + " has committed, although its local COMMIT reported an error", null);
+    this.id = committed.id();
+    this.why = "";
   }
 
   public String id() {

@@ -29,7 +29,7 @@ public final class TxOptions {
     return new TxOptions();
   }
 
-  /** Returns the defaults, with the locks of the own branch. An own branch without locks locks its whole service. */
+  /** Returns the defaults, with the locks of the own branch or local commit. An own branch without locks locks its whole service. */
   public static TxOptions locking(Lock... locks) {
     return defaults().with(o -> o.locks = List.of(locks));
   }

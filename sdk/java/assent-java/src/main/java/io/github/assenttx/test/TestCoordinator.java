@@ -70,7 +70,7 @@ public final class TestCoordinator implements AutoCloseable {
     return Assent.builder().endpoints(url);
   }
 
-  /** Starts the agent that own branches need, for a {@code postgres://} or {@code mysql://} URL, and waits until it has registered. */
+  /** Starts the agent of a database, for a {@code postgres://} or {@code mysql://} URL, and waits until it has registered. */
   public void startAgent(String service, String dsn) throws IOException, InterruptedException {
     String kind = dsn.matches("(jdbc:)?mysql:.*") ? "mysql" : "postgres";
     launch(List.of("agent", kind, "--service", service, "--coordinator", url), Map.of("ASSENT_AGENT_DSN", dsn),

@@ -7,6 +7,8 @@ import io.github.assenttx.Jackson2Codec;
 import io.github.assenttx.Jackson3Codec;
 import io.github.assenttx.Participant;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
@@ -33,7 +35,9 @@ import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
+import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.util.ClassUtils;
 
 /** Provides the {@link Assent} client and activates the annotations. It neither replaces nor wraps any bean of the application. */
@@ -78,6 +82,21 @@ public class AssentAutoConfiguration {
   }
 
   @Bean
+  @Lazy(false) // the listener must see a transaction begin
+  @ConditionalOnProperty("assent.decided-by")
+  LocalCommits assentLocalCommits(Assent assent, AssentProperties properties, DataSource source, PlatformTransactionManager manager,
+      BeanFactory beans) {
+    if (!(manager instanceof ConfigurableTransactionManager configurable)) {
+      throw new IllegalStateException("assent.decided-by needs a transaction manager with listeners, such as those for JDBC and JPA");
+    }
+    String service = Objects.requireNonNull(properties.decidedBy());
+    List<TransactionExecutionListener> listeners = new ArrayList<>(configurable.getTransactionExecutionListeners()); // may be immutable
+    listeners.add(new LocalCommitListener(assent, service, source, cacheCheck(beans, source, properties)));
+    configurable.setTransactionExecutionListeners(listeners);
+    return new LocalCommits();
+  }
+
+  @Bean
   @ConditionalOnMissingBean
   Codec assentCodec(BeanFactory beans) {
     Codec codec = isPresent("tools.jackson.databind.ObjectMapper") ? Jackson3.ofApplication(beans) : null;
@@ -103,7 +122,7 @@ public class AssentAutoConfiguration {
         throw new IllegalStateException("assent.enabled must be true or false");
       }
       AnnotatedMethod.findAll(beans).forEach(method -> method.check(beans, properties));
-      if (beans.containsSingleton("assentDatabase")) {
+      if (beans.containsSingleton("assentDatabase") || properties.decidedBy() != null) {
         beans.getBeanProvider(DataSource.class).ifUnique(source -> cacheCheck(beans, source, properties).run());
       }
     };
@@ -134,7 +153,7 @@ public class AssentAutoConfiguration {
 
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = "org.flywaydb.core.Flyway")
-  @ConditionalOnExpression("'${assent.own:}${assent.participant.name:}' != ''")
+  @ConditionalOnExpression("'${assent.own:}${assent.decided-by:}${assent.participant.name:}' != ''")
   static class FlywayConfiguration {
     @Bean
     static FlywayHistory assentFlywayHistory() {

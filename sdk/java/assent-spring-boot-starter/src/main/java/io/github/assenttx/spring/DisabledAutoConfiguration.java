@@ -13,6 +13,11 @@ import org.springframework.util.ClassUtils;
 @ConditionalOnProperty(name = "assent.enabled", havingValue = "false")
 class DisabledAutoConfiguration {
   @Bean
+  LocalCommits assentLocalCommits() {
+    return new LocalCommits();
+  }
+
+  @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor assentAdvisor() {
     return AssentInterceptor.advisor(invocation -> {

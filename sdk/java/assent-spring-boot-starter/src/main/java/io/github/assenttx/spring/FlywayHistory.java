@@ -36,9 +36,10 @@ final class FlywayHistory implements BeanPostProcessor {
   public Object postProcessAfterInitialization(Object bean, String name) {
     if (bean instanceof Flyway flyway && flyway.getConfiguration().getDataSource() != null) {
       try (Connection connection = flyway.getConfiguration().getDataSource().getConnection()) {
-        if (connection.getMetaData().getDatabaseProductName().equals("PostgreSQL")) {
+        String product = connection.getMetaData().getDatabaseProductName();
+        if (product.equals("PostgreSQL")) {
           createOnPostgres(flyway.getConfiguration(), connection);
-        } else if (SpringTransaction.isMySql(connection)) {
+        } else if (product.equals("MySQL") || product.equals("MariaDB")) {
           createOnMySql(flyway.getConfiguration(), connection);
         }
       } catch (SQLException | DataAccessException e) { // Flyway has its own retries, and reports what is left of the problem
@@ -66,7 +67,7 @@ final class FlywayHistory implements BeanPostProcessor {
     String home = home(settings, connection.getCatalog());
     connection.setAutoCommit(true);
     JdbcTemplate jdbc = new JdbcTemplate(new SingleConnectionDataSource(connection, true));
-    jdbc.execute("DO GET_LOCK('assent_flyway', -1)");
+    jdbc.execute("DO GET_LOCK('assent_flyway', 86400)"); // MariaDB has no unlimited wait
     try {
       if (Boolean.TRUE.equals(jdbc.queryForObject(ONLY_ASSENT_MYSQL, Boolean.class, home, String.join(",", settings.getSchemas())))) {
         createEmpty(settings, jdbc, "`" + home.replace("`", "``") + "`.`" + settings.getTable().replace("`", "``") + "`");

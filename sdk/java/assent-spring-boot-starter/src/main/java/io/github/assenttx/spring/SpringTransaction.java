@@ -74,6 +74,7 @@ final class SpringTransaction implements LocalTransaction {
       throw new SQLException(e.getMessage(), e);
     }
     try {
+      PendingCommit.detach();
       if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
         return new SpringTransaction(manager, status, holder.getConnection(), cacheCheck); // Hibernate may connect only now
       }

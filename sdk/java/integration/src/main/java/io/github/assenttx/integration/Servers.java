@@ -3,22 +3,30 @@ package io.github.assenttx.integration;
 import io.github.assenttx.test.TestCoordinator;
 import java.io.IOException;
 import java.sql.SQLException;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
 
 /** A coordinator, and a temporary database on the server {@code ASSENT_TEST_DSN} with the agent {@code shop-db}. */
 public final class Servers implements AutoCloseable {
   private final Postgres server = Postgres.fromVariable("ASSENT_TEST_DSN");
-  private final String name = "java_" + UUID.randomUUID().toString().replace("-", "");
-  final Postgres database = server.database(name);
+  private final List<String> names = new ArrayList<>();
+  final Postgres database;
   final TestCoordinator coordinator;
   private ProcessHandle agent;
 
   Servers(String schema, String... flags) throws Exception {
     coordinator = TestCoordinator.start(flags);
-    server.query("CREATE DATABASE " + name);
-    database.query(schema);
+    database = createDatabase(schema);
     startAgent();
+  }
+
+  Postgres createDatabase(String schema) throws SQLException {
+    String name = "java_" + UUID.randomUUID().toString().replace("-", "");
+    server.query("CREATE DATABASE " + name);
+    names.add(name);
+    server.database(name).query(schema);
+    return server.database(name);
   }
 
   void startAgent() throws IOException, InterruptedException {
@@ -47,9 +55,12 @@ public final class Servers implements AutoCloseable {
   @Override
   public void close() throws SQLException {
     coordinator.close();
-    for (String gid : database.query("SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()")) {
-      database.query("ROLLBACK PREPARED " + gid);
+    for (String name : names) {
+      Postgres created = server.database(name);
+      for (String gid : created.query("SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()")) {
+        created.query("ROLLBACK PREPARED " + gid);
+      }
+      server.query("DROP DATABASE " + name + " WITH (FORCE)");
     }
-    server.query("DROP DATABASE " + name + " WITH (FORCE)");
   }
 }

@@ -1,22 +1,35 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.zaxxer.hikari.HikariDataSource;
+import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.Database;
 import io.github.assenttx.Json;
+import io.github.assenttx.Listener;
+import io.github.assenttx.Operation;
 import io.github.assenttx.Participant;
+import io.github.assenttx.Registration;
 import io.github.assenttx.spring.AssentAutoConfiguration;
+import io.github.assenttx.spring.LocalCommits;
+import java.net.InetSocketAddress;
+import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.BeanCreationException;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
 
-/** Tests the errors at startup, with MySQL's driver, which does not call the server MariaDB. */
+/** Tests local commits and the errors at startup, with MySQL's driver, which does not call the server MariaDB. */
 class MariaDbTest {
   @AutoClose
   private final HikariDataSource pool = Postgres.fromVariable("ASSENT_TEST_MARIADB_DSN").pool(4);
@@ -29,6 +42,29 @@ class MariaDbTest {
       context.getBeanFactory().registerSingleton("manager", new JdbcTransactionManager(pool));
       context.register(AssentAutoConfiguration.class);
       failure(BeanCreationException.class, "use reservations", context::refresh);
+    }
+  }
+
+  @Test
+  void localCommitDecides() throws Exception {
+    try (Servers servers = new Servers("SELECT 1"); HikariDataSource mailPool = servers.database.pool(4)) {
+      servers.coordinator.startAgent("maria", Postgres.fromVariable("ASSENT_TEST_MARIADB_DSN").uri().toString());
+      List<String> sent = new CopyOnWriteArrayList<>();
+      Participant mail = Participant.builder("mail", Database.of(mailPool)).action("send", String.class, (call, text) -> sent.add(text))
+          .build();
+      try (ConfigurableApplicationContext context = LocalCommitTest.withJdbc(pool, "maria", servers.coordinator.url());
+          Listener listener = mail.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
+          Registration registration = mail.register(context.getBean(Assent.class), listener.url())) {
+        assertTrue(registration.isRegistered());
+        JdbcTemplate jdbc = new JdbcTemplate(pool);
+        jdbc.execute("CREATE OR REPLACE TABLE java_note (text varchar(20) PRIMARY KEY)");
+        new TransactionTemplate(context.getBean(JdbcTransactionManager.class)).executeWithoutResult(status -> {
+          jdbc.update("INSERT INTO java_note VALUES ('paid')");
+          context.getBean(LocalCommits.class).add(Operation.action("mail", "send", "paid"));
+        });
+        assertEquals(List.of("paid"), jdbc.queryForList("SELECT text FROM java_note", String.class));
+        Await.equal(true, () -> sent.contains("paid"));
+      }
     }
   }
 

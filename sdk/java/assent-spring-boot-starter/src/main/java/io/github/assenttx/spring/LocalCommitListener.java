@@ -1,0 +1,97 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.Assent;
+import java.sql.SQLException;
+import java.util.Collections;
+import java.util.Map;
+import java.util.WeakHashMap;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.UncategorizedSQLException;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
+import org.springframework.transaction.TransactionException;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * Submits a transaction's {@link PendingCommit} and writes its mark. Unlike a synchronization, a listener of the manager runs after all
+ * before-commit hooks, which may still add operations.
+ */
+final class LocalCommitListener implements TransactionExecutionListener {
+  private final Assent assent;
+  private final String service;
+  private final DataSource source;
+  private final Runnable cacheCheck;
+  /** Spring drops a transaction's synchronizations before it reports the end. The keys are weak, because it does not on every path. */
+  private final Map<TransactionExecution, PendingCommit> committing = Collections.synchronizedMap(new WeakHashMap<>());
+
+  LocalCommitListener(Assent assent, String service, DataSource source, Runnable cacheCheck) {
+    this.assent = assent;
+    this.service = service;
+    this.source = source;
+    this.cacheCheck = cacheCheck;
+  }
+
+  @Override
+  public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
+    boolean canDecide = failure == null && transaction.isNewTransaction() && !transaction.isReadOnly();
+    if (canDecide && TransactionSynchronizationManager.isSynchronizationActive()) {
+      TransactionSynchronizationManager.registerSynchronization(new PendingCommit());
+    }
+  }
+
+  @Override
+  public void beforeCommit(TransactionExecution transaction) {
+    PendingCommit pending = PendingCommit.find().orElse(null);
+    if (pending == null || !transaction.isNewTransaction()) {
+      return;
+    }
+    if (pending.isEmpty()) {
+      pending.close();
+      return;
+    }
+    committing.put(transaction, pending);
+    try {
+      flushAndMark((TransactionStatus) transaction, pending);
+    } catch (SQLException e) {
+      DataAccessException translated = new SQLStateSQLExceptionTranslator().translate("local commit", null, e);
+      throw translated == null ? new UncategorizedSQLException("local commit", null, e) : translated;
+    } catch (TransactionException e) { // the manager would take it for a failed COMMIT, and not roll back
+      throw new IllegalStateException(e.getMessage(), e);
+    }
+  }
+
+  private void flushAndMark(TransactionStatus status, PendingCommit pending) throws SQLException {
+    if (status.isRollbackOnly()) {
+      throw new IllegalStateException("the transaction is rolled back, because it is marked as rollback-only");
+    }
+    if (!(TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder)) {
+      throw new IllegalStateException("the transaction manager does not manage the connections of the application's DataSource");
+    }
+    cacheCheck.run();
+    status.flush();
+    pending.close();
+    pending.mark(assent.localCommit(service, holder.getConnection()));
+  }
+
+  @Override
+  public void afterCommit(TransactionExecution transaction, @Nullable Throwable failure) {
+    reportOutcome(transaction);
+  }
+
+  @Override
+  public void afterRollback(TransactionExecution transaction, @Nullable Throwable failure) {
+    reportOutcome(transaction);
+  }
+
+  private void reportOutcome(TransactionExecution transaction) {
+    PendingCommit pending = committing.remove(transaction);
+    if (pending != null) {
+      pending.checkOutcome();
+    }
+  }
+}

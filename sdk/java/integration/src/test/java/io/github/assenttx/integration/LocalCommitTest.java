@@ -1,0 +1,373 @@
+package io.github.assenttx.integration;
+
+import static io.github.assenttx.integration.Await.failure;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.zaxxer.hikari.HikariDataSource;
+import io.github.assenttx.AbortedException;
+import io.github.assenttx.Assent;
+import io.github.assenttx.AssentException;
+import io.github.assenttx.Database;
+import io.github.assenttx.Listener;
+import io.github.assenttx.LocalCommitLostException;
+import io.github.assenttx.Operation;
+import io.github.assenttx.OutcomeUnknownException;
+import io.github.assenttx.Participant;
+import io.github.assenttx.Registration;
+import io.github.assenttx.RejectedException;
+import io.github.assenttx.ReplayedException;
+import io.github.assenttx.TxOptions;
+import io.github.assenttx.spring.AssentAutoConfiguration;
+import io.github.assenttx.spring.AssentTransactional;
+import io.github.assenttx.spring.LocalCommits;
+import jakarta.persistence.Entity;
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.Id;
+import jakarta.persistence.PersistenceContext;
+import java.net.InetSocketAddress;
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
+import javax.sql.DataSource;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.function.ThrowingConsumer;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.boot.Banner;
+import org.springframework.boot.WebApplicationType;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.NestedExceptionUtils;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.dao.DataIntegrityViolationException;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** Tests orders that the shop's own COMMIT decides, with JPA and with plain JDBC. The bank has another database. */
+@Timeout(300)
+class LocalCommitTest {
+  private static final TxOptions PATIENT = TxOptions.defaults().timeout(Duration.ofMinutes(10)).idleTimeout(Duration.ofMinutes(10));
+  /** Replaces the next COMMIT of the shop. */
+  private static final AtomicReference<ThrowingConsumer<Connection>> NEXT_COMMIT = new AtomicReference<>();
+
+  private static Servers servers;
+  private static Postgres bank;
+  private static HikariDataSource bankPool;
+  private static Listener listener;
+  private static Registration registration;
+  private static ConfigurableApplicationContext context;
+  private static Assent assent;
+  private static LocalCommits commits;
+  private static Checkout checkout;
+
+  record Debit(int account, long amount) {}
+
+  record Receipt(long order) {}
+
+  @Entity(name = "purchase")
+  static class Purchase {
+    @Id
+    long id;
+    long price;
+
+    Purchase() {}
+
+    Purchase(long id, long price) {
+      this.id = id;
+      this.price = price;
+    }
+  }
+
+  @EnableAutoConfiguration
+  static class Checkout {
+    @PersistenceContext
+    private EntityManager entities;
+
+    @Transactional
+    public void place(long id, int account, long price) {
+      entities.persist(new Purchase(id, price));
+      commits.add(Operation.of("bank", new Debit(account, price)),
+          Operation.action("bank", "receipt", new Receipt(id)).afterCommit());
+    }
+
+    @Transactional
+    public void run(Runnable work) {
+      work.run();
+    }
+
+    @AssentTransactional
+    public void runInOwnBranch(Runnable work) {
+      work.run();
+    }
+
+    @Bean
+    static DataSource source() {
+      return new DriverManagerDataSource(servers.database.jdbcUrl()) {
+        @Override
+        public Connection getConnection() throws SQLException {
+          ProxyFactory proxy = new ProxyFactory(super.getConnection());
+          proxy.addAdvice((MethodInterceptor) call -> {
+            if (!call.getMethod().getName().equals("commit") || NEXT_COMMIT.get() == null) {
+              return call.proceed();
+            }
+            NEXT_COMMIT.getAndSet(null).accept((Connection) call.getThis());
+            return null;
+          });
+          return (Connection) proxy.getProxy();
+        }
+      };
+    }
+  }
+
+  /** The two ways to place an order. */
+  enum Way {
+    SPRING, JDBC;
+
+    void place(TxOptions options, long price) throws SQLException {
+      if (this == SPRING) {
+        checkout.run(() -> {
+          context.getBean(EntityManager.class).persist(new Purchase(System.nanoTime(), price));
+          commits.add(options, debit(price));
+        });
+        return;
+      }
+      try (Connection connection = context.getBean(DataSource.class).getConnection()) {
+        connection.setAutoCommit(false);
+        Postgres.update(connection, "INSERT INTO purchase VALUES (?, ?)", System.nanoTime(), price);
+        try {
+          assent.commit("shop-db", connection, options, List.of(debit(price)));
+        } finally {
+          connection.setAutoCommit(true); // would commit whatever is left open
+        }
+      }
+    }
+  }
+
+  @BeforeAll
+  static void start() throws Exception {
+    servers = new Servers("CREATE TABLE purchase (id bigint PRIMARY KEY, price bigint)");
+    bank = servers.createDatabase("CREATE TABLE debit (amount bigint CHECK (amount < 1000)); CREATE TABLE receipt (id bigint)");
+    bankPool = bank.pool(4);
+    Participant participant = Participant.builder("bank", Database.of(bankPool))
+        .operation("debit", Debit.class, (call, debit) -> Postgres.update(call.db(), "INSERT INTO debit VALUES (?)", debit.amount()))
+        .action("receipt", Receipt.class, (call, receipt) -> Postgres.update(call.db(), "INSERT INTO receipt VALUES (?)", receipt.order()))
+        .build();
+    listener = participant.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
+    registration = participant.register(servers.coordinator.client().build(), listener.url());
+    context = new SpringApplicationBuilder(Checkout.class, InterruptingClient.class).bannerMode(Banner.Mode.OFF)
+        .web(WebApplicationType.NONE).properties("logging.level.root=error", "spring.flyway.enabled=false",
+            "assent.endpoints=" + servers.coordinator.url(), "assent.decided-by=shop-db", "assent.own=shop-db").run();
+    assent = context.getBean(Assent.class);
+    commits = context.getBean(LocalCommits.class);
+    checkout = context.getBean(Checkout.class);
+  }
+
+  @AfterAll
+  static void stop() throws Exception {
+    for (AutoCloseable resource : new AutoCloseable[] {context, registration, listener, bankPool, servers}) {
+      if (resource != null) {
+        resource.close();
+      }
+    }
+  }
+
+  @BeforeEach
+  void clear() throws SQLException {
+    servers.database.query("DELETE FROM purchase");
+    bank.query("DELETE FROM debit");
+  }
+
+  private static Operation debit(long amount) {
+    return Operation.of("bank", new Debit(1, amount));
+  }
+
+  private static void buy(long price) {
+    context.getBean(JdbcTemplate.class).update("INSERT INTO purchase VALUES (?, ?)", price, price);
+    commits.add(PATIENT, debit(price));
+  }
+
+  /** Asserts that both databases have exactly these amounts, and that nothing waits for a timeout. */
+  private static void audit(String... amounts) throws Exception {
+    Await.equal(List.of(), () -> bank.query("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"));
+    assertEquals(List.of(amounts), servers.database.query("SELECT price FROM purchase ORDER BY 1"));
+    assertEquals(List.of(amounts), bank.query("SELECT amount FROM debit ORDER BY 1"));
+  }
+
+  @Test
+  void examplesOfTheGuideCommit() throws Exception {
+    checkout.place(1, 1, 70);
+    try (Connection connection = context.getBean(DataSource.class).getConnection()) {
+      connection.setAutoCommit(false);
+      try (PreparedStatement insert = connection.prepareStatement("INSERT INTO purchase VALUES (2, 30)")) {
+        insert.executeUpdate();
+      }
+      assent.commit("shop-db", connection, Operation.of("bank", new Debit(1, 30)));
+    }
+    assertThrows(DataIntegrityViolationException.class, () -> checkout.place(1, 1, 70));
+    audit("30", "70");
+    Await.equal(List.of("1"), () -> bank.query("SELECT id FROM receipt"));
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void refusalRollsBackTheLocalWork(Way way) throws Exception {
+    assertFalse(failure(AbortedException.class, "VOTED_NO", () -> way.place(PATIENT, 1000)).isRetryable());
+    audit();
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void orderThatIsInterruptedAtAnyStepCommitsOnceWhenRetried(Way way) throws Exception {
+    InterruptingClient http = context.getBean(InterruptingClient.class);
+    for (int steps = 0; steps < 4; steps++) {
+      long price = steps;
+      TxOptions keyed = PATIENT.idempotencyKey(way + "/" + steps);
+      http.interruptAfter(steps);
+      AssentException failure = assertThrows(AssentException.class, () -> way.place(keyed, price));
+      http.disarm();
+      assertTrue(Thread.interrupted());
+      if (failure instanceof OutcomeUnknownException) {
+        assertThrows(ReplayedException.class, () -> way.place(keyed, price));
+      } else {
+        way.place(keyed, price);
+      }
+    }
+    audit("0", "1", "2", "3");
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void commitThatWasNotSentAborts(Way way) throws Exception {
+    NEXT_COMMIT.set(connection -> {
+      throw new SQLException("the network is down", "08006");
+    });
+    Exception failure = assertThrows(Exception.class, () -> way.place(PATIENT, 1));
+    assertEquals("the network is down", NestedExceptionUtils.getMostSpecificCause(failure).getMessage());
+    audit();
+  }
+
+  @Test
+  void commitWhoseResponseIsLostIsNotReportedAsARollback() throws Exception {
+    ThrowingConsumer<Connection> loseResponse = connection -> {
+      connection.commit();
+      throw new SQLException("the network is down", "08006");
+    };
+    NEXT_COMMIT.set(loseResponse);
+    Way.JDBC.place(PATIENT, 1);
+    NEXT_COMMIT.set(loseResponse);
+    failure(OutcomeUnknownException.class, "has committed", () -> Way.SPRING.place(PATIENT, 2));
+    audit("1", "2");
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void commitThatTheDatabaseLosesIsADistinctError(Way way) throws Exception {
+    NEXT_COMMIT.set(Connection::rollback);
+    failure(LocalCommitLostException.class, "CHECK_REFUSED", () -> way.place(PATIENT, 1));
+    audit();
+  }
+
+  @Test
+  void operationsFollowSavepointsAndSeparateTransactions() throws Exception {
+    PlatformTransactionManager manager = context.getBean(PlatformTransactionManager.class);
+    TransactionTemplate separate = new TransactionTemplate(manager);
+    separate.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+    new TransactionTemplate(manager).executeWithoutResult(status -> {
+      checkout.run(() -> buy(1));
+      separate.executeWithoutResult(inner -> buy(2));
+      status.setRollbackOnly();
+    });
+
+    // JPA has no savepoints.
+    try (ConfigurableApplicationContext plain = withJdbc(context.getBean(DataSource.class), "shop-db", servers.coordinator.url())) {
+      TransactionTemplate nested = new TransactionTemplate(plain.getBean(PlatformTransactionManager.class));
+      nested.setPropagationBehavior(TransactionDefinition.PROPAGATION_NESTED);
+      nested.executeWithoutResult(status -> {
+        nested.executeWithoutResult(inner -> buy(3));
+        nested.executeWithoutResult(inner -> {
+          buy(4);
+          inner.setRollbackOnly();
+        });
+        buy(5);
+      });
+    }
+    audit("2", "3", "5");
+  }
+
+  /** Starts an application with local commits, but without JPA and own branches. */
+  static ConfigurableApplicationContext withJdbc(DataSource source, String service, String coordinator) {
+    AnnotationConfigApplicationContext plain = new AnnotationConfigApplicationContext();
+    plain.getEnvironment().getPropertySources()
+        .addFirst(new MapPropertySource("test", Map.of("assent.decided-by", service, "assent.endpoints", coordinator)));
+    plain.getBeanFactory().registerSingleton("source", source);
+    plain.getBeanFactory().registerSingleton("manager", new JdbcTransactionManager(source));
+    plain.register(AssentAutoConfiguration.class);
+    plain.refresh();
+    return plain;
+  }
+
+  @Test
+  void hookCanAddOperationsOnlyBeforeTheCommit() throws Exception {
+    TransactionSynchronization hook = new TransactionSynchronization() {
+      @Override
+      public void beforeCommit(boolean readOnly) {
+        buy(1);
+      }
+
+      @Override
+      public void afterCommit() {
+        failure(IllegalStateException.class, "open", () -> commits.add(debit(2)));
+      }
+    };
+    checkout.run(() -> TransactionSynchronizationManager.registerSynchronization(hook));
+    audit("1");
+  }
+
+  @Test
+  void transactionThatHasChangedNoRowCanDecide() throws Exception {
+    checkout.run(() -> commits.add(PATIENT, debit(1)));
+    Await.equal(List.of("1"), () -> bank.query("SELECT amount FROM debit"));
+  }
+
+  @Test
+  void misuseNamesItsCauseAndCommitsNothing() throws Exception {
+    failure(IllegalStateException.class, "@Transactional", () -> commits.add(debit(1)));
+    failure(IllegalStateException.class, "Tx.current()", () -> checkout.runInOwnBranch(() -> buy(1)));
+    failure(IllegalStateException.class, "already has options", () -> checkout.run(() -> {
+      buy(1);
+      commits.add(TxOptions.defaults(), debit(1));
+    }));
+    failure(IllegalArgumentException.class, "idempotency key", () -> Way.JDBC.place(PATIENT.id(assent.newId()), 1));
+    try (Connection wrong = bankPool.getConnection()) {
+      failure(IllegalStateException.class, "autocommit", () -> assent.commit("shop-db", wrong, debit(1)));
+      wrong.setAutoCommit(false);
+      failure(SQLException.class, "uses this database", () -> assent.commit("shop-db", wrong, PATIENT, List.of(debit(1))));
+      failure(RejectedException.class, "CANNOT_DECIDE",
+          () -> assent.commit("bank", wrong, Operation.action("bank", "receipt", new Receipt(9))));
+    }
+    audit();
+  }
+}
