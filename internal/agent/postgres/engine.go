@@ -13,9 +13,9 @@ import (
 
 // engine implements sqlagent.Engine.
 type engine struct {
-	worker     *worker
-	groups     *pgxpool.Pool // one connection
-	keyReaders keyReaders
+	worker *worker
+	groups *pgxpool.Pool // one connection
+	schema schemaCache
 }
 
 // endWork reports what the commit would. For the temporary objects, see dropTemporaryObjects.
@@ -26,17 +26,14 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 	results := make([]sqlagent.Result, len(steps))
 	err := onSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pg := conn.PgConn()
-		if err := e.keyReaders.refresh(ctx, pg); err != nil {
-			return err
-		}
 		if len(locks) > 0 {
 			if _, err := pg.ExecParams(ctx, lockKeys, lockArguments(locks), nil, nil, nil).Close(); err != nil {
 				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}
 		}
-		readsKeys := e.keyReaders.mayRunIn(steps)
+		facts := e.schema.current()
 		for i, step := range steps {
-			if readsKeys && beginsPhase(steps, i) {
+			if facts.forgetsKeysAt(steps, i) {
 				if err := pg.Exec(ctx, forgetKeys).Close(); err != nil {
 					return err
 				}

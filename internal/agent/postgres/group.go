@@ -15,8 +15,10 @@ import (
 )
 
 // groupSettings restores the session's role, and sets a group's short timeouts. Work that exceeds them runs alone.
-var groupSettings = fmt.Sprintf(`SELECT set_config('session_authorization', NULL, false), set_config('role', NULL, false), set_config('client_encoding', 'UTF8', false),
-	set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true), set_config('idle_in_transaction_session_timeout', '%d', true)`,
+// It follows every call, and costs less if it returns no row.
+var groupSettings = fmt.Sprintf(`SELECT WHERE num_nulls(
+	set_config('session_authorization', NULL, false), set_config('role', NULL, false), set_config('client_encoding', 'UTF8', false),
+	set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true), set_config('idle_in_transaction_session_timeout', '%d', true)) < 0`,
 	sqlagent.GroupIdleLimit.Milliseconds())
 
 const (
@@ -29,6 +31,7 @@ const (
 	undoWork         = `ROLLBACK TO assent_try`
 	discardTemporary = `DISCARD TEMP`
 	commitGroup      = `COMMIT`
+	rollBackGroup    = `ROLLBACK`
 
 	// groupStatements is the CustomData key for the statements that a session has prepared for groups.
 	groupStatements = "assent group statements"
@@ -36,11 +39,15 @@ const (
 
 // groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
 type groupTx struct {
-	conn       *pgx.Conn
-	keyReaders *keyReaders
-	prepared   map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
-	current    map[string]bool                         // the prepared statements that this transaction has found up to date
-	pending    []string                                // statements that the next pipeline must begin with
+	conn     *pgx.Conn
+	facts    schemaFacts
+	prepared map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
+	current  map[string]bool                         // the prepared statements that this transaction has found up to date
+	pending  []string                                // statements that the next pipeline must begin with
+
+	// An optimistic transaction saves a round trip by leaving lockKeys pending. If that fails, nothing else has run.
+	optimistic   bool
+	pendingLocks sqlagent.KeyLocks
 }
 
 // RunGroup implements sqlagent.Engine.
@@ -51,16 +58,20 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 	}
 	defer conn.Release()
 	pg := conn.Conn().PgConn()
-	if err := e.keyReaders.refresh(ctx, pg); err != nil {
-		return err
+	prepared, _ := pg.CustomData()[groupStatements].(map[string]*pgconn.StatementDescription)
+	if prepared == nil {
+		prepared = map[string]*pgconn.StatementDescription{}
+		pg.CustomData()[groupStatements] = prepared
 	}
-	tx := &groupTx{conn: conn.Conn(), keyReaders: &e.keyReaders, current: map[string]bool{}}
-	tx.pending = []string{beginGroup, groupSettings, deferConstraints, setSavepoint}
-	if tx.prepared, _ = pg.CustomData()[groupStatements].(map[string]*pgconn.StatementDescription); tx.prepared == nil {
-		tx.prepared = map[string]*pgconn.StatementDescription{}
-		pg.CustomData()[groupStatements] = tx.prepared
+	facts := e.schema.refreshed(ctx, pg)
+	attempt := func(optimistic bool, opening ...string) error {
+		return f(&groupTx{conn: conn.Conn(), facts: facts, prepared: prepared, current: map[string]bool{}, pending: opening, optimistic: optimistic})
 	}
-	if err = f(tx); err != nil || len(tx.prepared) > maxTexts {
+	err = attempt(true, beginGroup, groupSettings, deferConstraints, setSavepoint)
+	if errors.Is(err, sqlagent.ErrKeyLocks) {
+		err = attempt(false, rollBackGroup, beginGroup, groupSettings, deferConstraints, setSavepoint)
+	}
+	if err != nil || len(prepared) > maxTexts {
 		drop(pg)
 	}
 	return err
@@ -72,6 +83,11 @@ func lost(cause error) error { return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost
 func (tx *groupTx) Lock(ctx context.Context, locks sqlagent.KeyLocks) error {
 	if err := tx.prepare(ctx, lockKeys); err != nil {
 		return err
+	}
+	if tx.optimistic && slices.Contains(tx.pending, beginGroup) && tx.pendingLocks == nil {
+		tx.pending = slices.Insert(tx.pending, slices.Index(tx.pending, setSavepoint), lockKeys)
+		tx.pendingLocks = locks
+		return nil
 	}
 	return tx.conclude(tx.exchange(ctx, func(p *pgconn.Pipeline) {
 		tx.sendOwn(p, lockKeys, lockArguments(locks))
@@ -119,7 +135,6 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 	if err != nil {
 		return err
 	}
-	readsKeys := make([]bool, len(work))
 	err = tx.exchange(ctx, func(p *pgconn.Pipeline) {
 		for _, text := range unverified {
 			p.SendPrepare("", text, nil)
@@ -127,10 +142,9 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		for _, s := range rows {
 			tx.sendOwn(p, s.SQL, s.Params)
 		}
-		for call, w := range work {
-			readsKeys[call] = tx.keyReaders.mayRunIn(w.Steps)
+		for _, w := range work {
 			for n, step := range w.Steps {
-				if readsKeys[call] && beginsPhase(w.Steps, n) {
+				if tx.facts.forgetsKeysAt(w.Steps, n) {
 					tx.sendOwn(p, forgetKeys, nil)
 				}
 				for i := range step.Statements {
@@ -138,7 +152,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 					args = args[1:]
 				}
 			}
-			tx.sendAll(p, after(w))
+			tx.sendAll(p, tx.facts.after(w))
 		}
 	}, func(p *pgconn.Pipeline) error {
 		if err := tx.verify(p, unverified); err != nil {
@@ -147,8 +161,8 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		if err := expectChanged(p, len(rows), len(work)); err != nil {
 			return err
 		}
-		for call, w := range work {
-			if err := readWork(p, w, readsKeys[call]); err != nil {
+		for _, w := range work {
+			if err := tx.readWork(p, w); err != nil {
 				return err
 			}
 		}
@@ -158,17 +172,6 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		tx.current[text] = err == nil // undoing the work releases the locks that keep the tables as they are
 	}
 	return err
-}
-
-// separators end one call's work as a commit would, so that the next begins as a new transaction would.
-var separators = []string{checkConstraints, deferConstraints, resetSettings, groupSettings}
-
-// after returns the statements that follow a call's work.
-func after(w *sqlagent.Work) []string {
-	if slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 }) {
-		return separators
-	}
-	return nil
 }
 
 // prepareOwn prepares the SDK's statements, and those that every group runs.
@@ -277,10 +280,10 @@ func expectChanged(p *pgconn.Pipeline, statements, rows int) error {
 	return nil
 }
 
-func readWork(p *pgconn.Pipeline, w *sqlagent.Work, readsKeys bool) (err error) {
+func (tx *groupTx) readWork(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 	w.Results = make([]sqlagent.Result, len(w.Steps))
 	for i := 0; i < len(w.Steps) && err == nil; i++ {
-		if readsKeys && beginsPhase(w.Steps, i) {
+		if tx.facts.forgetsKeysAt(w.Steps, i) {
 			if _, err := skipResults(p, 1); err != nil {
 				return err
 			}
@@ -294,7 +297,7 @@ func readWork(p *pgconn.Pipeline, w *sqlagent.Work, readsKeys bool) (err error) 
 		})
 	}
 	if err == nil {
-		_, err = skipResults(p, len(after(w)))
+		_, err = skipResults(p, len(tx.facts.after(w)))
 	}
 	return err
 }

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
 // exchange runs the pending statements and those from send in one round trip. The server skips all that follow an error.
@@ -15,8 +18,10 @@ func (tx *groupTx) exchange(ctx context.Context, send func(*pgconn.Pipeline), re
 	tx.sendAll(p, pending)
 	send(p)
 	err := p.Sync()
-	if err == nil {
-		_, err = skipResults(p, len(pending))
+	for i := 0; i < len(pending) && err == nil; i++ {
+		if _, err = skipResults(p, 1); err != nil && pending[i] == lockKeys {
+			err = fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
+		}
 	}
 	if err != nil {
 		err = lost(err)
@@ -53,7 +58,11 @@ func (tx *groupTx) sendOwn(p *pgconn.Pipeline, text string, args [][]byte) {
 
 func (tx *groupTx) sendAll(p *pgconn.Pipeline, texts []string) {
 	for _, text := range texts {
-		tx.sendOwn(p, text, nil)
+		var args [][]byte
+		if text == lockKeys {
+			args = lockArguments(tx.pendingLocks)
+		}
+		tx.sendOwn(p, text, args)
 	}
 }
 

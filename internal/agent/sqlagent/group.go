@@ -34,7 +34,8 @@ const (
 // GroupTx is a local transaction at read committed that runs the work of several calls.
 type GroupTx interface {
 	// Lock takes key locks until the transaction ends. The error wraps ErrBlocked if they were not granted soon. After
-	// any other error, the transaction cannot continue.
+	// any other error, the transaction cannot continue. It may also leave the locks to the next request, which then
+	// runs nothing without them.
 	Lock(ctx context.Context, locks KeyLocks) error
 	// Try runs the statements for the outcome rows and then the work, in as few round trips as it can, and sets the work's
 	// results. The error is ErrRowState unless those statements change one row for each Work. Nothing that one changes in
@@ -133,9 +134,9 @@ func (g *groups) close() {
 
 // run runs a call in a group, or else calls alone. The caller must hold the branch's turn, so a group never has two
 // calls of one branch.
-func (g *groups) run(ctx context.Context, m *member, alone func() error) error {
+func (g *groups) run(ctx context.Context, m *member, alone func(context.Context) error) error {
 	if m.plan.bytes() > maxMemberBytes || !g.sdk.CanGroup(ctx, m.call) {
-		return alone()
+		return alone(ctx)
 	}
 	if !m.wasRefused {
 		m.keys = m.plan.keys()
@@ -166,8 +167,11 @@ func (g *groups) run(ctx context.Context, m *member, alone func() error) error {
 		defer g.blocked.unblock(m.blockedOn)
 	}
 	g.metrics.alone.Inc()
+	if m.heldUp && len(m.plan) > 1 && len(m.locks) > 0 {
+		ctx = withRowWait(ctx)
+	}
 	began := time.Now()
-	err := alone()
+	err := alone(ctx)
 	if m.prepares() {
 		for _, in := range m.plan {
 			in.definition.pace.ranAlone(time.Since(began), m.heldUp && m.vote.Vote == "yes")
@@ -198,8 +202,9 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 	defer cancel()
 	// All instances lock rows in the order of their keys, which makes deadlocks rare.
 	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
-	run := groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked}
+	var run groupRun
 	err := g.engine.RunGroup(ctx, func(tx GroupTx) error {
+		run = groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked}
 		rest, err := run.lock(ctx, tx, members)
 		if err != nil {
 			return err

@@ -28,7 +28,8 @@ type Engine interface {
 	// Its errors are those of a participant.Preparer.
 	RunAlone(ctx context.Context, tx *sql.Tx, locks KeyLocks, steps []Step) ([]Result, error)
 	// RunGroup calls f with a new local transaction, which it rolls back unless f has committed it. It must not wait
-	// for a connection that anything else can take. Only one call runs at a time.
+	// for a connection that anything else can take. Only one call runs at a time. It may start over if the first request
+	// has failed on its key locks.
 	RunGroup(ctx context.Context, f func(GroupTx) error) error
 }
 
@@ -91,6 +92,9 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
 		results, err := []Result(nil), unfit
 		if err == nil {
+			err = r.awaitRows(ctx, tx, p.reserveSteps(c.OnePhase))
+		}
+		if err == nil {
 			results, err = r.engine.RunAlone(ctx, tx, p.keyLocks(), steps)
 		}
 		if r.metrics.CountVote(err, false); err != nil {
@@ -104,13 +108,13 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 			return participant.Vote{}, err
 		}
 		m := &member{call: c, plan: p, Work: Work{Steps: steps}}
-		alone := func() (err error) {
+		alone := func(ctx context.Context) (err error) {
 			m.vote, err = r.sdk.Prepare(ctx, c)
 			return err
 		}
 		var err error
 		if _, repeated := r.open.get(c); repeated || unfit != nil {
-			err = alone()
+			err = alone(ctx)
 		} else {
 			err = r.groups.run(ctx, m, alone)
 		}
@@ -166,7 +170,7 @@ func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome
 	if outcome = participant.OutcomeCommitted; c.Phase == participant.PhaseRollback {
 		outcome = participant.OutcomeRolledBack
 	}
-	err = r.groups.run(ctx, m, func() (err error) {
+	err = r.groups.run(ctx, m, func(ctx context.Context) (err error) {
 		outcome, err = r.sdk.Finish(ctx, c)
 		return err
 	})
@@ -200,6 +204,9 @@ func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, decision outcom
 		return err
 	}
 	defer r.ending.unblock(turn)
+	if err := r.awaitRows(ctx, tx, p.endSteps(phase)); err != nil {
+		return p.endingError(phase, err)
+	}
 	if _, err := r.engine.RunAlone(ctx, tx, storedKeyLocks(record), p.endSteps(phase)); err != nil {
 		return p.endingError(phase, err)
 	}

@@ -7,19 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/participant"
 )
 
 var ledgerCases = cases{
-	"two instances do not overdraw a sum":  twoInstancesDoNotOverdraw,
-	"decisions take the key locks":         decisionsTakeKeyLocks,
-	"a value that a decision cannot take":  unfitValueIsRefused,
-	"operations on an exclusive key":       exclusiveOperationsSeeEachOther,
-	"generated keys stay in their branch":  generatedKeysStayInTheirBranch,
-	"a decision finds the row it reserved": decisionFindsItsRow,
+	"two instances do not overdraw a sum":    twoInstancesDoNotOverdraw,
+	"decisions take the key locks":           decisionsTakeKeyLocks,
+	"a locked payer does not stop its payee": lockedPayerDoesNotStopPayee,
+	"a value that a decision cannot take":    unfitValueIsRefused,
+	"operations on an exclusive key":         exclusiveOperationsSeeEachOther,
+	"generated keys stay in their branch":    generatedKeysStayInTheirBranch,
+	"a decision finds the row it reserved":   decisionFindsItsRow,
 }
 
 // either returns the text for the database's kind.
@@ -76,7 +79,7 @@ func twoInstancesDoNotOverdraw(_ *testing.T, d *database) {
 func decisionsTakeKeyLocks(t *testing.T, d *database) {
 	file := d.withEntries()
 	reserver, other := d.start(file), d.start("")
-	waiting := d.either("SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted",
+	waiting := d.either("SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'advisory' AND query_start < now() - interval '0.1s'",
 		"SELECT count(*) > 0 FROM information_schema.processlist WHERE info LIKE 'INSERT%reservation:lock%'")
 	for _, test := range []struct {
 		name   string
@@ -109,6 +112,46 @@ func decisionsTakeKeyLocks(t *testing.T, d *database) {
 		}
 		<-running.Done()
 	}
+}
+
+// On a busy machine, a call can leave its group before it reaches the locked row. The test then tries again.
+func lockedPayerDoesNotStopPayee(t *testing.T, d *database) {
+	in := d.start(bank)
+	for range 6 {
+		holder, err := d.db.Begin()
+		must(t, err)
+		_, err = holder.Exec("UPDATE account SET held = held + 0 WHERE id = 1")
+		must(t, err)
+		giveUp := time.AfterFunc(10*time.Second, func() { _ = holder.Rollback() })
+		before := in.counter("group_fallbacks")
+		var transfer sync.WaitGroup
+		transfer.Go(func() { in.commit(in.vote(prepare(debit(1, 1), credit(2, 1)), "yes")) })
+		for poll := time.Tick(10 * time.Millisecond); in.counter("group_fallbacks") == before && !t.Failed(); {
+			<-poll
+		}
+		for range 20 {
+			in.commit(in.vote(prepare(credit(2, 1)), "yes"))
+		}
+		stillLocked := giveUp.Stop()
+		_ = holder.Rollback()
+		transfer.Wait()
+		if stillLocked {
+			return
+		}
+	}
+	t.Error("the payee's credits waited for the payer's row")
+}
+
+// If the session forgot its sequences before each call, each would skip a hundred keys.
+func cachedKeysAreNotWasted(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE orders (id int GENERATED ALWAYS AS IDENTITY (CACHE 100))")
+	in := d.start(bank + `
+  order: {reserve: [{sql: INSERT INTO orders DEFAULT VALUES}]}
+`)
+	for range 20 {
+		in.vote(prepare(`{"op":"order"}`), "yes")
+	}
+	d.expect("SELECT count(DISTINCT id / 100) < 20 FROM orders", "true")
 }
 
 func decisionFindsItsRow(_ *testing.T, d *database) {

@@ -47,6 +47,7 @@ var postgresCases = cases{
 	"settings stay in their branch":    settingsStayInTheirBranch,
 	"a slow operation avoids groups":   slowOperationAvoidsGroups,
 	"deferred constraints":             deferredConstraints,
+	"cached keys are not wasted":       cachedKeysAreNotWasted,
 	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
 	"statements follow a changed type": statementsFollowAChangedType,
 }

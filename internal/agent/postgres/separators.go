@@ -1,0 +1,87 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+)
+
+// The statements here keep the calls that share a session apart, as if each had its own. Some are left out in a database
+// whose schema cannot need them. The settings are always reset, because any function or trigger can change them.
+
+// forgetKeys makes currval and lastval fail instead of returning a key that earlier work has generated in the session.
+// It also wastes the values that the session has cached, so it precedes only work that may call them.
+const forgetKeys = `DISCARD SEQUENCES`
+
+var (
+	resetOnly     = []string{resetSettings, groupSettings}
+	checkAndReset = []string{checkConstraints, deferConstraints, resetSettings, groupSettings}
+)
+
+// schemaFacts is what a database is known to lack. The zero value is always safe.
+type schemaFacts struct {
+	// If noDeferrable is outdated, the commit still checks the new constraint. If that fails, the calls run alone.
+	noDeferrable bool
+	noKeyReaders bool // no function, column default or view calls currval or lastval
+	readAt       time.Time
+}
+
+// forgetsKeysAt reports whether forgetKeys must precede steps[i], as the first of a phase or of its rehearsal.
+func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
+	beginsPhase := !steps[i].Control && (i == 0 || steps[i-1].Control)
+	return beginsPhase && (!f.noKeyReaders || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
+}
+
+// after returns the statements that end a call's work in a group as a commit would.
+func (f schemaFacts) after(w *sqlagent.Work) []string {
+	switch {
+	case !slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 }):
+		return nil
+	case f.noDeferrable:
+		return resetOnly
+	}
+	return checkAndReset
+}
+
+const (
+	// The OIDs of users' objects begin at 16384.
+	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable), NOT EXISTS (
+		SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'currval|lastval'
+		UNION ALL SELECT FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = '' AND p::text ~ ` + callsKeyReader + `
+		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
+		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `)`
+	// callsKeyReader matches a stored expression. Unlike pg_get_expr, that waits for no table's lock.
+	callsKeyReader = `(SELECT format(':funcid (%s|%s) ', 'pg_catalog.currval'::regproc::oid, 'pg_catalog.lastval'::regproc::oid))`
+
+	schemaFactsLifetime = 10 * time.Second
+)
+
+// schemaCache has the latest schemaFacts.
+type schemaCache struct{ latest atomic.Pointer[schemaFacts] }
+
+// current returns the zero value unless the facts are recent.
+func (c *schemaCache) current() schemaFacts {
+	if f := c.latest.Load(); f != nil && time.Since(f.readAt) < schemaFactsLifetime {
+		return *f
+	}
+	return schemaFacts{}
+}
+
+// refreshed returns recent facts. pg must not be in a transaction, because its role may be unable to read the catalog.
+func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFacts {
+	if f := c.current(); !f.readAt.IsZero() {
+		return f
+	}
+	f := schemaFacts{readAt: time.Now()}
+	if result := pg.ExecParams(ctx, readSchemaFacts, nil, nil, nil, nil).Read(); result.Err == nil {
+		f.noDeferrable = string(result.Rows[0][0]) == "t"
+		f.noKeyReaders = string(result.Rows[0][1]) == "t"
+	}
+	c.latest.Store(&f)
+	return f
+}
