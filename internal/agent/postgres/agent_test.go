@@ -55,7 +55,6 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"values": values, "arrays": arrays, "encodings": encodings, "definitions change": definitionsChange,
 		"declared operations": declaredOperations, "declared statements are checked": declaredStatementsAreChecked,
 		"roles": roles, "sessions": sessions, "schema in the DSN": schemaInDSN, "reads count": readsCount,
-		"conflicts are waited out": conflictsAreWaitedOut, "conflicts do not deadlock": conflictsDoNotDeadlock,
 		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
 		"a commit overtakes prepares": commitOvertakesPrepares,
 		"stalled sessions are ended":  stalledSessionsAreEnded, "update of a view is rejected": updateOfViewIsRejected,

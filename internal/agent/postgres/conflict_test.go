@@ -1,6 +1,6 @@
 //go:build integration
 
-package postgres
+package postgres_test
 
 import (
 	"context"
@@ -15,14 +15,21 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/participant"
 )
+
+func TestConflictsWithPreparedBranches(t *testing.T) {
+	b := postgres.NewFixture(t)
+	t.Run("are waited out", func(t *testing.T) { conflictsAreWaitedOut(t, b) })
+	t.Run("do not deadlock", func(t *testing.T) { conflictsDoNotDeadlock(t, b) })
+}
 
 // scanning is an agent at its default isolation, with a table so small that PostgreSQL scans it. All
 // updates of it then conflict with a prepared one. before runs at the start of each prepare, and
 // after at its end.
 type scanning struct {
-	*database
+	*postgres.Database
 	before func(context.Context, *participant.Call)
 	after  func(*participant.Call, participant.Vote, error)
 }
@@ -31,27 +38,25 @@ func (s *scanning) Prepare(ctx context.Context, c *participant.Call) (participan
 	if s.before != nil {
 		s.before(ctx, c)
 	}
-	v, err := s.database.Prepare(ctx, c)
+	v, err := s.Database.Prepare(ctx, c)
 	s.after(c, v, err)
 	return v, err
 }
 
-func (s *scanning) join(t *testing.T, b *fixture, c *assenttest.Coordinator, service string) {
-	dsn := b.database(t)
-	mustExec(t, open(t, dsn), `ANALYZE account`)
-	s.database = start(t, dsn, nil)
+func (s *scanning) join(t *testing.T, b *postgres.Fixture, c *assenttest.Coordinator, service string) {
+	s.Database = b.StartAnalyzed(t)
 	c.Register(service, participant.NewHandler(service, s, participant.Limits{}, slog.New(slog.DiscardHandler)), s.Registration)
 }
 
 func take(service string, account int) assent.Operation {
 	return assent.Operation{
 		Service: service, Locks: []assent.Lock{assent.Exclusive(fmt.Sprint("account/", account))},
-		Payload: json.RawMessage(op(fmt.Sprintf(`{"sql":"UPDATE account SET balance = balance - 1 WHERE id = %d"}`, account))),
+		Payload: json.RawMessage(fmt.Sprintf(`{"statements":[{"sql":"UPDATE account SET balance = balance - 1 WHERE id = %d"}]}`, account)),
 	}
 }
 
 // An order for another item waits for the payment of a prepared one, even if it is the older of the two.
-func conflictsAreWaitedOut(t *testing.T, b *fixture) {
+func conflictsAreWaitedOut(t *testing.T, b *postgres.Fixture) {
 	c := assenttest.Start(t)
 	paying, checkSyncCommit := make(chan struct{}), make(chan struct{})
 	var conflicts atomic.Int64
@@ -95,7 +100,7 @@ func twoIDs() (older, younger string) {
 
 // Two transactions are each prepared in one database and conflict in the other. The older one gives
 // up long before the timeout, with the advice to retry, and the younger one commits.
-func conflictsDoNotDeadlock(t *testing.T, b *fixture) {
+func conflictsDoNotDeadlock(t *testing.T, b *postgres.Fixture) {
 	c := assenttest.Start(t)
 	older, younger := twoIDs()
 	for service, first := range map[string]string{"bank-a": older, "bank-b": younger} {
