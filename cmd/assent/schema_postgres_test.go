@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
@@ -26,7 +27,7 @@ func TestSchemaSufficesForRestrictedRole(t *testing.T) {
 	reset := []string{"DROP SCHEMA IF EXISTS public, assent_v1 CASCADE", "CREATE SCHEMA public", "GRANT USAGE ON SCHEMA public TO PUBLIC"}
 	use := []string{"SET ROLE " + role, sdksql.PostgreSQL, `SELECT assent_v1.setup('{"service":"shop","actions":true}')`, "DELETE FROM assent_action"}
 	for name, steps := range map[string][]string{
-		"the script names the role":           {withRole, withRole},
+		"the script names the role":           {withRole, withRole, "SET ROLE " + role, localcommit.PostgreSQLSchema, "DELETE FROM assent_local.decision"},
 		"the role may create tables":          {mayCreate, script(), script()},
 		"the administrator grants the tables": {script(), "GRANT ALL ON ALL TABLES IN SCHEMA public TO " + role},
 		"the role may create tables later":    {script("--no-tables"), mayCreate},

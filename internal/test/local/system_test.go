@@ -74,6 +74,7 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("a COMMIT that the server rejects aborts", s.rejectedCommit)
 	t.Run("a prepare on a default server votes no", s.prepareVotesNo)
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)
+	t.Run("the guide's manual check decides like the agent's", s.checks.manualCheck)
 	s.run(t)
 }
 
