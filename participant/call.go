@@ -82,6 +82,7 @@ type Call struct {
 
 	reservation *reservation      // see AsReservation
 	verify      *evidence.Request // in a status call; may be nil
+	repair      *outcome.Repair   // likewise
 }
 
 // Mismatch returns why the call's operations do not match its count and digest, or "" if they do.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/participant/internal/backend"
@@ -256,6 +257,10 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 	case PhaseExecute:
 		h.execute(ctx, w, c)
 	case PhaseStatus:
+		if r, can := h.resource.(agentlink.Repairer[Call]); can && c.repair != nil {
+			h.serveRepair(ctx, w, c, r)
+			return
+		}
 		if read := evidence.Of(h.resource); read != nil && c.verify != nil {
 			h.serveEvidence(ctx, w, c, read)
 			return
@@ -347,11 +352,15 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Next     string    `json:"next,omitempty"`
 
 		Disabled map[string]string `json:"disabled_operations,omitempty"`
+		Unsafe   map[string]string `json:"unsafe_operations,omitempty"`
 		Verify   bool              `json:"verify,omitempty"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
 	page.Verify = evidence.Of(h.resource) != nil
 	if r, has := h.resource.(interface{ DisabledOperations() map[string]string }); has {
 		page.Disabled = r.DisabledOperations()
+	}
+	if r, has := h.resource.(interface{ UnsafeOperations() map[string]string }); has {
+		page.Unsafe = r.UnsafeOperations()
 	}
 	for i := range page.Branches {
 		if b := &page.Branches[i]; b.AgeMs == 0 && b.SinceMs > 0 {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
@@ -47,6 +48,7 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 
 		VerifiedRun string            `json:"verified_run"`
 		Verify      *evidence.Request `json:"verify"`
+		Repair      *outcome.Repair   `json:"repair"`
 	}
 	if err := json.Unmarshal(body, &w); err != nil {
 		return nil, fmt.Errorf("body: %w", err)
@@ -77,7 +79,7 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 		}
 		c.First, c.Opened = *w.First, w.Opened
 	case PhaseStatus:
-		c.verify = w.Verify
+		c.verify, c.repair = w.Verify, w.Repair
 		return c, checkEvidenceRequest(w.Verify)
 	default:
 		return c, nil

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,11 +15,18 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			d, path := startDatabase(t, kind), filepath.Join(t.TempDir(), "bank.yaml")
 			const valid = "operations:\n  add:\n    statements:\n      - sql: UPDATE counter SET n = n + 1\n"
+			// Each ending finds its row only if the reserve has run exactly once.
+			const reserving = "  hold:\n    example: {}\n    reserve: [{sql: UPDATE counter SET n = n + 1}]\n" +
+				"    confirm: [{sql: UPDATE counter SET n = 5 WHERE n = %d, expect: {rows: 1}}]\n" +
+				"    cancel: [{sql: UPDATE counter SET n = 6 WHERE n = %d, expect: {rows: 1}}]\n"
 			for _, c := range []struct {
 				more string
 				want []string
 			}{
 				{"", []string{"bank.yaml is valid"}},
+				{"    example: {}\n" + fmt.Sprintf(reserving, 1, 1), []string{"bank.yaml is valid"}},
+				{fmt.Sprintf(reserving, 0, 1), []string{"line 6: operation hold: the example fails in confirm"}},
+				{fmt.Sprintf(reserving, 1, 0), []string{"line 6: operation hold: the example fails in cancel"}},
 				{"      - sql: DELETE FROM first\n      - sql: DELETE FROM second\n", []string{"line 5: operation add", "line 6: operation add"}},
 				{"    params: {amount: number}\n", []string{`line 5: parameter "amount" is a number without a scale`}},
 				{"    locks: [a/{b}]\n", []string{"line 5: a value contains braces"}},
@@ -28,7 +36,7 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 				}
 				code, out, errText := assent(t, "", "agent", kind, "--check", "--operations", path, "--dsn", d.dsn)
 				for _, want := range c.want {
-					if (code == 0) != (c.more == "") || !strings.Contains(out+errText, want) {
+					if (code == 0) != strings.HasSuffix(want, "is valid") || !strings.Contains(out+errText, want) {
 						t.Errorf("with %q: exit code %d, output %q, want %q", c.more, code, out+errText, want)
 					}
 				}

@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/wire"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -23,6 +24,9 @@ type agentFinishCmd struct {
 	Commit   []string `placeholder:"ID/BRANCH" xor:"outcome" help:"Commit this branch; repeatable. An ID alone means every branch of that transaction in the database."`
 	Rollback []string `placeholder:"ID/BRANCH" xor:"outcome" help:"Roll back this branch, named as for --commit."`
 	Force    bool     `help:"Finish the branch even if the coordinator cannot be reached, has not decided, or has decided otherwise."`
+
+	Operations string `type:"path" placeholder:"FILE" xor:"repair" help:"End a reservation with the confirm or cancel in this operations file, instead of the stored one."`
+	Discard    bool   `xor:"repair" help:"End a reservation without running any statements."`
 }
 
 // Help is shown by --help.
@@ -57,9 +61,16 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 		}
 		wanted = append(wanted, branchName{typed.Value(name), id, number})
 	}
+	if c.repairs() && len(wanted) == 0 {
+		return &exitError{exitUsage, errors.New("name the reservation with --commit or --rollback")}
+	}
+	var flags []string
+	if c.Operations != "" {
+		flags = append(flags, "--operations="+c.Operations)
+	}
 	ctx, cancel := context.WithTimeout(ctx, finishTimeout)
 	defer cancel()
-	a, err := c.open(ctx, std, databases, c.Coordinator, "finish")
+	a, err := c.open(ctx, std, databases, c.Coordinator, "finish", flags...)
 	if err != nil {
 		return err
 	}
@@ -91,6 +102,14 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 		return err
 	}
 	branches = slices.DeleteFunc(branches, func(b participant.InDoubt) bool { return name.number != 0 && b.Branch != name.number })
+	if len(branches) == 0 && c.repairs() && name.number != 0 {
+		// The operator still needs to know how it has ended.
+		cluster, err := a.Cluster(ctx)
+		if err != nil {
+			return err
+		}
+		branches = []participant.InDoubt{{Transaction: name.id, Branch: name.number, Cluster: cluster}}
+	}
 	if len(branches) == 0 {
 		return &exitError{exitRefused, fmt.Errorf("%s is not prepared in this database: without --%s, the command lists the branches that are", name.text, phase)}
 	}
@@ -106,12 +125,29 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 				return err
 			}
 		}
+		if c.repairs() {
+			if err := c.repair(ctx, std, a, b, phase); err != nil {
+				return err
+			}
+			continue
+		}
 		if err := a.Finish(ctx, b, phase); err != nil {
 			return err
 		}
 		fmt.Fprintf(std.out, "%s/%d is %s\n", b.Transaction, b.Branch, done)
 	}
 	return nil
+}
+
+func (c *agentFinishCmd) repairs() bool { return c.Discard || c.Operations != "" }
+
+func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agent, b participant.InDoubt, phase participant.Phase) error {
+	result, err := a.Repair(ctx, b, phase, c.Discard)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(std.out, "%s/%d: %s\n", b.Transaction, b.Branch, wire.RepairResult(result).Text())
+	return repairError(wire.RepairResult(result), c.Discard, "")
 }
 
 // parseBranchName parses ID or ID/BRANCH. The branch is 0 if it is missing.

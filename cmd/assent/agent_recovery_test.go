@@ -172,6 +172,7 @@ func testAgentFinish(t *testing.T, d *realDatabase) {
 
 	id := recentID(100)
 	d.prepare(t, cluster, id)
+	finish(exitFailed, "reservation", "--force", "--discard", "--commit", id)                             // it is none, so it stays prepared
 	finish(exitRefused, id+"/1 is rolled back", "--force", "--rollback", id, "--rollback", recentID(101)) // the second is not prepared
 }
 

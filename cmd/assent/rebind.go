@@ -29,12 +29,12 @@ type databaseFlags struct {
 }
 
 // open opens the database with an agent that neither listens nor registers.
-func (c *databaseFlags) open(ctx context.Context, std *streams, databases config.Databases, coordinator, command string) (*agent.Agent, error) {
+func (c *databaseFlags) open(ctx context.Context, std *streams, databases config.Databases, coordinator, command string, flags ...string) (*agent.Agent, error) {
 	if slices.ContainsFunc(databases, func(k agent.Kind) bool { return k.Name == c.Kind && k.ActionsOnly }) {
 		return nil, &exitError{exitUsage, fmt.Errorf("the %s agent has no prepared branches, so there is nothing to %s", c.Kind, command)}
 	}
 	// The database records each name. A real one would also replace the role that ends the service's own branches.
-	flags := []string{"--service=(rebind)"}
+	flags = append(flags, "--service=(rebind)")
 	if c.TrustSettings {
 		flags = append(flags, "--trust-settings")
 	}

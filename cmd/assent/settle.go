@@ -45,6 +45,9 @@ delayed. Neither needs --force. An attempt that is in flight may still take effe
   assent txn list --service mail --state outbox
   assent txn settle ID 3 undone --reason "the reminder is no longer needed"
 
+Settling does not end a reservation: its confirm or cancel still runs once it can, and would repeat
+what you have applied by hand. Use assent txn repair or assent txn discard instead.
+
 The decision stands: an outcome that contradicts it is a hazard. A settlement cannot be
 changed.
 
@@ -61,6 +64,7 @@ func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 	return show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) {
 		t.Replayed = false // only means that this settlement was already recorded
 		transactionText(out, t)
+		reservationWarning(out, t, c.Branch, c.Outcome)
 		heading := "KEYS THAT ARE FREE"
 		if c.DryRun {
 			heading = "KEYS THAT WOULD BE FREE"
@@ -77,6 +81,15 @@ func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 	})
 }
 
+// reservationWarning is printed for every branch that may be a reservation, which only its service knows.
+func reservationWarning(out io.Writer, t *rest.Transaction, branch, outcome string) {
+	if t.OnePhase || outcome != "committed" && outcome != "rolled_back" {
+		return
+	}
+	fmt.Fprintln(out, "\nIf this branch is a reservation, settling does not end it: its confirm or cancel still runs once it can.")
+	fmt.Fprintf(out, "Before you correct its data by hand: assent txn discard %s --reason TEXT\n", quoteIfNeeded(t.ID+"/"+branch))
+}
+
 // unacknowledgedText prints advice for each branch whose participant fails to acknowledge the decision.
 func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 	for _, b := range t.Branches {
@@ -85,6 +98,12 @@ func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 		}
 		service := quoteIfNeeded(b.Service)
 		fmt.Fprintf(out, "\n%s has not ended branch %s. Once it is fixed: assent service wake %s\n", service, quoteIfNeeded(b.ID), service)
+		if isStuckReservation(&b) {
+			name := quoteIfNeeded(t.ID + "/" + b.ID)
+			fmt.Fprintf(out, "To run the statements of a corrected operations file: assent txn repair %s\n", name)
+			fmt.Fprintf(out, "To run none, before you correct the data by hand: assent txn discard %s --reason TEXT\n", name)
+			continue
+		}
 		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n", quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
 	}
 }

@@ -31,6 +31,8 @@ type txnCmd struct {
 	Commit   txnCommitCmd   `cmd:"" help:"Commit an interactive transaction."`
 	Resolve  txnResolveCmd  `cmd:"" help:"Resolve a hazard after repairing it, or all hazards that a restore caused."`
 	Retry    txnRetryCmd    `cmd:"" help:"Retry a failing message or another branch now."`
+	Repair   txnRepairCmd   `cmd:"" help:"End a stuck reservation with the statements of the current operations file."`
+	Discard  txnDiscardCmd  `cmd:"" help:"End a stuck reservation without running any statements."`
 	Settle   txnSettleCmd   `cmd:"" help:"End a branch manually: a lost participant's branch, a stuck undo, or a message to drop or cancel."`
 }
 

@@ -145,6 +145,14 @@ groups:
           summary: "{{ $labels.service }} has disabled an operation"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationdisabled
 
+      - alert: AssentOperationUnsafe
+        expr: max by (job, cluster, service) (assent_service_unsafe_operations) > 0
+        for: 1m
+        labels: {severity: warning, finding: operation_unsafe}
+        annotations:
+          summary: "{{ $labels.service }} has an operation that can lose data"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
+
       - alert: AssentInstanceFailing
         expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
         for: 5m

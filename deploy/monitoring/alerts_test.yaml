@@ -677,6 +677,22 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationdisabled
       - {alertname: AssentOperationDisabled, eval_time: 2m, exp_alerts: []}
 
+  - name: an operation is unsafe
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_unsafe_operations{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
+      - {series: 'assent_service_unsafe_operations{cluster="b", instance="b1", service="bank"}', values: 0x2}
+    alert_rule_test:
+      - {alertname: AssentOperationUnsafe, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentOperationUnsafe
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: operation_unsafe, severity: warning, service: bank}
+            exp_annotations:
+              summary: "bank has an operation that can lose data"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
+      - {alertname: AssentOperationUnsafe, eval_time: 2m, exp_alerts: []}
+
   - name: an instance fails
     interval: 1m
     input_series:

@@ -7,6 +7,8 @@ import (
 	"net/http"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -29,6 +31,9 @@ func (a *Agent) Prepared(ctx context.Context, id string) ([]participant.InDoubt,
 	}
 	return list, err
 }
+
+// Cluster returns the id of the cluster that the database is bound to, or "".
+func (a *Agent) Cluster(ctx context.Context) (string, error) { return a.db.Cluster(ctx) }
 
 // Confirm returns an error that wraps ErrUnconfirmed unless the coordinator agrees that b ends with phase, or leaves
 // the decision to the operator. Before the rollback of an unknown transaction, it has the abort recorded.
@@ -74,14 +79,30 @@ func (a *Agent) Finish(ctx context.Context, b participant.InDoubt, phase partici
 	if phase == participant.PhaseRollback {
 		want = participant.OutcomeRolledBack
 	}
-	outcome, err := a.db.Finish(ctx, &participant.Call{
+	got, err := a.db.Finish(ctx, &participant.Call{
 		Phase: phase, Cluster: b.Cluster, Transaction: b.Transaction, Branch: b.Branch, Service: a.settings.Service,
 	})
-	if err == nil && outcome != want {
-		err = fmt.Errorf("its outcome is %s", outcome)
+	if err == nil && got != want {
+		err = fmt.Errorf("its outcome is %s", got)
 	}
 	if err != nil {
 		return fmt.Errorf("%s of %s/%d: %w", phase, b.Transaction, b.Branch, err)
 	}
 	return nil
+}
+
+// Repair is Finish for a reservation whose stored statements fail. It returns one of the results of outcome.Repair.
+func (a *Agent) Repair(ctx context.Context, b participant.InDoubt, phase participant.Phase, discard bool) (string, error) {
+	repairer, ok := a.db.(agentlink.Repairer[participant.Call])
+	if !ok {
+		return "", errors.New("only reservations in PostgreSQL, MySQL and MariaDB can be discarded")
+	}
+	call := &participant.Call{
+		Phase: participant.PhaseStatus, Cluster: b.Cluster, Transaction: b.Transaction, Branch: b.Branch, Service: a.settings.Service,
+	}
+	result, err := repairer.Repair(ctx, call, outcome.Repair{Decision: outcome.Kind(phase), Discard: discard})
+	if err != nil {
+		return "", fmt.Errorf("%s of %s/%d: %w", phase, b.Transaction, b.Branch, err)
+	}
+	return result, nil
 }

@@ -29,9 +29,18 @@ func Of[Call, Vote any](preparer any) *Link[Call, Vote] {
 // Reservations lets a participant whose database prepares branches also end and list reservations.
 type Reservations struct {
 	// End confirms or cancels the reservation with the given record. The rules for Handler.Commit apply.
-	End func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error
+	End End
 	// Only means that the participant prepares no branch in the database, so the server need not allow that.
 	Only bool
+}
+
+// End runs the statements of a decision, given the reservation's record.
+type End = func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error
+
+// Repairer is a resource whose reservations an operator can repair.
+type Repairer[Call any] interface {
+	// Repair takes a status call, and returns one of the results of outcome.Repair once that is durable.
+	Repair(ctx context.Context, c *Call, request outcome.Repair) (string, error)
 }
 
 // Work is the work of a prepare. It returns the results.
@@ -48,6 +57,7 @@ type SDK[Call, Vote any] interface {
 	Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error)
 	CanGroup(ctx context.Context, c *Call) bool
 	NewGroup() Group[Call, Vote]
+	Repair(ctx context.Context, c *Call, request outcome.Repair, end End) (string, error)
 
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/findings"
 )
@@ -35,6 +36,7 @@ var buttons = map[findings.Action]struct{ label, page, parameter string }{
 	findings.Wake:            {"Retry now", "ask", "service"},
 	findings.ChangeAddress:   {"Change address…", "address", "service"},
 	findings.Settle:          {"Settle manually…", "settle", "service"},
+	findings.Repair:          {"Repair…", "repair", "id"},
 	findings.Resolve:         {"Resolve…", "resolve", "id"},
 	findings.Rollback:        {"Roll back…", "rollback", "id"},
 	findings.Drain:           {"Drain…", "drain", "node"},
@@ -90,6 +92,9 @@ func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView
 		return remedyView{Way: w, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
 	case w.Action == findings.Settle && f.Kind == findings.MessageFailing:
 		return remedyView{Way: w, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
+	case w.Action == findings.Repair:
+		id, branch, _ := strings.Cut(w.Target, "/")
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "id", id, "branch", branch)}
 	case w.Action == findings.ShowMessages:
 		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "failing", "service", w.Target)}
 	case w.Action == findings.ResolveRestored:

@@ -41,6 +41,7 @@ type Operator interface { //nolint:interfacebloat // one method for each form
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
 	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)
+	RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error)
 	Rollback(ctx context.Context, id string) (wire.Transaction, error)
 	Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error)
 	ReleaseCluster(ctx context.Context) (wire.Cluster, error)

@@ -44,6 +44,7 @@ var pages = []page{
 	{name: "remove-instance", method: "RemoveInstance", parentTab: "services", read: previewRemoveInstance, act: removeInstance},
 	{name: "settle", method: "SettleBranch", parentTab: "transactions", read: previewSettle, act: settle},
 	{name: "retry", method: "RetryBranch", act: retry},
+	{name: "repair", method: "RepairReservation", parentTab: "transactions", read: previewRepair, act: repair},
 	{name: "drop", method: "SettleBranch", parentTab: "transactions", read: previewDrop, act: drop},
 	{name: "rollback", method: "RollbackTransaction", parentTab: "transactions", read: previewRollback, act: rollback},
 	{name: "resolve", method: "ResolveTransaction", parentTab: "transactions", read: previewResolve, act: resolve},

@@ -61,7 +61,7 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 		return view{}, err
 	}
 	f := &form{
-		Lead:   "Use this for a service that is permanently gone. Assent stops waiting for it and releases the locks. Settled transactions stay listed, so you can check the data afterwards.",
+		Lead:   "Use this for a service that is permanently gone. Assent stops waiting for it and releases the locks. Settled transactions stay listed, so you can check the data afterwards. " + reservationSettleWarning,
 		Button: "Settle " + count(len(o.ids), "transaction", "transactions"), Final: true, Hidden: map[string]string{},
 	}
 	if o.more {
@@ -130,6 +130,11 @@ func previewSettleBranch(ctx context.Context, v *pageRequest) (view, error) {
 	f.add(releasedKeysEffect(after.Releases))
 	f.addPending(d, []string{t.ID + "/" + b.ID})
 	f.addPayload(t.ID, b)
+	if b.StuckReservation() {
+		f.First = markup(reservationSettleWarning+` <a href="%s">Repair it instead…</a>`, v.Form("repair", "id", t.ID, "branch", b.ID))
+	} else if d == pendingCommit || d == pendingRollback {
+		f.Lead += " " + reservationSettleWarning
+	}
 	if (branch{b}).Doubtful() {
 		f.First = markup("Look up the Idempotency-Key <code>%s</code> at the provider first: an earlier attempt may have taken effect.", t.ID+"/"+b.ID+"/do")
 	}

@@ -39,13 +39,14 @@ var (
 	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches, or verifying its database, has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
 
 	descDisabled = prometheus.NewDesc("assent_service_disabled_operations", "Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descUnsafe   = prometheus.NewDesc("assent_service_unsafe_operations", "Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descLost     = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descSplit    = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descLost, descSplit} {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descLost, descSplit} {
 		ch <- d
 	}
 }
@@ -75,6 +76,10 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	disabled := map[string]int{}
 	for _, d := range swept.Disabled {
 		disabled[d.Service] = d.Count
+	}
+	unsafe := map[string]int{}
+	for _, u := range swept.Unsafe {
+		unsafe[u.Service] = u.Count
 	}
 	healthy := func(s wire.Service) bool {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
@@ -126,6 +131,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descBroker, unconfirmed)
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descDisabled, float64(disabled[s.Name]))
+		gauge(descUnsafe, float64(unsafe[s.Name]))
 		gauge(descLost, float64(lost[s.Name]))
 		gauge(descSplit, float64(split[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))

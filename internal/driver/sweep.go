@@ -99,11 +99,16 @@ func (s *sweeping) called(service string, e *rm.Endpoint, r *rm.Result) {
 		s.away.LoadOrStore(service, time.Now())
 	case r.Kind != rm.Indefinite:
 		if since, was := s.away.Load(service); was && s.away.CompareAndDelete(service, since) && time.Since(since.(time.Time)) >= minAbsence {
-			select {
-			case s.back <- service:
-			default:
-			}
+			s.soon(service)
 		}
+	}
+}
+
+// soon requests a sweep of a service from any node. It does not block.
+func (s *sweeping) soon(service string) {
+	select {
+	case s.back <- service:
+	default:
 	}
 }
 

@@ -47,7 +47,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.History = d.archiveStatus()
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
-	v.DisabledOperations = swept.Disabled
+	v.DisabledOperations, v.UnsafeOperations = swept.Disabled, swept.Unsafe
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	if d.metrics == nil {
 		return

@@ -224,6 +224,15 @@ var cases = []struct {
 			w.vitals[i].DisabledOperations = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"audit", "report"}, Error: "line 3"}}
 		}
 	}},
+	{"an operation is unsafe", "warning operation_unsafe a", "Transactions that use debit may take effect only in part", func(w *world) {
+		w.vitals[0].UnsafeOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
+	}},
+	{"an orphan holds its locks", "critical orphan a", "keep their locks", func(w *world) {
+		w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", HoldsLocks: true}}
+	}},
+	{"an orphan holds no locks", "critical orphan a", "reservations hold no locks", func(w *world) {
+		w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 2}, []wire.Orphan{{Service: "a", HoldsLocks: true}, {Service: "a"}}
+	}},
 	{"orphans", "critical orphan a", "Branch t/2 belongs to a committed transaction. The service's in-doubt listing has 6 more.", func(w *world) {
 		for i := range 2 { // the lead has just moved
 			w.vitals[i].OrphanCounts, w.vitals[i].Orphans = map[string]int{"a": 7}, []wire.Orphan{{Service: "a", Transaction: "t", Branch: 2, Cause: wire.OrphanCommitted}}

@@ -38,6 +38,7 @@ const (
 	InstanceFailing    Kind = "instance_failing"
 	OperationsPending  Kind = "operations_pending"
 	OperationDisabled  Kind = "operation_disabled"
+	OperationUnsafe    Kind = "operation_unsafe"
 	ClusterHeld        Kind = "cluster_held"
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
@@ -84,6 +85,7 @@ var Alerts = map[Kind]string{
 	InstanceFailing:    "AssentInstanceFailing",
 	OperationsPending:  "AssentOperationsPending",
 	OperationDisabled:  "AssentOperationDisabled",
+	OperationUnsafe:    "AssentOperationUnsafe",
 	ClusterHeld:        "AssentClusterHeld",
 	Restored:           "AssentRestoredUnresolved",
 	NoLeader:           "AssentShardWithoutLeader",
@@ -188,6 +190,7 @@ const (
 	Wake            Action = "wake"             // a service
 	ChangeAddress   Action = "change_address"   // a service
 	Settle          Action = "settle"           // a service: its unfinished branches
+	Repair          Action = "repair"           // a reservation, as ID/BRANCH
 	Resolve         Action = "resolve"          // a transaction
 	Rollback        Action = "rollback"         // a transaction
 	ShowTransaction Action = "show_transaction" // a transaction

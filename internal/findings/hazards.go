@@ -32,7 +32,7 @@ func Doubtful(b *wire.Branch) bool {
 
 func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "Manually settled branches at " + service + " are not resolved yet", Outlook: needsOperator}
-	remedy := Way{Case: "The data has not been checked", Advice: "Make sure that it matches what was settled, then record what you found.", Action: Resolve}
+	remedy := Way{Case: "The data has not been checked", Advice: "Make sure that it matches what was settled, then record what you found. " + discardFirst, Action: Resolve}
 	first, differ, held := list[0], 0, false
 	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known
 	for _, t := range list {

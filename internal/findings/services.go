@@ -16,6 +16,7 @@ const (
 	overdueAfter = time.Minute      // an unacknowledged decision is reported after this long
 
 	keepsRetrying = "Assent keeps retrying."
+	discardFirst  = "If it is a reservation, run assent txn discard before you touch the data."
 )
 
 // serviceProblem returns the single kind that best explains a service's problems, or "" if it has none.
@@ -172,6 +173,11 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		)
 		return f
 	}
+	if branch := s.stuck[name]; branch != "" && wire.IsReservationFailure(h.LastError) {
+		f.Cause = name + " has been failing to end a reservation for " + s.age(f.Since)
+		f.Ways = reservationRemedies(name, branch)
+		return f
+	}
 	f.Ways = append(append(configRemedies(h.Cause), f.Ways...), moved)
 	if h.FailingMessages > 0 {
 		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages." + freesQueue(v), Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
@@ -204,7 +210,10 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 	} else {
 		f.Cause = name + " has not acknowledged a decision for " + s.age(f.Since)
 		f.Affected = []Affected{transactions(h.InDoubt, "is", "are", "decided, but not finished at "+name+".", Filter{List: Transactions, Service: name, State: "in_doubt"})}
-		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks."))
+		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks. "+discardFirst))
+		if branch := s.stuck[name]; branch != "" {
+			f.Ways = reservationRemedies(name, branch)
+		}
 	}
 	var ids []string
 	for _, t := range s.samples[name].Transactions {

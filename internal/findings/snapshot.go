@@ -47,6 +47,8 @@ type Snapshot struct {
 	hazards wire.TransactionPage
 	samples map[string]wire.TransactionPage // by unhealthy service, transactions that it blocks
 	checks  map[string]wire.TransactionPage // by failing service, transactions that wait for a check there
+
+	stuck map[string]string // by unhealthy service; see findStuckReservation
 }
 
 // Limits on how much of each list a snapshot reads.
@@ -126,6 +128,7 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 		return false
 	}
 	s.samples, s.checks = map[string]wire.TransactionPage{}, map[string]wire.TransactionPage{}
+	s.stuck = map[string]string{}
 	for i := range s.Services {
 		v := &s.Services[i]
 		kind := s.serviceProblem(&v.Health, time.Now())
@@ -134,6 +137,9 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 		}
 		if kind == "" || v.OpenTransactions == 0 || len(s.samples) == maxSampled {
 			continue
+		}
+		if v.Health.InDoubt > 0 {
+			s.stuck[v.Name] = findStuckReservation(ctx, from, v.Name)
 		}
 		q := wire.ListQuery{Service: v.Name, PageSize: sampleSize}
 		switch kind {
@@ -191,7 +197,7 @@ func (s *Snapshot) Redacted(redact func(service, message string) string) *Snapsh
 	c.Vitals = slices.Clone(s.Vitals)
 	for i := range c.Vitals { // these quote services, and the findings already contain what readers need
 		c.Vitals[i].Orphans, c.Vitals[i].SweepErrors, c.Vitals[i].AgentsDown, c.Vitals[i].DisabledOperations = nil, nil, nil, nil
-		c.Vitals[i].VerifyErrors = nil
+		c.Vitals[i].VerifyErrors, c.Vitals[i].UnsafeOperations = nil, nil
 	}
 	for i := range c.Findings {
 		f := &c.Findings[i]

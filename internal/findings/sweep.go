@@ -70,7 +70,7 @@ func orphans(service string, v *wire.Vitals) Finding {
 	f := Finding{
 		Kind: Orphan, Severity: Critical, Subject: service, Outlook: "They stay prepared until you commit them or roll them back.",
 		Cause:    fmt.Sprintf("%s holds %d prepared %s that Assent cannot finish", service, n, plural(n, "branch", "branches")),
-		Affected: []Affected{{Text: "Prepared branches keep their locks at the service, so other work on that data waits or fails."}},
+		Affected: []Affected{{Text: orphanEffect(service, v.Orphans)}},
 	}
 	named := 0
 	for _, o := range v.Orphans {
@@ -101,9 +101,19 @@ func orphans(service string, v *wire.Vitals) Finding {
 	}
 	f.Ways = append(f.Ways, Way{
 		Case: "The branch is in an agent's database", Command: "assent agent finish --kind KIND --dsn-file FILE",
-		Advice: "This command lists the prepared branches. Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one.",
+		Advice: "This command lists the prepared branches. Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one. " +
+			"If a reservation's statements fail, also add --operations FILE to run corrected ones, or --discard to run none.",
 	}, wakeRemedy(service, "You have finished them", "Sweep the service again."))
 	return f
+}
+
+// orphanEffect promises locks only if the service reports them for every orphan.
+func orphanEffect(service string, orphans []wire.Orphan) string {
+	if slices.ContainsFunc(orphans, func(o wire.Orphan) bool { return o.Service == service && !o.HoldsLocks }) {
+		return "Orphaned reservations hold no locks, so other transactions can change their data: keep clients away until you have finished them. " +
+			"Other kinds of branches may block work on their data."
+	}
+	return "Prepared branches keep their locks at the service, so other work on that data waits or fails."
 }
 
 func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {

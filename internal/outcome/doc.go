@@ -22,4 +22,6 @@
 //
 // A mark and its check share a row, and the first of them decides: a mark writes committed, and a check writes
 // refused. Both respond yes if the row is committed, except that a LocalMark cannot be repeated.
+//
+// An operator's Repair of a reservation is a commit or rollback with other work, or with none.
 package outcome

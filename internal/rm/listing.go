@@ -18,6 +18,8 @@ type Listing struct {
 
 	// Disabled has the cause for each operation that the service cannot run. Its text is not sanitized.
 	Disabled map[string]string
+	// Unsafe likewise has a warning for each operation that can lose data.
+	Unsafe map[string]string
 }
 
 // Prepared is a listed branch.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
@@ -99,6 +100,7 @@ type Call struct {
 	After string // list only: Listing.Next of the previous page
 
 	Verify *evidence.Request // status only: requests Result.Evidence in place of the outcome; may be nil
+	Repair *outcome.Repair   // status only: requests a repair, and Result.Repair in place of the outcome; may be nil
 
 	Timeouts uint32 // earlier attempts of this call that timed out; each extends the next timeout
 
@@ -194,6 +196,7 @@ type Result struct {
 	Instance  string        // the instance that was called; empty if the service has only its nameless one
 
 	Evidence *evidence.Report // with Known, if the service supports Call.Verify; not validated
+	Repair   string           // with Known, if the service supports Call.Repair; not validated
 
 	// Responded means that a response arrived, whatever it said. Identity is the one that it echoed, if any.
 	Responded bool

@@ -108,6 +108,10 @@ func withoutResults(response any) error {
 		omitResults(a)
 	case *assentv1.Transaction:
 		fitTransaction(a, largeResponseBytes)
+	case *rest.Repaired:
+		omitResults(a.Transaction)
+	case *assentv1.RepairReservationResponse:
+		fitTransaction(a.GetTransaction(), largeResponseBytes)
 	case *rest.Retried:
 		omitResults(a.Transaction)
 	case *assentv1.RetryBranchResponse:

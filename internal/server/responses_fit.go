@@ -23,6 +23,8 @@ func fit(response any) {
 		fitTransaction(m, maxMessageBytes)
 	case *assentv1.EnlistOperationsResponse:
 		fitStep(m)
+	case *assentv1.RepairReservationResponse:
+		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes-len(m.GetResult())-len(m.GetError()))
 	case *assentv1.RetryBranchResponse:
 		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes-len(m.GetError()))
 	case *assentv1.ListTransactionsResponse:

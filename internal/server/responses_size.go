@@ -18,6 +18,8 @@ func sizeOf(response any) int64 {
 		return int64(sizeOfTransaction(a.Transaction) + sizeOfTexts(a.Results))
 	case *rest.Retried:
 		return int64(sizeOfTransaction(a.Transaction))
+	case *rest.Repaired:
+		return int64(sizeOfTransaction(a.Transaction))
 	case *rest.TransactionList:
 		return int64(sizeOfTransactions(a.Transactions) + sizeOfCoverage(a.History))
 	case *rest.HistoryPage:

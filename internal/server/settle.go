@@ -20,6 +20,7 @@ type settleCoordinator interface {
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
 	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)
 	RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error)
+	RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error)
 }
 
 var settleMethods = []method{
@@ -38,6 +39,10 @@ var settleMethods = []method{
 	{
 		name: "RepublishMessage", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:republish",
 		serve: bind(emptyBody, noFields[*assentv1.RepublishMessageRequest], (*Server).republishMessage, retriedJSON, retriedProto),
+	},
+	{
+		name: "RepairReservation", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:repair",
+		serve: bind(requiredBody, repairBody, (*Server).repairReservation, repairedJSON, repairedProto),
 	},
 }
 

@@ -73,3 +73,26 @@ func (s *Shard) auditRepublish(t *txn.Txn, branch int) {
 		s.command(txn.AppendAudit(s.openEntry(), a))
 	}
 }
+
+// AuditRepair records an operator's repair of a reservation, which changes only the service's database.
+type AuditRepair struct {
+	Token          Token
+	ID             txnid.ID
+	Detail, Reason string
+}
+
+func (*AuditRepair) event() {}
+
+func (s *Shard) auditRepair(ev *AuditRepair) {
+	if !s.admit(ev.Token) {
+		return
+	}
+	a := s.audit(txn.Audit{Deed: txn.DeedSettle, Subject: ev.ID.String(), Detail: ev.Detail, Reason: ev.Reason})
+	if a == nil {
+		s.reply(Reply{Token: ev.Token})
+		return
+	}
+	s.requests.members = append(s.requests.members, ev.Token)
+	s.requests.waiting++
+	s.command(txn.AppendAudit(s.openEntry(), a))
+}

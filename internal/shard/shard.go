@@ -207,6 +207,8 @@ func (s *Shard) take(ev Event) {
 	switch ev := ev.(type) {
 	case *As:
 		s.as(ev)
+	case *AuditRepair:
+		s.auditRepair(ev)
 	case *Transferred:
 		s.transferred(ev)
 	case *Submit:

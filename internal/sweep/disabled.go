@@ -14,18 +14,24 @@ const (
 	maxNameBytes     = 128
 )
 
-// recordDisabled keeps the disabled operations that a page of a listing names.
+// recordDisabled keeps the disabled and the unsafe operations that a page of a listing names.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
-	disabled := wire.DisabledOperations{Service: service.Name, Count: len(page.Disabled)}
-	for i, name := range slices.Sorted(maps.Keys(page.Disabled))[:min(disabled.Count, maxDisabledNames)] {
-		disabled.Names = append(disabled.Names, rm.Printable(name, maxNameBytes))
-		if i == 0 {
-			disabled.Error = rm.Printable(page.Disabled[name], rm.MaxReasonBytes)
-		}
-	}
+	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
-		e.disabled = disabled
+		e.disabled, e.unsafe = disabled, unsafe
 	}
+}
+
+// summarize takes a cause for each operation.
+func summarize(service string, causes map[string]string) wire.DisabledOperations {
+	summary := wire.DisabledOperations{Service: service, Count: len(causes)}
+	for i, name := range slices.Sorted(maps.Keys(causes))[:min(len(causes), maxDisabledNames)] {
+		summary.Names = append(summary.Names, rm.Printable(name, maxNameBytes))
+		if i == 0 {
+			summary.Error = rm.Printable(causes[name], rm.MaxReasonBytes)
+		}
+	}
+	return summary
 }

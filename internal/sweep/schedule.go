@@ -53,7 +53,7 @@ type entry struct {
 	count   int // all orphans, including those that were not kept
 	failure wire.SweepError
 
-	disabled wire.DisabledOperations // as of the latest listing
+	disabled, unsafe wire.DisabledOperations // as of the latest listing
 }
 
 // New returns a Sweeper for the cluster with the given id.
@@ -161,7 +161,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	transient := func(o wire.Orphan) bool {
 		return o.Error != "" || o.Cause == wire.OrphanOtherService
 	}
-	if err != nil || e.disabled.Count > 0 || slices.ContainsFunc(orphans, transient) {
+	if err != nil || e.disabled.Count+e.unsafe.Count > 0 || slices.ContainsFunc(orphans, transient) {
 		e.backoff = min(max(2*e.backoff, firstBackoff), interval)
 	} else {
 		e.backoff = 0
@@ -175,7 +175,7 @@ type Report struct {
 	Counts  map[string]int // total number of orphans, by service
 	Errors  []wire.SweepError
 
-	Disabled []wire.DisabledOperations
+	Disabled, Unsafe []wire.DisabledOperations
 }
 
 // Report returns the current findings. It does not wait for a sweep.
@@ -184,7 +184,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		if e.count > 0 || e.failure.Error != "" || e.disabled.Count > 0 {
+		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 {
 			withProblems = append(withProblems, e)
 		}
 	}
@@ -197,6 +197,9 @@ func (s *Sweeper) Report() Report {
 		}
 		if e.disabled.Count > 0 && len(r.Disabled) < maxReported {
 			r.Disabled = append(r.Disabled, e.disabled)
+		}
+		if e.unsafe.Count > 0 && len(r.Unsafe) < maxReported {
+			r.Unsafe = append(r.Unsafe, e.unsafe)
 		}
 		if e.count > 0 {
 			if r.Counts == nil {

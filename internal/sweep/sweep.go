@@ -244,6 +244,7 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 	for _, b := range suspects {
 		p, still := listed[b.branchID]
 		o := wire.Orphan{Service: service.Name, Transaction: b.txn.String(), Branch: b.number, Cause: b.cause, Since: p.Since, Error: failures[b.branchID]}
+		o.HoldsLocks = p.HoldsLocks
 		if o.Error != "" && !b.commit {
 			o.Cause = wire.OrphanRollbackFailed
 		}

@@ -18,5 +18,9 @@ func Cause(text string) string {
 	if text == "" {
 		return ""
 	}
-	return strings.TrimSpace(strings.Join(slices.Compact(causes.FindAllString(text, 3)), ": ") + " (details withheld)")
+	found := slices.Compact(causes.FindAllString(text, 3))
+	if IsReservationFailure(text) {
+		found = append(found, reservationCause)
+	}
+	return strings.TrimSpace(strings.Join(found, ": ") + " (details withheld)")
 }

@@ -11,6 +11,8 @@ type Orphan struct {
 	Cluster     string    `json:"Cluster,omitzero"` // with OrphanOtherCluster
 	Since       time.Time `json:"Since"`            // when it was prepared; zero if unknown
 	Error       string    `json:"Error,omitzero"`   // why the sweep's rollback or commit failed
+
+	HoldsLocks bool `json:"HoldsLocks,omitzero"` // see rm.Prepared
 }
 
 // The causes of an Orphan.

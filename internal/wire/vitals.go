@@ -46,6 +46,7 @@ type Vitals struct {
 	VerifyErrors     []SweepError      `json:"VerifyErrors,omitzero"`
 
 	DisabledOperations []DisabledOperations `json:"DisabledOperations,omitzero"` // also from the sweep
+	UnsafeOperations   []DisabledOperations `json:"UnsafeOperations,omitzero"`   // these run, but can lose data
 
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
 

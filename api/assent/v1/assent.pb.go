@@ -3691,6 +3691,144 @@ func (x *RepublishMessageRequest) GetBranch() string {
 	return ""
 }
 
+// Names a reservation, and how to end it.
+type RepairReservationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// UUIDv7 in canonical text.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The branch's id: decimal, from 1.
+	Branch string `protobuf:"bytes,2,opt,name=branch,proto3" json:"branch,omitempty"`
+	// Run no statements. Absent: run those of the agent's current operations file.
+	Discard bool `protobuf:"varint,3,opt,name=discard,proto3" json:"discard,omitempty"`
+	// For the audit trail. Required with `discard`.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepairReservationRequest) Reset() {
+	*x = RepairReservationRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepairReservationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepairReservationRequest) ProtoMessage() {}
+
+func (x *RepairReservationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepairReservationRequest.ProtoReflect.Descriptor instead.
+func (*RepairReservationRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *RepairReservationRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RepairReservationRequest) GetBranch() string {
+	if x != nil {
+		return x.Branch
+	}
+	return ""
+}
+
+func (x *RepairReservationRequest) GetDiscard() bool {
+	if x != nil {
+		return x.Discard
+	}
+	return false
+}
+
+func (x *RepairReservationRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// How a reservation has ended.
+type RepairReservationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The transaction before the repair, with the payloads of its unfinished branches.
+	Transaction *Transaction `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	// One of retried, discarded, already_discarded, already_confirmed, already_canceled, not_reserved,
+	// unsupported and unknown. Only after discarded or already_discarded may the data be corrected by hand.
+	Result string `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`
+	// Why the result is unknown. Absent otherwise.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepairReservationResponse) Reset() {
+	*x = RepairReservationResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepairReservationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepairReservationResponse) ProtoMessage() {}
+
+func (x *RepairReservationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepairReservationResponse.ProtoReflect.Descriptor instead.
+func (*RepairReservationResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *RepairReservationResponse) GetTransaction() *Transaction {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
+}
+
+func (x *RepairReservationResponse) GetResult() string {
+	if x != nil {
+		return x.Result
+	}
+	return ""
+}
+
+func (x *RepairReservationResponse) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // The result of a manual retry.
 type RetryBranchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3708,7 +3846,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3720,7 +3858,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3733,7 +3871,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -3839,7 +3977,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +3989,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +4002,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Transaction) GetId() string {
@@ -4090,7 +4228,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4102,7 +4240,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4115,7 +4253,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Abort) GetReason() string {
@@ -4206,7 +4344,7 @@ type Branch struct {
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4218,7 +4356,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4231,7 +4369,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Branch) GetId() string {
@@ -4403,7 +4541,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4415,7 +4553,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4428,7 +4566,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -4467,7 +4605,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4479,7 +4617,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4492,7 +4630,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LockWait) GetKey() string {
@@ -4561,7 +4699,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4711,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4724,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -4702,7 +4840,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +4852,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +4865,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -4783,7 +4921,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4933,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4946,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Action) GetDo() string {
@@ -4928,7 +5066,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5078,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5091,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -5027,7 +5165,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5039,7 +5177,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5190,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -5133,7 +5271,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5283,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5296,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Service) GetName() string {
@@ -5345,7 +5483,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5495,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5508,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Instance) GetName() string {
@@ -5435,7 +5573,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5447,7 +5585,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5460,7 +5598,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -5490,7 +5628,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5502,7 +5640,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5515,7 +5653,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -5543,7 +5681,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5555,7 +5693,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5706,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -5593,7 +5731,7 @@ type AcceptBrokerRequest struct {
 
 func (x *AcceptBrokerRequest) Reset() {
 	*x = AcceptBrokerRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5743,7 @@ func (x *AcceptBrokerRequest) String() string {
 func (*AcceptBrokerRequest) ProtoMessage() {}
 
 func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5756,7 @@ func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptBrokerRequest.ProtoReflect.Descriptor instead.
 func (*AcceptBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AcceptBrokerRequest) GetName() string {
@@ -5653,7 +5791,7 @@ type VerifyServiceRequest struct {
 
 func (x *VerifyServiceRequest) Reset() {
 	*x = VerifyServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5665,7 +5803,7 @@ func (x *VerifyServiceRequest) String() string {
 func (*VerifyServiceRequest) ProtoMessage() {}
 
 func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5678,7 +5816,7 @@ func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
 func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *VerifyServiceRequest) GetName() string {
@@ -5701,7 +5839,7 @@ type ListLostCommitsRequest struct {
 
 func (x *ListLostCommitsRequest) Reset() {
 	*x = ListLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5851,7 @@ func (x *ListLostCommitsRequest) String() string {
 func (*ListLostCommitsRequest) ProtoMessage() {}
 
 func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5726,7 +5864,7 @@ func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListLostCommitsRequest) GetName() string {
@@ -5758,7 +5896,7 @@ type ResolveLostCommitsRequest struct {
 
 func (x *ResolveLostCommitsRequest) Reset() {
 	*x = ResolveLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5770,7 +5908,7 @@ func (x *ResolveLostCommitsRequest) String() string {
 func (*ResolveLostCommitsRequest) ProtoMessage() {}
 
 func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5783,7 +5921,7 @@ func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ResolveLostCommitsRequest) GetName() string {
@@ -5838,7 +5976,7 @@ type LostCommits struct {
 
 func (x *LostCommits) Reset() {
 	*x = LostCommits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5850,7 +5988,7 @@ func (x *LostCommits) String() string {
 func (*LostCommits) ProtoMessage() {}
 
 func (x *LostCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5863,7 +6001,7 @@ func (x *LostCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
 func (*LostCommits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LostCommits) GetService() string {
@@ -5956,7 +6094,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5968,7 +6106,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5981,7 +6119,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -6040,7 +6178,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6052,7 +6190,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6065,7 +6203,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -6177,7 +6315,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6189,7 +6327,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6202,7 +6340,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -6223,7 +6361,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6235,7 +6373,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6248,7 +6386,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -6271,7 +6409,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6283,7 +6421,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6296,7 +6434,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -6324,7 +6462,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6336,7 +6474,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6349,7 +6487,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -6376,7 +6514,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6388,7 +6526,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6401,7 +6539,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -6443,7 +6581,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6455,7 +6593,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6468,7 +6606,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -6487,7 +6625,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6499,7 +6637,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6512,7 +6650,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 // Names the node to drain.
@@ -6526,7 +6664,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6676,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6689,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -6572,7 +6710,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6584,7 +6722,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6597,7 +6735,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -6618,7 +6756,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6630,7 +6768,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6643,7 +6781,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -6664,7 +6802,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6676,7 +6814,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6689,7 +6827,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -6712,7 +6850,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6724,7 +6862,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6737,7 +6875,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -6763,7 +6901,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6775,7 +6913,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6788,7 +6926,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 // The nodes that form one coordinator.
@@ -6816,7 +6954,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6828,7 +6966,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6841,7 +6979,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -6931,7 +7069,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6943,7 +7081,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6956,7 +7094,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -7048,7 +7186,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7060,7 +7198,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7073,7 +7211,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -7124,7 +7262,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7136,7 +7274,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7149,7 +7287,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -7179,7 +7317,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7191,7 +7329,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7204,7 +7342,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -7243,7 +7381,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7255,7 +7393,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7268,7 +7406,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -7322,7 +7460,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7334,7 +7472,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7347,7 +7485,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 // The cluster's problems, as one node sees them.
@@ -7370,7 +7508,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7382,7 +7520,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7395,7 +7533,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -7466,7 +7604,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7478,7 +7616,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7491,7 +7629,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Finding) GetKind() string {
@@ -7593,7 +7731,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7605,7 +7743,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7618,7 +7756,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -7652,7 +7790,8 @@ type WayOut struct {
 	// A command line. Words in capitals are placeholders.
 	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	// For a button: wake, change_address, settle (a service); resolve, rollback, show_transaction
-	// (a transaction); drain, remove_node (a node); show_messages, show_service (a service); show_cluster,
+	// (a transaction); repair (a reservation, as ID/BRANCH);
+	// drain, remove_node (a node); show_messages, show_service (a service); show_cluster,
 	// release, resolve_restored.
 	Action string `protobuf:"bytes,4,opt,name=action,proto3" json:"action,omitempty"`
 	// The service, transaction or node of the action.
@@ -7663,7 +7802,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7814,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7827,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *WayOut) GetCase() string {
@@ -7947,7 +8086,16 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06branch\x18\x02 \x01(\tR\x06branch\"A\n" +
 	"\x17RepublishMessageRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06branch\x18\x02 \x01(\tR\x06branch\"\x97\x01\n" +
+	"\x06branch\x18\x02 \x01(\tR\x06branch\"t\n" +
+	"\x18RepairReservationRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06branch\x18\x02 \x01(\tR\x06branch\x12\x18\n" +
+	"\adiscard\x18\x03 \x01(\bR\adiscard\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x83\x01\n" +
+	"\x19RepairReservationResponse\x128\n" +
+	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x16\n" +
+	"\x06result\x18\x02 \x01(\tR\x06result\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x97\x01\n" +
 	"\x13RetryBranchResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
@@ -8417,7 +8565,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x16\n" +
-	"\x12NODE_STATE_LEAVING\x10\x032\x86\x10\n" +
+	"\x12NODE_STATE_LEAVING\x10\x032\xa2\x11\n" +
 	"\x12TransactionService\x12m\n" +
 	"\x11SubmitTransaction\x12#.assent.v1.SubmitTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/transactions\x12q\n" +
 	"\x10BeginTransaction\x12\".assent.v1.BeginTransactionRequest\x1a\x16.assent.v1.Transaction\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/transactions:begin\x12\x88\x01\n" +
@@ -8435,7 +8583,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x12ResolveTransaction\x12$.assent.v1.ResolveTransactionRequest\x1a\x16.assent.v1.Transaction\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/transactions/{id}/resolve\x12\x81\x01\n" +
 	"\fSettleBranch\x12\x1e.assent.v1.SettleBranchRequest\x1a\x16.assent.v1.Transaction\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:settle\x12\x83\x01\n" +
 	"\vRetryBranch\x12\x1d.assent.v1.RetryBranchRequest\x1a\x1e.assent.v1.RetryBranchResponse\"5\x82\xd3\xe4\x93\x02/\"-/v1/transactions/{id}/branches/{branch}:retry\x12\x91\x01\n" +
-	"\x10RepublishMessage\x12\".assent.v1.RepublishMessageRequest\x1a\x1e.assent.v1.RetryBranchResponse\"9\x82\xd3\xe4\x93\x023\"1/v1/transactions/{id}/branches/{branch}:republish2\xe6\t\n" +
+	"\x10RepublishMessage\x12\".assent.v1.RepublishMessageRequest\x1a\x1e.assent.v1.RetryBranchResponse\"9\x82\xd3\xe4\x93\x023\"1/v1/transactions/{id}/branches/{branch}:republish\x12\x99\x01\n" +
+	"\x11RepairReservation\x12#.assent.v1.RepairReservationRequest\x1a$.assent.v1.RepairReservationResponse\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:repair2\xe6\t\n" +
 	"\x0fRegistryService\x12^\n" +
 	"\n" +
 	"PutService\x12\x1c.assent.v1.PutServiceRequest\x1a\x12.assent.v1.Service\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\x1a\x13/v1/services/{name}\x12[\n" +
@@ -8476,7 +8625,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -8528,279 +8677,284 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*SettleBranchRequest)(nil),         // 47: assent.v1.SettleBranchRequest
 	(*RetryBranchRequest)(nil),          // 48: assent.v1.RetryBranchRequest
 	(*RepublishMessageRequest)(nil),     // 49: assent.v1.RepublishMessageRequest
-	(*RetryBranchResponse)(nil),         // 50: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 51: assent.v1.Transaction
-	(*Abort)(nil),                       // 52: assent.v1.Abort
-	(*Branch)(nil),                      // 53: assent.v1.Branch
-	(*Settlement)(nil),                  // 54: assent.v1.Settlement
-	(*LockWait)(nil),                    // 55: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 56: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 57: assent.v1.Declaration
-	(*Action)(nil),                      // 58: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 59: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 60: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 61: assent.v1.Service
-	(*Instance)(nil),                    // 62: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 63: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 64: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 65: assent.v1.RenewInstanceResponse
-	(*AcceptBrokerRequest)(nil),         // 66: assent.v1.AcceptBrokerRequest
-	(*VerifyServiceRequest)(nil),        // 67: assent.v1.VerifyServiceRequest
-	(*ListLostCommitsRequest)(nil),      // 68: assent.v1.ListLostCommitsRequest
-	(*ResolveLostCommitsRequest)(nil),   // 69: assent.v1.ResolveLostCommitsRequest
-	(*LostCommits)(nil),                 // 70: assent.v1.LostCommits
-	(*RemoveInstanceRequest)(nil),       // 71: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 72: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 73: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 74: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 75: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 76: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 77: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 78: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 79: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 80: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 81: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 82: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 83: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 84: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 85: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 86: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 87: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 88: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 89: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 90: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 91: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 92: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 93: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 94: assent.v1.Finding
-	(*Affected)(nil),                    // 95: assent.v1.Affected
-	(*WayOut)(nil),                      // 96: assent.v1.WayOut
-	nil,                                 // 97: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 98: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 99: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 100: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 101: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 102: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 103: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 104: assent.v1.Action.ParamsEntry
-	nil,                                 // 105: assent.v1.Service.ActionsEntry
-	nil,                                 // 106: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 107: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 108: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 109: google.protobuf.Timestamp
+	(*RepairReservationRequest)(nil),    // 50: assent.v1.RepairReservationRequest
+	(*RepairReservationResponse)(nil),   // 51: assent.v1.RepairReservationResponse
+	(*RetryBranchResponse)(nil),         // 52: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 53: assent.v1.Transaction
+	(*Abort)(nil),                       // 54: assent.v1.Abort
+	(*Branch)(nil),                      // 55: assent.v1.Branch
+	(*Settlement)(nil),                  // 56: assent.v1.Settlement
+	(*LockWait)(nil),                    // 57: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 58: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 59: assent.v1.Declaration
+	(*Action)(nil),                      // 60: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 61: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 62: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 63: assent.v1.Service
+	(*Instance)(nil),                    // 64: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 65: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 66: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 67: assent.v1.RenewInstanceResponse
+	(*AcceptBrokerRequest)(nil),         // 68: assent.v1.AcceptBrokerRequest
+	(*VerifyServiceRequest)(nil),        // 69: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 70: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 71: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 72: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 73: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 74: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 75: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 76: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 77: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 78: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 79: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 80: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 81: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 82: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 83: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 84: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 85: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 86: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 87: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 88: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 89: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 90: assent.v1.ShardPlacement
+	(*ListAuditEntriesRequest)(nil),     // 91: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 92: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 93: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 94: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 95: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 96: assent.v1.Finding
+	(*Affected)(nil),                    // 97: assent.v1.Affected
+	(*WayOut)(nil),                      // 98: assent.v1.WayOut
+	nil,                                 // 99: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 100: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 101: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 102: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 103: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 104: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 105: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 106: assent.v1.Action.ParamsEntry
+	nil,                                 // 107: assent.v1.Service.ActionsEntry
+	nil,                                 // 108: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 109: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 110: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 111: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	33,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	107, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	109, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	97,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	99,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	14,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	107, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	109, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	34,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	107, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	107, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	109, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	109, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	17,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	98,  // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	100, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	19,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	20,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	34,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	108, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	107, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	110, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	109, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	51,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	53,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	20,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
 	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
 	27,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	28,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	28,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	109, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	109, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	111, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	111, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	31,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	109, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	111, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	32,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	34,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	108, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	107, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	110, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	109, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	107, // 34: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	51,  // 35: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	109, // 34: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	53,  // 35: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	38,  // 36: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	109, // 37: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	111, // 37: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	39,  // 38: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	109, // 39: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	109, // 40: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	51,  // 41: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	111, // 39: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	111, // 40: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	53,  // 41: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	39,  // 42: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	38,  // 43: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	44,  // 44: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	3,   // 45: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	107, // 46: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	109, // 47: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	109, // 48: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	109, // 49: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	109, // 46: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	111, // 47: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	111, // 48: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	111, // 49: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	39,  // 50: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	109, // 51: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	111, // 51: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	4,   // 52: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	8,   // 53: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	51,  // 54: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
-	5,   // 55: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	52,  // 56: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	53,  // 57: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	107, // 58: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	55,  // 59: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	109, // 60: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	109, // 61: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	109, // 62: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	109, // 63: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	107, // 64: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	109, // 65: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	99,  // 66: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
-	20,  // 67: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	100, // 68: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	109, // 69: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
-	15,  // 70: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
-	6,   // 71: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	7,   // 72: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	8,   // 73: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	109, // 74: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	54,  // 75: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 76: assent.v1.Branch.when:type_name -> assent.v1.When
-	109, // 77: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
-	8,   // 78: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	109, // 79: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	59,  // 80: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	9,   // 81: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	10,  // 82: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	60,  // 83: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	101, // 84: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	102, // 85: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	103, // 86: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	34,  // 87: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	107, // 88: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	104, // 89: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	34,  // 90: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	107, // 91: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	107, // 92: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	59,  // 93: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	9,   // 94: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	10,  // 95: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	60,  // 96: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	11,  // 97: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	109, // 98: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	109, // 99: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	72,  // 100: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	105, // 101: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	62,  // 102: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	106, // 103: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	109, // 104: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	109, // 105: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	63,  // 106: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	109, // 107: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	107, // 108: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	51,  // 109: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	109, // 110: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	109, // 111: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	109, // 112: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	109, // 113: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	109, // 114: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	61,  // 115: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	61,  // 116: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	87,  // 117: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	88,  // 118: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	12,  // 119: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	91,  // 120: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	109, // 121: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	109, // 122: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	94,  // 123: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	109, // 124: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	95,  // 125: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	109, // 126: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	96,  // 127: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	58,  // 128: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	57,  // 129: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	58,  // 130: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	57,  // 131: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	13,  // 132: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	16,  // 133: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	18,  // 134: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	22,  // 135: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	23,  // 136: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	24,  // 137: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	25,  // 138: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	29,  // 139: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	35,  // 140: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	36,  // 141: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	40,  // 142: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	42,  // 143: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	45,  // 144: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	46,  // 145: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	47,  // 146: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	48,  // 147: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	49,  // 148: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	56,  // 149: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	73,  // 150: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	74,  // 151: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	78,  // 152: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	76,  // 153: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	64,  // 154: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	71,  // 155: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	66,  // 156: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	67,  // 157: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	68,  // 158: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	69,  // 159: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	79,  // 160: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	80,  // 161: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	81,  // 162: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	82,  // 163: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	83,  // 164: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	84,  // 165: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	85,  // 166: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	89,  // 167: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	92,  // 168: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	51,  // 169: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	51,  // 170: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	21,  // 171: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	51,  // 172: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	51,  // 173: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	51,  // 174: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	26,  // 175: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	30,  // 176: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	51,  // 177: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	37,  // 178: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	41,  // 179: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	43,  // 180: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	51,  // 181: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	51,  // 182: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	51,  // 183: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	50,  // 184: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	50,  // 185: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	61,  // 186: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	61,  // 187: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	75,  // 188: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	61,  // 189: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	77,  // 190: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	65,  // 191: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	61,  // 192: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	61,  // 193: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	70,  // 194: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	70,  // 195: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	70,  // 196: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	86,  // 197: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	86,  // 198: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	86,  // 199: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	86,  // 200: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	86,  // 201: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	86,  // 202: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	86,  // 203: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	90,  // 204: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	93,  // 205: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	169, // [169:206] is the sub-list for method output_type
-	132, // [132:169] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	53,  // 54: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
+	53,  // 55: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	5,   // 56: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	54,  // 57: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	55,  // 58: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	109, // 59: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	57,  // 60: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	111, // 61: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	111, // 62: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	111, // 63: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	111, // 64: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	109, // 65: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	111, // 66: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	101, // 67: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	20,  // 68: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
+	102, // 69: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	111, // 70: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	15,  // 71: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
+	6,   // 72: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	7,   // 73: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	8,   // 74: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	111, // 75: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	56,  // 76: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 77: assent.v1.Branch.when:type_name -> assent.v1.When
+	111, // 78: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	8,   // 79: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	111, // 80: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	61,  // 81: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	9,   // 82: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	10,  // 83: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	62,  // 84: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	103, // 85: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	104, // 86: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	105, // 87: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	34,  // 88: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	109, // 89: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	106, // 90: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	34,  // 91: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	109, // 92: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	109, // 93: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	61,  // 94: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	9,   // 95: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	10,  // 96: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	62,  // 97: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	11,  // 98: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	111, // 99: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	111, // 100: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	74,  // 101: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	107, // 102: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	64,  // 103: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	108, // 104: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	111, // 105: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	111, // 106: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	65,  // 107: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	111, // 108: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	109, // 109: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	53,  // 110: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	111, // 111: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	111, // 112: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	111, // 113: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	111, // 114: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	111, // 115: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	63,  // 116: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	63,  // 117: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	89,  // 118: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	90,  // 119: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	12,  // 120: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	93,  // 121: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	111, // 122: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	111, // 123: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	96,  // 124: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	111, // 125: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	97,  // 126: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	111, // 127: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	98,  // 128: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	60,  // 129: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	59,  // 130: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	60,  // 131: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	59,  // 132: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	13,  // 133: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	16,  // 134: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	18,  // 135: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	22,  // 136: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	23,  // 137: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	24,  // 138: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	25,  // 139: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	29,  // 140: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	35,  // 141: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	36,  // 142: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	40,  // 143: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	42,  // 144: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	45,  // 145: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	46,  // 146: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	47,  // 147: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	48,  // 148: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	49,  // 149: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	50,  // 150: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	58,  // 151: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	75,  // 152: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	76,  // 153: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	80,  // 154: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	78,  // 155: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	66,  // 156: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	73,  // 157: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	68,  // 158: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	69,  // 159: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	70,  // 160: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	71,  // 161: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	81,  // 162: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	82,  // 163: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	83,  // 164: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	84,  // 165: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	85,  // 166: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	86,  // 167: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	87,  // 168: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	91,  // 169: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	94,  // 170: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	53,  // 171: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	53,  // 172: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	21,  // 173: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	53,  // 174: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	53,  // 175: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	53,  // 176: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	26,  // 177: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	30,  // 178: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	53,  // 179: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	37,  // 180: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	41,  // 181: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	43,  // 182: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	53,  // 183: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	53,  // 184: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	53,  // 185: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	52,  // 186: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	52,  // 187: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	51,  // 188: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	63,  // 189: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	63,  // 190: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	77,  // 191: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	63,  // 192: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	79,  // 193: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	67,  // 194: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	63,  // 195: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	63,  // 196: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	72,  // 197: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	72,  // 198: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	72,  // 199: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	88,  // 200: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	88,  // 201: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	88,  // 202: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	88,  // 203: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	88,  // 204: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	88,  // 205: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	88,  // 206: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	92,  // 207: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	95,  // 208: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	171, // [171:209] is the sub-list for method output_type
+	133, // [133:171] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -8816,7 +8970,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   94,
+			NumMessages:   96,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

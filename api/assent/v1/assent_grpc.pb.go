@@ -44,6 +44,7 @@ const (
 	TransactionService_SettleBranch_FullMethodName         = "/assent.v1.TransactionService/SettleBranch"
 	TransactionService_RetryBranch_FullMethodName          = "/assent.v1.TransactionService/RetryBranch"
 	TransactionService_RepublishMessage_FullMethodName     = "/assent.v1.TransactionService/RepublishMessage"
+	TransactionService_RepairReservation_FullMethodName    = "/assent.v1.TransactionService/RepairReservation"
 )
 
 // TransactionServiceClient is the client API for TransactionService service.
@@ -117,6 +118,11 @@ type TransactionServiceClient interface {
 	// Retry a message that fails with RECORD_EXPIRED, and have the Kafka agent publish it although
 	// it may have done so before.
 	RepublishMessage(ctx context.Context, in *RepublishMessageRequest, opts ...grpc.CallOption) (*RetryBranchResponse, error)
+	// End a reservation of a SQL agent whose confirm or cancel keeps failing.
+	//
+	// The agent runs the statements of its current operations file, or with `discard` none. The
+	// decision stands. The request is audited, and safe to repeat.
+	RepairReservation(ctx context.Context, in *RepairReservationRequest, opts ...grpc.CallOption) (*RepairReservationResponse, error)
 }
 
 type transactionServiceClient struct {
@@ -297,6 +303,16 @@ func (c *transactionServiceClient) RepublishMessage(ctx context.Context, in *Rep
 	return out, nil
 }
 
+func (c *transactionServiceClient) RepairReservation(ctx context.Context, in *RepairReservationRequest, opts ...grpc.CallOption) (*RepairReservationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RepairReservationResponse)
+	err := c.cc.Invoke(ctx, TransactionService_RepairReservation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TransactionServiceServer is the server API for TransactionService service.
 // All implementations must embed UnimplementedTransactionServiceServer
 // for forward compatibility.
@@ -368,6 +384,11 @@ type TransactionServiceServer interface {
 	// Retry a message that fails with RECORD_EXPIRED, and have the Kafka agent publish it although
 	// it may have done so before.
 	RepublishMessage(context.Context, *RepublishMessageRequest) (*RetryBranchResponse, error)
+	// End a reservation of a SQL agent whose confirm or cancel keeps failing.
+	//
+	// The agent runs the statements of its current operations file, or with `discard` none. The
+	// decision stands. The request is audited, and safe to repeat.
+	RepairReservation(context.Context, *RepairReservationRequest) (*RepairReservationResponse, error)
 	mustEmbedUnimplementedTransactionServiceServer()
 }
 
@@ -428,6 +449,9 @@ func (UnimplementedTransactionServiceServer) RetryBranch(context.Context, *Retry
 }
 func (UnimplementedTransactionServiceServer) RepublishMessage(context.Context, *RepublishMessageRequest) (*RetryBranchResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RepublishMessage not implemented")
+}
+func (UnimplementedTransactionServiceServer) RepairReservation(context.Context, *RepairReservationRequest) (*RepairReservationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RepairReservation not implemented")
 }
 func (UnimplementedTransactionServiceServer) mustEmbedUnimplementedTransactionServiceServer() {}
 func (UnimplementedTransactionServiceServer) testEmbeddedByValue()                            {}
@@ -756,6 +780,24 @@ func _TransactionService_RepublishMessage_Handler(srv interface{}, ctx context.C
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransactionService_RepairReservation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RepairReservationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).RepairReservation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_RepairReservation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).RepairReservation(ctx, req.(*RepairReservationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TransactionService_ServiceDesc is the grpc.ServiceDesc for TransactionService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -830,6 +872,10 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RepublishMessage",
 			Handler:    _TransactionService_RepublishMessage_Handler,
+		},
+		{
+			MethodName: "RepairReservation",
+			Handler:    _TransactionService_RepairReservation_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -58,9 +58,14 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	if err != nil {
 		return report, agent.Redact(err, config.Passwd)
 	}
-	d := &database{db: sql.OpenDB(c), worker: &worker{engines: engineCheck{log: log}}}
-	defer d.db.Close()
-	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(max(s.LockTimeout, time.Second))); err != nil {
+	sessions, lockTimeout := s.WithDefaults(), max(s.LockTimeout, time.Second)
+	d := newDatabase(c, &sessions, log)
+	defer d.closeConnections()
+	examples := sqlagent.ExampleRunner{
+		DB: d.db, Run: d.runExample,
+		Configure: fmt.Sprintf(`SET innodb_lock_wait_timeout = %[1]d, lock_wait_timeout = %[1]d`, lockTimeout/time.Second),
+	}
+	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(lockTimeout), examples); err != nil {
 		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
 	}
 	for table := range d.worker.engines.keyless.Range {
@@ -69,7 +74,15 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	return report, nil
 }
 
+func (d *database) runExample(ctx context.Context, tx *sql.Tx, op *sqlagent.Operation) error {
+	_, err := (&engine{worker: d.worker}).RunAlone(ctx, tx, nil, []sqlagent.Step{{Operation: op}})
+	return err
+}
+
 // DisabledOperations is included in the listing of prepared branches.
 func (d *database) DisabledOperations() map[string]string {
 	return d.worker.catalog.DisabledOperations()
 }
+
+// UnsafeOperations is included there too.
+func (d *database) UnsafeOperations() map[string]string { return d.worker.catalog.UnsafeOperations() }

@@ -44,7 +44,8 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		return nil, agent.Redact(err, config.Passwd)
 	}
 	sessions := s.WithDefaults()
-	d := newDatabase(c, &sessions, env, log)
+	d := newDatabase(c, &sessions, log)
+	d.worker.metrics = sqlagent.NewMetrics(env.Metrics)
 	d.watchdog.Start(ctx, env, agent.ProbeAfter, c.probe)
 	if err := d.start(ctx, &sessions, max(s.LockTimeout, time.Second), env); err != nil {
 		d.Close()
@@ -57,7 +58,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	return d, nil
 }
 
-func newDatabase(c connector, s *sqlagent.Sessions, env *agent.Environment, log *slog.Logger) *database {
+func newDatabase(c connector, s *sqlagent.Sessions, log *slog.Logger) *database {
 	db, kills := sql.OpenDB(c), sql.OpenDB(c)
 	db.SetMaxOpenConns(max(s.MaxConnections, minConnections))
 	db.SetMaxIdleConns(max(s.MaxConnections, minConnections))
@@ -66,7 +67,6 @@ func newDatabase(c connector, s *sqlagent.Sessions, env *agent.Environment, log 
 	return &database{db: db, groups: sql.OpenDB(c), watchdog: c.watchdog, log: log, worker: &worker{
 		killer:  killer{db: kills, timeout: s.StatementTimeout, log: log},
 		engines: engineCheck{log: log},
-		metrics: sqlagent.NewMetrics(env.Metrics),
 		irreversible: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "assent_agent_irreversible_writes_total",
 			Help: "Branches that wrote to a table that cannot be rolled back. An operator must repair the data.",
@@ -197,6 +197,10 @@ func (d *database) Close() {
 	if d.Participant != nil {
 		d.Participant.Close()
 	}
+	d.closeConnections()
+}
+
+func (d *database) closeConnections() {
 	if err := errors.Join(d.db.Close(), d.groups.Close(), d.worker.killer.db.Close()); err != nil {
 		d.log.Warn("failed to close the connections", "error", err)
 	}

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
@@ -44,11 +46,11 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 
 // countPlaceholders has the server describe a statement. The pipeline is one implicit transaction, which bounds the
 // lock timeout.
-func countPlaceholders(ctx context.Context, pg *pgconn.PgConn, sql string, lockTimeout time.Duration) (n int, err error) {
+func countPlaceholders(ctx context.Context, pg *pgconn.PgConn, text string, lockTimeout time.Duration) (n int, err error) {
 	pipeline := pg.StartPipeline(ctx)
 	milliseconds := strconv.AppendInt(nil, max(lockTimeout.Milliseconds(), 1), 10)
 	pipeline.SendQueryParams(`SELECT set_config('lock_timeout', $1, true)`, [][]byte{milliseconds}, nil, nil, nil)
-	pipeline.SendPrepare("", sql, nil)
+	pipeline.SendPrepare("", text, nil)
 	for err = pipeline.Sync(); err == nil; {
 		var result any
 		switch result, err = pipeline.GetResults(); r := result.(type) {
@@ -74,20 +76,34 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	if err != nil {
 		return report, err
 	}
-	configureSessions(conf.ConnConfig, `pg_is_in_recovery()`) // the check writes nothing, so its role may be read-only
+	configureSessions(conf.ConnConfig, `pg_is_in_recovery()`) // without examples, the role may be read-only
 	d := &database{}
 	if d.pool, err = pgxpool.NewWithConfig(ctx, conf); err != nil {
 		return report, err
 	}
 	defer d.pool.Close()
+	examples := sqlagent.ExampleRunner{
+		DB: stdlib.OpenDBFromPool(d.pool), Run: runExample,
+		Configure: fmt.Sprintf(`SET LOCAL lock_timeout = %d`, max(s.complete().LockTimeout.Milliseconds(), 1)),
+	}
+	defer examples.DB.Close()
 	parse := d.statementCheck(s.complete().LockTimeout)
 	return s.CheckFile(ctx, sqlagent.PostgreSQL, func(ctx context.Context, statement *sqlagent.Statement) error {
 		if err := parse(ctx, statement); err != nil {
 			return fmt.Errorf("%w%s", err, poolerHint(err))
 		}
 		return nil
-	})
+	}, examples)
+}
+
+// runExample runs statements that have passed the check.
+func runExample(ctx context.Context, tx *sql.Tx, op *sqlagent.Operation) error {
+	_, err := new(worker).run(ctx, tx, []*sqlagent.Operation{op}, 0)
+	return err
 }
 
 // DisabledOperations is included in the listing of prepared branches.
 func (d *database) DisabledOperations() map[string]string { return d.catalog.DisabledOperations() }
+
+// UnsafeOperations is included there too.
+func (d *database) UnsafeOperations() map[string]string { return d.catalog.UnsafeOperations() }

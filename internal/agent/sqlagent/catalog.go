@@ -49,7 +49,7 @@ type Catalog struct {
 	reserves     atomic.Bool // an operation of some file has reserved
 	groupMetrics groupMetrics
 
-	requestSweep   func(context.Context) // has the coordinator read DisabledOperations
+	requestSweep   func(context.Context) // has the coordinator read DisabledOperations and UnsafeOperations
 	fetchUnchanged func(context.Context) ([]string, error)
 	unchanged      sync.Map // by name, the operations of the first file that may run before it has settled
 
@@ -215,7 +215,10 @@ func (c *Catalog) apply(ctx context.Context) error {
 		return err
 	}
 	file := c.versions.Load().current
-	c.versions.Store(&versions{current: file, settled: true})
+	before := c.versions.Swap(&versions{current: file, settled: true})
+	if len(file.risks())+len(before.previous.risks()) > 0 {
+		c.requestSweep(ctx)
+	}
 	c.log.Info("the operations file is in effect", "file", c.path, "operations", len(file))
 	return nil
 }

@@ -62,6 +62,7 @@ func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
 	}
 	env := &agent.Environment{
 		Logger:            slog.New(slog.DiscardHandler),
+		RequestSweep:      func(context.Context) {},
 		SyncRegistration:  func(context.Context) error { return c.onRegister() },
 		OperationsPending: func(context.Context) (bool, error) { return c.isPending, c.outage },
 

@@ -54,8 +54,8 @@ func (s *templateStatement) check(ctx context.Context, operation string, check C
 	return nil
 }
 
-// CheckFile implements --check: it reports the file's warnings, and every statement that the server rejects.
-func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFunc) (agent.OperationsReport, error) {
+// CheckFile implements --check: it reports the file's warnings, every statement that the server rejects, and every example that fails.
+func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFunc, examples ExampleRunner) (agent.OperationsReport, error) {
 	if s.Operations == "" {
 		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
 	}
@@ -65,7 +65,8 @@ func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFu
 		return report, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {
-		for _, statement := range file.operations[name].allStatements {
+		t, earlier := file.operations[name], len(report.Problems)
+		for _, statement := range t.allStatements {
 			checking, cancel := context.WithTimeout(ctx, checkTimeout)
 			err := statement.check(checking, name, check)
 			cancel()
@@ -74,6 +75,14 @@ func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFu
 			} else if err != nil {
 				report.Problems = append(report.Problems, err.Error())
 			}
+		}
+		if t.example == nil || len(report.Problems) > earlier {
+			continue
+		}
+		if err := examples.check(ctx, t.example); errors.Is(err, ErrUnchecked) {
+			return report, err
+		} else if err != nil {
+			report.Problems = append(report.Problems, fmt.Sprintf("line %d: operation %s: %v", t.example.line, name, err))
 		}
 	}
 	return report, nil

@@ -29,6 +29,8 @@ type template struct {
 	disabled      atomic.Pointer[string] // why the server rejects one of the statements; nil if it does not
 
 	deriveLocks func(declare.Payload) ([]wire.DeclaredLock, error) // nil unless the operation reserves
+	example     *example                                           // may be nil
+	risk        string                                             // the first warning about a mistake that can lose data, or empty
 }
 
 // templateStatement is a statement of the file. Its JSON is part of a stored definition.

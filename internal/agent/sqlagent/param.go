@@ -72,7 +72,7 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 		}
 	}
 	if out.Name == "number" && fields.Scale.IsZero() {
-		p.warn(entry.Key.Line, "parameter %.64q is a number without a scale, so the database may round it: use integer, or its column's decimal places as in {type: number, scale: 2}", out.name)
+		p.warnOfLoss(entry.Key.Line, "parameter %.64q is a number without a scale, so the database may round it: use integer, or its column's decimal places as in {type: number, scale: 2}", out.name)
 	}
 	if fields.Default.IsZero() {
 		return out, nil

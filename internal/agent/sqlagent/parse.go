@@ -22,6 +22,7 @@ type parser struct {
 	dialect  Dialect
 	source   *yamlfile.Source
 	warnings []string
+	risk     string // see template.risk; of the operation that is being read
 }
 
 // parseFile parses and validates an operations file. The warnings are about what works, but may not be what the author
@@ -53,6 +54,7 @@ func parseFile(text []byte, dialect Dialect) (file operationsFile, warnings []st
 		if err != nil {
 			return nil, nil, err
 		}
+		t.risk, p.risk = p.risk, ""
 		file[entry.Key.Value], all[entry.Key.Value] = t, t.Declaration
 	}
 	return file, p.warnings, declare.Check(wire.Declarations{Operations: all}) // the limits of the whole file
@@ -73,6 +75,7 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		Reserve    []yaml.Node `yaml:"reserve"`
 		Confirm    []yaml.Node `yaml:"confirm"`
 		Cancel     []yaml.Node `yaml:"cancel"`
+		Example    yaml.Node   `yaml:"example"`
 	}
 	if err := yamlfile.DecodePart(node, fmt.Sprintf("operation %.64q", name.Value), &fields); err != nil {
 		return nil, err
@@ -121,15 +124,19 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 	if t.allStatements, err = p.statements(name, slices.Concat(fields.Statements, reserving), t.Params); err != nil {
 		return nil, err
 	}
-	if t.statements = t.allStatements[:len(fields.Statements)+len(fields.Reserve)]; len(reserving) == 0 {
-		return t, nil
+	t.statements = t.allStatements[:len(fields.Statements)+len(fields.Reserve)]
+	if len(reserving) > 0 {
+		if t.deriveLocks, err = declare.Deriver(t.Declaration); err != nil {
+			return nil, err
+		}
+		ending := t.allStatements[len(t.statements):]
+		t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
+		if err := cmp.Or(p.checkPhases(t), t.definition.seal()); err != nil {
+			return nil, err
+		}
 	}
-	if t.deriveLocks, err = declare.Deriver(t.Declaration); err != nil {
-		return nil, err
-	}
-	ending := t.allStatements[len(t.statements):]
-	t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
-	return t, cmp.Or(p.checkPhases(t, name.Line, fields.Cancel != nil), t.definition.seal())
+	p.warnAboutMistakes(t, name.Value, name.Line, givenPhases{fields.Reserve != nil, fields.Confirm != nil, fields.Cancel != nil})
+	return t, t.setExample(name.Value, &fields.Example)
 }
 
 // statements reads all statements of an operation.
@@ -219,7 +226,7 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 	switch {
 	case fields.Expect.IsZero():
 	case yamlfile.IsNull(&fields.Expect):
-		p.warn(fields.Expect.Line, "expect is empty, so it checks nothing: write expect: {rows: 1}, or remove it")
+		p.warnOfLoss(fields.Expect.Line, "expect is empty, so it checks nothing: write expect: {rows: 1}, or remove it")
 	default:
 		s.Expect, err = parseExpectation(&fields.Expect)
 	}

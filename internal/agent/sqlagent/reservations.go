@@ -186,6 +186,16 @@ func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome
 
 // endAlone implements agentlink.Reservations.End. It needs no operations file.
 func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, decision outcome.Kind, encoded json.RawMessage) error {
+	return r.end(ctx, tx, decision, encoded, func(_ int, entry reserved) (*definition, error) {
+		return r.loadDefinition(ctx, tx, entry.Version)
+	})
+}
+
+// defineFunc returns the definition under which one operation of a reservation ends.
+type defineFunc func(position int, entry reserved) (*definition, error)
+
+// end runs a decision's statements, which it takes from define.
+func (r *Reservations) end(ctx context.Context, tx *sql.Tx, decision outcome.Kind, encoded json.RawMessage, define defineFunc) error {
 	phase := participant.Phase(decision)
 	var record []reserved
 	if err := json.Unmarshal(encoded, &record); err != nil {
@@ -193,7 +203,7 @@ func (r *Reservations) endAlone(ctx context.Context, tx *sql.Tx, decision outcom
 	}
 	p, keys := make(plan, len(record)), []string(nil)
 	for i, entry := range record {
-		d, err := r.loadDefinition(ctx, tx, entry.Version)
+		d, err := define(i, entry)
 		if err != nil {
 			return err
 		}

@@ -54,7 +54,7 @@ func (t *Transport) BatchStats() BatchStats {
 // batchPath returns target relative to the service's batch URL, or false if the call must be sent on its own.
 func batchPath(c *rm.Call, e *rm.Endpoint, target string, req *outgoing) (path string, ok bool) {
 	switch {
-	case e.BatchURL == "", c.Phase == rm.List, c.Verify != nil:
+	case e.BatchURL == "", c.Phase == rm.List, c.Verify != nil, c.Repair != nil:
 		return "", false
 	case c.Failures > 0 || c.Timeouts > 0: // whatever went wrong, a retry neither repeats it nor spreads it to others
 		return "", false

@@ -52,6 +52,9 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 	if c.Verify != nil {
 		dst = appendVerify(dst, c.Verify)
 	}
+	if c.Repair != nil {
+		dst = appendRepair(dst, c)
+	}
 	dst = append(dst, `,"shard":`...)
 	dst = strconv.AppendUint(dst, uint64(c.Shard), 10)
 	dst = append(dst, `,"shards":`...)

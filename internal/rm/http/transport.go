@@ -204,6 +204,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		r = decodeListing(c, resp.status, body)
 	case c.Verify != nil:
 		r = decodeEvidence(resp.status, body)
+	case c.Repair != nil:
+		r = decodeRepair(resp.status, hidden.mask(body))
 	default:
 		read := Reading{Phase: c.Phase, Operations: len(c.Operations), ReadOnly: e.ReadOnly, NoStatus: e.StatusURL == ""}
 		r = read.Read(resp.status, hidden.mask(body))

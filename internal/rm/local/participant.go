@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/agentlink"
 	"github.com/assent-tx/assent/internal/evidence"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/participant"
@@ -51,6 +52,9 @@ func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm
 	case rm.Rollback:
 		return p.outcome(ctx, c, participant.PhaseRollback, p.resource.Finish)
 	case rm.Status:
+		if r, can := p.resource.(agentlink.Repairer[participant.Call]); can && c.Repair != nil {
+			return p.repair(ctx, c, r)
+		}
 		if read := evidence.Of(p.resource); read != nil && c.Verify != nil {
 			return p.evidence(ctx, c, read)
 		}
@@ -147,6 +151,15 @@ func (p *Participant) evidence(ctx context.Context, c *rm.Call, read evidence.Re
 	return rm.Result{Kind: rm.Known, Evidence: &report}
 }
 
+func (p *Participant) repair(ctx context.Context, c *rm.Call, r agentlink.Repairer[participant.Call]) rm.Result {
+	call := translate(c, participant.PhaseStatus)
+	result, err := r.Repair(ctx, call, *c.Repair)
+	if err != nil {
+		return p.failed(call, err)
+	}
+	return rm.Result{Kind: rm.Known, Repair: result}
+}
+
 // list reads a page of the prepared branches. after is "TRANSACTION/BRANCH", or empty for the first page.
 func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	transaction, number, _ := strings.Cut(after, "/")
@@ -159,6 +172,9 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	l.Verify = evidence.Of(p.resource) != nil
 	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
 		l.Disabled = r.DisabledOperations()
+	}
+	if r, has := p.resource.(interface{ UnsafeOperations() map[string]string }); has {
+		l.Unsafe = r.UnsafeOperations()
 	}
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {

@@ -117,6 +117,8 @@ type Call struct {
 	Operations []json.RawMessage // what a prepared row stores
 	Results    []json.RawMessage // of the work that gave the Verdict
 	Durable    bool              // set by its local transaction; see Claim
+
+	repair *repair // see Backend.Repair
 }
 
 // WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.

@@ -1,7 +1,6 @@
 package backend
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
@@ -25,18 +24,22 @@ import (
 // FinishRow is Driver.Finish for a branch that is not a prepared transaction: a reservation, or one that has ended
 // or never began. The statement configure, if any, precedes the work of a reservation.
 func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (result string, err error) {
+	apply, run := b.endRow, b.Reservations.End
+	if c.repair != nil {
+		apply, run = b.repairRow, c.repair.end
+	}
 	end := func(tx *sql.Tx, operations []json.RawMessage) error {
-		if b.Reservations.End == nil {
+		if run == nil {
 			return store.ErrRaced // the branch was prepared concurrently
 		}
-		if len(operations) != 1 || !bytes.HasPrefix(operations[0], []byte(store.RecordPrefix)) {
+		if !isReservation(operations) {
 			return protocol.Known(errors.New("the branch belongs to a service with a Handler, which must end it"))
 		}
 		if err := exec(ctx, tx, "configure the local transaction", configure); err != nil {
 			return err
 		}
 		record := operations[0]
-		err := b.Reservations.End(ctx, tx, c.Kind, record[len(store.RecordPrefix):len(record)-1])
+		err := run(ctx, tx, c.Kind, record[len(store.RecordPrefix):len(record)-1])
 		if err != nil && !b.Dialect.Retryable(err) {
 			// Not wrapped: a lock timeout in the work must not be taken for one on the branch's row, nor a refusal for a vote.
 			err = protocol.Known(errors.New(err.Error()))
@@ -44,7 +47,7 @@ func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (res
 		return err
 	}
 	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (write bool, err error) {
-		result, write, err = b.endRow(ctx, tx, c, end)
+		result, write, err = apply(ctx, tx, c, end)
 		return write, err
 	})
 	if err == nil && result == outcome.Unknown {

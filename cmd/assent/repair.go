@@ -1,0 +1,176 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+type txnRepairCmd struct {
+	clientFlags
+	Branch  []string `arg:"" optional:"" help:"The reservation, as ID/BRANCH or ID BRANCH."`
+	Service string   `help:"Retry every failing reservation of this service instead."`
+	Reason  string   `help:"What was corrected; stored in the audit trail."`
+}
+
+// Help is shown by --help.
+func (*txnRepairCmd) Help() string {
+	return `A reservation ends with the confirm or cancel that it was made under. If that is wrong,
+correct the operations file of every instance of the agent. Then run the corrected statements:
+
+  assent txn repair ID/1
+  assent txn repair --service bank
+
+If no statement can end it, use assent txn discard.
+
+Exit codes: 0 the statements have run; 1 nothing was changed; 3 the attempt failed, and can be
+repeated; 4 the request was rejected.`
+}
+
+// Run retries the reservations. One that fails does not stop the others.
+func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
+	body := rest.RepairBody{Reason: c.Reason}
+	if (c.Service == "") == (len(c.Branch) == 0) {
+		return &exitError{exitUsage, errors.New("name either a reservation, as ID/BRANCH, or --service")}
+	}
+	api := c.client()
+	if c.Service == "" {
+		return repairReservation(ctx, std, &c.clientFlags, api, strings.Join(c.Branch, "/"), body)
+	}
+	stuck, err := stuckReservations(ctx, api, typed.Value(c.Service))
+	if err != nil {
+		return err
+	}
+	if len(stuck) == 0 {
+		return &exitError{exitFailed, fmt.Errorf("no reservation is failing at %s", quoteIfNeeded(c.Service))}
+	}
+	var failures []error
+	for _, name := range stuck {
+		if err := repairReservation(ctx, std, &c.clientFlags, api, name, body); err != nil {
+			failures = append(failures, err)
+		}
+	}
+	if len(failures) > 0 {
+		return fmt.Errorf("%d of %d reservations were not repaired: %w", len(failures), len(stuck), failures[0])
+	}
+	return nil
+}
+
+// stuckReservations returns ID/BRANCH for each reservation that a service fails to end.
+func stuckReservations(ctx context.Context, api *client, service string) (names []string, err error) {
+	query := url.Values{"service": {service}, "state": {"in_doubt"}}
+	for {
+		response, err := api.do(ctx, http.MethodGet, "/v1/transactions?"+query.Encode(), nil)
+		if err != nil {
+			return nil, err
+		}
+		page, err := read[rest.TransactionList](response)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range page.Transactions {
+			for _, b := range t.Branches {
+				if b.Service == service && isStuckReservation(&b) {
+					names = append(names, t.ID+"/"+b.ID)
+				}
+			}
+		}
+		if page.NextPageToken == "" {
+			return names, nil
+		}
+		query.Set("page_token", page.NextPageToken)
+	}
+}
+
+func isStuckReservation(b *rest.Branch) bool {
+	return (&wire.Branch{State: b.State, LastError: b.LastError}).StuckReservation()
+}
+
+type txnDiscardCmd struct {
+	clientFlags
+	Branch []string `arg:"" help:"The reservation, as ID/BRANCH or ID BRANCH."`
+	Reason string   `required:"" help:"Why, and who corrects the data; stored in the audit trail."`
+}
+
+// Help is shown by --help.
+func (*txnDiscardCmd) Help() string {
+	return `Ends a reservation without its confirm or cancel, and releases its keys. The decision stands,
+and what the reservation has set aside stays so until you correct the data by hand.
+
+  assent txn discard ID/1 --reason "the account is closed; refunded by hand"
+
+Correct the data only after this command says so: a retry of the confirm or cancel may come first.
+
+Exit codes: 0 it is discarded; 1 nothing was changed, for example because the confirm came first;
+3 the result is unknown, so repeat the command; 4 the request was rejected.`
+}
+
+// Run discards the reservation.
+func (c *txnDiscardCmd) Run(ctx context.Context, std *streams) error {
+	body := rest.RepairBody{Discard: true, Reason: c.Reason}
+	return repairReservation(ctx, std, &c.clientFlags, c.client(), strings.Join(c.Branch, "/"), body)
+}
+
+func repairReservation(ctx context.Context, std *streams, flags *clientFlags, api *client, name string, body rest.RepairBody) error {
+	id, number, err := parseBranchName(name)
+	if err == nil && number == 0 {
+		err = fmt.Errorf("name the branch too, as in %s/1", id)
+	}
+	if err != nil {
+		return &exitError{exitUsage, err}
+	}
+	branch := strconv.FormatUint(uint64(number), 10)
+	response, err := api.do(ctx, http.MethodPost, branchPath(id, branch)+":repair", body)
+	if err != nil {
+		return err
+	}
+	r, err := read[rest.Repaired](response)
+	if err != nil {
+		return err
+	}
+	result := wire.RepairResult(r.Result)
+	err = show(flags, std.out, response, func(out io.Writer, r *rest.Repaired) {
+		fmt.Fprintf(out, "%s/%s: %s\n", id, branch, result.Text())
+		if body.Discard && result.Fulfills(true) && r.Transaction != nil {
+			discardedText(out, r.Transaction, branch)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return repairError(result, body.Discard, r.Error)
+}
+
+// discardedText prints what an operator has to apply by hand.
+func discardedText(out io.Writer, t *rest.Transaction, branch string) {
+	if t.Abort != nil {
+		fmt.Fprintln(out, "The transaction has aborted, so the data lacks the cancel of each operation.")
+	} else {
+		fmt.Fprintln(out, "The transaction has committed, so the data lacks the confirm of each operation.")
+	}
+	for _, b := range t.Branches {
+		if b.ID == branch {
+			payloadText(out, &b)
+		}
+	}
+}
+
+// repairError returns nil if a reservation has ended as requested.
+func repairError(result wire.RepairResult, discard bool, cause string) error {
+	switch {
+	case result.Fulfills(discard):
+		return nil
+	case result == wire.RepairUnknown:
+		return &exitError{exitUnknown, errors.New("the attempt failed: " + quoteIfNeeded(cause))}
+	}
+	return &exitError{exitFailed, errors.New("the result is " + quoteIfNeeded(string(result)))}
+}

@@ -1,0 +1,142 @@
+//go:build integration
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/demo/freeport"
+)
+
+// repairSite is a coordinator with several shards, an agent "bank", and a service "old" that knows no repairs.
+type repairSite struct {
+	t         *testing.T
+	db        *realDatabase
+	url, file string
+	log       *logBuffer
+}
+
+const (
+	workingConfirm = "operations:\n  add: {confirm: [{sql: UPDATE counter SET n = n + 1 WHERE id = 1, expect: {rows: 1}}]}\n"
+	brokenConfirm  = "operations:\n  add: {confirm: [{sql: UPDATE counter SET n = n + 1 WHERE id = 2, expect: {rows: 1}}]}\n" +
+		"  take: {reserve: [{sql: UPDATE counter SET n = n - 1}]}\n"
+)
+
+func startRepairSite(t *testing.T) *repairSite {
+	address, err := freeport.Address()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &repairSite{t: t, db: startDatabase(t, "postgres"), url: "http://" + address, file: filepath.Join(t.TempDir(), "bank.yaml"), log: &logBuffer{}}
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, `{"vote":"yes","outcome":"committed"}`)
+	}))
+	t.Cleanup(old.Close)
+	s.write(s.file, brokenConfirm)
+	s.background("serve", "--data", t.TempDir(), "--http", address, "--grpc", "", "--shards", "4")
+	s.background("agent", "postgres", "--service", "bank", "--dsn", s.db.dsn, "--coordinator", s.url, "--operations", s.file)
+	s.await("bank has 1 operation that can lose data", "status")
+	s.run(exitOK, "old", fmt.Sprintf("service put old --prepare %[1]s/p --commit %[1]s/c --rollback %[1]s/r --status %[1]s/s", old.URL))
+	return s
+}
+
+func (s *repairSite) write(path, text string) {
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *repairSite) background(args ...string) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(s.t.Context()))
+	var running sync.WaitGroup
+	running.Go(func() { runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, s.log}, databases) })
+	s.t.Cleanup(func() { cancel(); running.Wait() })
+}
+
+func (s *repairSite) try(command string) (code int, output string) {
+	args := append(strings.Fields(command), "--url", s.url)
+	if args[0] == "agent" {
+		args = append(strings.Fields(command), "--coordinator", s.url, "--dsn", s.db.dsn)
+	}
+	code, out, errText := assent(s.t, "", args...)
+	return code, out + errText
+}
+
+// run returns the part of the output that matches want.
+func (s *repairSite) run(wantCode int, want, command string) string {
+	s.t.Helper()
+	code, output := s.try(command)
+	match := regexp.MustCompile(want).FindString(output)
+	if code != wantCode || match == "" {
+		s.t.Fatalf("%s: exit code %d, want %d and %q\n%s", command, code, wantCode, want, output)
+	}
+	return match
+}
+
+// await repeats a command until its output matches want, and returns the match.
+func (s *repairSite) await(want, command string) string {
+	s.t.Helper()
+	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		_, output := s.try(command)
+		if match := regexp.MustCompile(want).FindString(output); match != "" {
+			return match
+		}
+		if time.Now().After(end) {
+			s.t.Fatalf("%s never printed %q:\n%s\n%s", command, want, output, s.log)
+		}
+	}
+}
+
+// stuck returns a new transaction whose first branch fails to confirm.
+func (s *repairSite) stuck() string {
+	id := s.run(exitOK, `[0-9a-f-]{36}`, `txn submit --wait decided --op bank={"op":"add"} --op old={}`)
+	s.await("assent txn discard "+id+"/1", "txn get "+id)
+	return id
+}
+
+func TestOperatorEndsStuckReservations(t *testing.T) {
+	t.Parallel()
+	s := startRepairSite(t)
+	discarded := s.stuck()
+	discard, retryAll := s.await(`txn discard \S+/1 .*`, "status"), s.await(`txn repair .*`, "status")
+	s.run(exitUnknown, "the confirm of add failed", retryAll)
+	s.run(exitFailed, "needs an upgrade", "txn discard "+discarded+" 2 --reason r")
+	s.run(exitRefused, "no branch 3", "txn repair "+discarded+"/3")
+	s.run(exitUsage, "name the branch", "txn repair "+discarded)
+	s.run(exitOK, `(?s)Now correct the data by hand.*lacks the confirm.*"op":"add"`, discard)
+	s.run(exitOK, "discarded earlier", discard)
+	s.await(`STATE +committed`, "txn get "+discarded)
+	s.run(exitOK, "(?s)at bank: discarded.*at bank to be discarded", "audit")
+
+	settled := s.stuck()
+	discard = s.run(exitOK, `txn discard .*`, "txn settle "+settled+" 1 rolled_back --force --reason r")
+	s.run(exitRefused, "discard the reservation instead", "txn repair "+settled+"/1")
+	s.run(exitOK, "Now correct", discard)
+
+	corrected, direct := filepath.Join(t.TempDir(), "corrected.yaml"), s.stuck()
+	s.write(corrected, workingConfirm)
+	s.run(exitOK, "statements of the current file", "agent finish --commit "+direct+" --operations "+corrected)
+	s.run(exitFailed, "confirm came first", "agent finish --discard --commit "+direct+"/1")
+	s.run(exitOK, "Now correct", "agent finish --discard --commit "+s.stuck())
+
+	retried := s.stuck()
+	s.write(s.file, workingConfirm)
+	s.await(retried+"/1: The reservation has ended", retryAll)
+	s.run(exitFailed, "confirm came first", "txn discard "+retried+"/1 --reason r")
+	s.run(exitOK, "no branch is prepared", "agent finish")
+	if n, err := s.db.counter(); n != "2" {
+		t.Errorf("%s confirms have run, want 2: %v", n, err)
+	}
+}

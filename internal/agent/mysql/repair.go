@@ -1,0 +1,13 @@
+package mysql
+
+import (
+	"context"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant"
+)
+
+// Repair implements agentlink.Repairer.
+func (d *database) Repair(ctx context.Context, c *participant.Call, request outcome.Repair) (string, error) {
+	return d.reservations.Repair(ctx, c, request)
+}

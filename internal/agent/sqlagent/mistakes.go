@@ -1,0 +1,92 @@
+package sqlagent
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/wire"
+)
+
+var (
+	writingClause = regexp.MustCompile(`(?i)(?:^|[()])\s*(?:insert|update|delete|merge|replace)\s+[^\s(]`)
+	routineCall   = regexp.MustCompile(`(?is)^\s*(?:call|select|select\s+\S+\s+(?:from|where))\s+([\w.]+)\s*\((.*)`)
+	readsTable    = regexp.MustCompile(`(?i)\b(?:select|from)\b`)
+	builtIn       = regexp.MustCompile(`(?i)^(?:pg_.*|set_config|current_setting|cast|coalesce|greatest|least|length|not|now|sleep|unnest)$`)
+)
+
+// givenPhases distinguishes a phase that is written as an empty list from one that is absent.
+type givenPhases struct{ reserve, confirm, cancel bool }
+
+// warnAboutMistakes reports the parameters and phases that an operation's author may have forgotten.
+func (p *parser) warnAboutMistakes(t *template, name string, line int, given givenPhases) {
+	reads := t.onlyReads()
+	for _, param := range t.params {
+		switch {
+		case t.uses(param.name):
+		case t.reserves() && !reads && !given.confirm:
+			p.warnOfLoss(line, "operation %s has no confirm, and nothing uses its parameter %s: add the confirm, or remove the parameter", name, param.name)
+		default:
+			p.warn(line, "nothing uses the parameter %s of operation %s: add it to the args of a statement, or remove it", param.name, name)
+		}
+	}
+	if !t.reserves() {
+		return
+	}
+	const addCancel = "stays after an abort: add one, or write cancel: [] if you mean that"
+	switch {
+	case !given.reserve && len(t.definition.Cancel) > 0:
+		p.warnOfLoss(line, "operation %s has a cancel but no reserve, so an abort changes the database: add one, or write reserve: [] if you mean that", name)
+	case given.cancel:
+	case slices.ContainsFunc(t.statements, p.writes):
+		p.warnOfLoss(line, "operation %s has no cancel, so what reserve writes "+addCancel, name)
+	case !reads && slices.ContainsFunc(t.statements, p.onlyCallsRoutine):
+		p.warnOfLoss(line, "operation %s has no cancel, so whatever the function in reserve writes "+addCancel, name)
+	}
+}
+
+// warnOfLoss is warn for a mistake that can lose data. The coordinator reports an operation's first one as a finding.
+func (p *parser) warnOfLoss(line int, format string, args ...any) {
+	p.warn(line, format, args...)
+	p.risk = cmp.Or(p.risk, fmt.Sprintf("line %d: %s", line, fmt.Sprintf(format, args...)))
+}
+
+func (p *parser) writes(s templateStatement) bool { return writingClause.Match(p.dialect.code(s.SQL)) }
+
+// onlyCallsRoutine reports whether a statement such as SELECT hold($1) has no other purpose than the call.
+func (p *parser) onlyCallsRoutine(s templateStatement) bool {
+	match := routineCall.FindSubmatch(p.dialect.code(s.SQL))
+	return match != nil && !builtIn.Match(match[1]) && !readsTable.Match(match[2])
+}
+
+// onlyReads reports whether the operation is meant to read, because all of its keys are shared.
+func (t *template) onlyReads() bool {
+	return len(t.Locks) > 0 && !slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode != wire.Shared })
+}
+
+// uses reports whether a statement or a lock names a parameter.
+func (t *template) uses(param string) bool {
+	return slices.ContainsFunc(t.allStatements, func(s templateStatement) bool { return slices.Contains(s.Params, param) }) ||
+		slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return strings.Contains(l.Key, "{"+param+"}") })
+}
+
+// risks returns the warning of each operation that can lose data.
+func (f operationsFile) risks() map[string]string {
+	risks := map[string]string{}
+	for name, t := range f {
+		if t.risk != "" {
+			risks[name] = t.risk
+		}
+	}
+	return risks
+}
+
+// UnsafeOperations returns the warning of each operation that can lose data.
+func (c *Catalog) UnsafeOperations() map[string]string {
+	if c == nil {
+		return nil
+	}
+	return c.versions.Load().current.risks()
+}

@@ -1,0 +1,46 @@
+package sqlagent
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestForgottenPartsAreWarnedAbout(t *testing.T) {
+	for _, c := range []struct {
+		operation, want string
+		unsafe          bool
+	}{
+		{`params: {n: integer}, statements: [{sql: SELECT 1}]`, "nothing uses the parameter n", false},
+		{`params: {n: integer}, locks: ["k/{n}"], statements: [{sql: SELECT 1}]`, "", false},
+		{`params: {n: integer}, reserve: [{sql: SELECT 1}]`, "has no confirm", true},
+		{`params: {n: integer}, reserve: [{sql: SELECT 1}], confirm: []`, "nothing uses the parameter n", false},
+		{`params: {n: number}, statements: [{sql: SELECT $1, args: [n]}]`, "without a scale", true},
+		{`reserve: [{sql: DELETE FROM t}]`, "has no cancel", true},
+		{`reserve: [{sql: DELETE FROM t}], cancel: []`, "", false},
+		{`cancel: [{sql: DELETE FROM t}]`, "no reserve", true},
+		{`reserve: [], cancel: [{sql: DELETE FROM t}]`, "", false},
+		{`reserve: [{sql: SELECT hold(1)}]`, "the function in reserve", true},
+		{`reserve: [{sql: SELECT * FROM bank.hold(1)}]`, "the function in reserve", true},
+		{`reserve: [{sql: SELECT 1 WHERE hold(1)}]`, "the function in reserve", true},
+		{`locks: [{key: k, mode: shared}], reserve: [{sql: SELECT balance(1)}]`, "", false},
+		{`reserve: [{sql: SELECT sum(n) FROM t}, {sql: SELECT pg_advisory_xact_lock(1)}]`, "", false},
+	} {
+		file, warnings, err := parseFile([]byte("operations: {a: {"+c.operation+"}, b: {statements: [{sql: SELECT 1}]}}"), PostgreSQL)
+		got, risks := strings.Join(warnings, "\n"), file.risks()
+		if err != nil || (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: warnings %q, error %v; want %q", c.operation, got, err, c.want)
+		}
+		if (risks["a"] != "") != c.unsafe || risks["b"] != "" {
+			t.Errorf("%s: unsafe operations = %q, want a only if %t", c.operation, risks, c.unsafe)
+		}
+	}
+}
+
+func TestInvalidExampleIsRejectedWithItsLine(t *testing.T) {
+	const file = "operations:\n a:\n  params: {id: {type: integer, min: 1}}\n  reserve: [{sql: SELECT $1, args: [id]}]\n  example: "
+	for _, example := range []string{"{}", "{id: 0}", "{id: 1, other: 2}", "{op: b, id: 1}", "[{id: 1}]", "null"} {
+		if _, _, err := parseFile([]byte(file+example), PostgreSQL); err == nil || !strings.HasPrefix(err.Error(), "line 5: ") {
+			t.Errorf("%s: error = %v, want one for line 5", example, err)
+		}
+	}
+}

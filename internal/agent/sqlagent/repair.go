@@ -1,0 +1,57 @@
+package sqlagent
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/participant"
+)
+
+// Repair implements agentlink.Repairer.
+func (r *Reservations) Repair(ctx context.Context, c *participant.Call, request outcome.Repair) (string, error) {
+	result, err := r.link.SDK.Repair(ctx, c, request, func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error {
+		return r.endWithCurrentFile(ctx, tx, c.Transaction, decision, record)
+	})
+	if err == nil {
+		r.open.remove(c)
+	}
+	return result, err
+}
+
+// endWithCurrentFile is endAlone with the statements of the latest file. It does not wait for that file to take effect,
+// because the stuck transaction may be what keeps the change pending.
+func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id string, decision outcome.Kind, record json.RawMessage) error {
+	if r.catalog == nil {
+		return errors.New("the agent has no operations file")
+	}
+	file := r.catalog.versions.Load().current
+	return r.end(ctx, tx, decision, record, func(position int, entry reserved) (*definition, error) {
+		stored, err := r.loadDefinition(ctx, tx, entry.Version)
+		if err != nil {
+			return nil, err
+		}
+		entry.Args.identify(id, position)
+		return file.replacement(stored.Name, participant.Phase(decision), entry.Args)
+	})
+}
+
+// replacement returns the file's definition of an operation, if a reservation has all the arguments that it needs.
+func (f operationsFile) replacement(name string, phase participant.Phase, args arguments) (*definition, error) {
+	t := f[name]
+	if !t.reserves() {
+		return nil, fmt.Errorf("the current file has no operation %s that reserves: add it, or discard the reservation", name)
+	}
+	statements, key := t.definition.ending(phase)
+	for _, s := range statements {
+		for _, param := range s.Params {
+			if args[param] == nil {
+				return nil, fmt.Errorf("line %d: this %s needs %s, which the reservation has not stored: do without it, or discard the reservation", s.line, key, param)
+			}
+		}
+	}
+	return t.definition, nil
+}

@@ -1,0 +1,95 @@
+//go:build integration
+
+package reservations
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/participant"
+)
+
+// repair returns the result, or else the error.
+func (in *instance) repair(c *participant.Call, request outcome.Repair) string {
+	result, err := retried(in.t, decision(c, participant.PhaseStatus), func(ctx context.Context, c *participant.Call) (string, error) {
+		result, err := in.Resource.(agentlink.Repairer[participant.Call]).Repair(ctx, c, request)
+		if err != nil && !request.Discard { // only a discard races in these tests, and may need another attempt
+			return err.Error(), nil //nolint:nilerr // the error is the expected result
+		}
+		return result, err
+	})
+	if err != nil {
+		return err.Error()
+	}
+	return result
+}
+
+func (in *instance) expectRepair(c *participant.Call, request outcome.Repair, want string) {
+	in.t.Helper()
+	if got := in.repair(c, request); !strings.HasPrefix(got, want) {
+		in.t.Errorf("%+v of %s = %q, want %q", request, c.Operations, got, want)
+	}
+}
+
+func retryUsesCurrentFile(t *testing.T, d *database) {
+	retry := outcome.Repair{Decision: outcome.Rollback}
+	wrong := d.start(strings.Replace(bank, "[amount, amount, account]", "[account, account, amount]", 1))
+	c := wrong.vote(prepare(debit(1, 30)), "yes")
+	if _, err := wrong.Finish(t.Context(), decision(c, participant.PhaseRollback)); err == nil || !wire.IsReservationFailure(err.Error()) {
+		t.Errorf("the wrong cancel returned %v, want an error that the coordinator recognizes", err)
+	}
+	wrong.expectRepair(c, retry, "the cancel of debit failed")
+	d.start(strings.Replace(bank, "debit:", "charge:", 1)).expectRepair(c, retry, "the current file has no operation debit")
+	withFee := strings.NewReplacer("[amount, amount,", "[fee, amount,", "params: {", "params: {fee: {type: integer, default: 0}, ")
+	d.start(withFee.Replace(bank)).expectRepair(c, retry, "line 14: this cancel needs fee")
+	d.expectAccount(1, 70, 30)
+
+	corrected := d.start(bank)
+	corrected.expectRepair(c, retry, outcome.Retried)
+	corrected.expectRepair(c, retry, outcome.AlreadyCanceled)
+	wrong.rollBack(c)
+	d.expectAccount(1, 100, 0)
+}
+
+func discardRunsNoStatements(t *testing.T, d *database) {
+	discard := outcome.Repair{Decision: outcome.Commit, Discard: true}
+	holder, other := d.start(bank), d.start("")
+	c := prepare(credit(1, 30))
+	other.expectRepair(c, discard, outcome.NotReserved)
+	holder.vote(c, "yes")
+	other.expectRepair(c, discard, outcome.Discarded)
+	holder.commit(c)
+	holder.vote(c, "yes")
+	holder.expectRepair(c, outcome.Repair{Decision: outcome.Commit}, outcome.AlreadyDiscarded)
+	d.expectAccount(1, 100, 0)
+	holder.expectInDoubt(0)
+	report, err := evidence.Of(holder.Resource)(t.Context(), "", []evidence.Branch{{Transaction: c.Transaction, Branch: 1}})
+	if err != nil || report.Outcomes[0] != outcome.Committed {
+		t.Errorf("evidence = %+v, %v; a discard must not look like a lost commit", report, err)
+	}
+}
+
+func discardRacesWithConfirm(t *testing.T, d *database) {
+	holder, other, balance := d.start(bank), d.start(""), 100
+	for range 20 {
+		c, result := holder.vote(prepare(credit(1, 1)), "yes"), ""
+		concurrently(2, func(i int) {
+			if i == 0 {
+				holder.commit(c)
+			} else {
+				result = other.repair(c, outcome.Repair{Decision: outcome.Commit, Discard: true})
+			}
+		})
+		if result == outcome.AlreadyConfirmed {
+			balance++
+		} else if result != outcome.Discarded {
+			t.Fatalf("result = %q", result)
+		}
+		d.expectAccount(1, balance, 0)
+	}
+}
