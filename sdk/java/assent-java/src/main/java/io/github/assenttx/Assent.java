@@ -169,8 +169,7 @@ public final class Assent {
    * <p>After a conflict with other transactions, the function runs again, so it must have no effects outside the transaction. If the client
    * has {@linkplain Builder#own a database}, the transaction has an own branch there: see {@link Tx#db}.
    *
-   * <p>If the transaction aborts while the function runs, its statement is canceled and its thread is interrupted. That interrupt is
-   * cleared when the function ends.
+   * <p>If the transaction aborts while the function runs, its statement is canceled. See also {@link Tx#interruptOnAbort}.
    */
   public <T extends @Nullable Object, E extends Throwable> T call(TxOptions options, Work<T, E> work) throws E {
     Tx.checkNotNested();

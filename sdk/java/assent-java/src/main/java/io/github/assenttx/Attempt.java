@@ -36,6 +36,7 @@ final class Attempt {
   /** Set once a step is given up. The transaction must then not commit, because load would decide which steps it has. */
   private volatile @Nullable RejectedException overloaded;
   private volatile @Nullable Transaction aborted;
+  private volatile @Nullable Canceler runningCanceler;
   private boolean maybeCommitted;
   private boolean watching;
   private @Nullable Future<?> nextWatch;
@@ -92,11 +93,12 @@ final class Attempt {
   private <T extends @Nullable Object, E extends Throwable> T perform(@Nullable LocalWork local, Assent.Work<T, E> work) throws E {
     // A join's deadline bounds only its requests: the transaction may still commit.
     Canceler canceler = new Canceler(local, () -> aborted != null || joinKey == null && deadline.hasPassed());
+    runningCanceler = canceler;
     try {
       return runAndPrepare(local, work);
     } catch (Exception failure) {
-      boolean canceled = canceler.stop();
-      if (!canceled && !endedByAbort(failure)) {
+      canceler.stop();
+      if (!canceler.provoked(failure) && !endedByAbort(failure)) {
         throw failure;
       }
       Transaction known = aborted;
@@ -105,6 +107,13 @@ final class Attempt {
       throw reason;
     } finally {
       canceler.stop();
+    }
+  }
+
+  void interruptOnAbort() {
+    Canceler canceler = runningCanceler;
+    if (canceler != null) {
+      canceler.allowInterrupt();
     }
   }
 

@@ -1,12 +1,13 @@
 package io.github.assenttx;
 
+import java.sql.SQLException;
 import java.util.concurrent.Future;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Stops the function on the current thread once its transaction cannot commit. JDBC ignores interrupts, so it also cancels the local
- * work. That frees the branch's rows and keys even if the function runs on.
+ * Stops the function on the current thread once its transaction cannot commit. It cancels the local work, which frees the branch's
+ * rows and keys even if the function runs on. It interrupts only on request, because that can close a channel that other threads share.
  */
 final class Canceler {
   private static final long POLL_MILLIS = 500;
@@ -18,6 +19,8 @@ final class Canceler {
   private final BooleanSupplier doomed;
   private @Nullable Future<?> next;
   private boolean stopped;
+  private boolean canceled;
+  private boolean mayInterrupt;
   private boolean interrupted;
 
   /** {@code doomed} must not block. */
@@ -41,18 +44,33 @@ final class Canceler {
   }
 
   private void cancel() {
-    boolean byCaller = thread.isInterrupted();
+    canceled = !thread.isInterrupted(); // otherwise the caller is canceling, and expects the function's own exception
     if (local != null) {
       local.cancel(); // first, because an interrupt closes a virtual thread's socket and leaves its statement running
     }
-    if (!byCaller && !thread.isInterrupted()) {
+    interruptIfDue();
+  }
+
+  synchronized void allowInterrupt() {
+    mayInterrupt = true;
+    interruptIfDue();
+  }
+
+  private void interruptIfDue() {
+    if (canceled && mayInterrupt && !stopped && !thread.isInterrupted()) {
       interrupted = true;
       thread.interrupt();
     }
   }
 
-  /** Returns whether the canceler has interrupted the function, and clears that interrupt. The function's thread must call it. */
-  synchronized boolean stop() {
+  /** Returns whether the cancellation may have caused the function's failure. */
+  synchronized boolean provoked(Exception failure) {
+    boolean closedConnection = canceled && local != null;
+    return interrupted || closedConnection && Sql.cause(failure, SQLException.class, e -> true) != null;
+  }
+
+  /** Clears the canceler's interrupt, if any. The function's thread must call it. */
+  synchronized void stop() {
     if (interrupted && !stopped) {
       Thread.interrupted();
     }
@@ -60,6 +78,5 @@ final class Canceler {
     if (next != null) {
       next.cancel(false);
     }
-    return interrupted;
   }
 }

@@ -69,6 +69,14 @@ public final class Tx {
     return attempt.id();
   }
 
+  /**
+   * Lets an abort or a passed deadline interrupt the function's thread, to end a wait outside the database. The interrupt is cleared when
+   * the function ends. Do not call this if the function uses a shared NIO channel, which an interrupt closes.
+   */
+  public void interruptOnAbort() {
+    attempt.interruptOnAbort();
+  }
+
   /** Returns the headers with which a called service can {@linkplain Assent#join join}. */
   public Map<String, String> headers() {
     attempt.checkOpen();

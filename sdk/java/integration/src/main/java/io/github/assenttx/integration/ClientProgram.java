@@ -149,6 +149,7 @@ record ClientProgram(Database database, Effects effects) {
     } else if (step.has("lock")) {
       step.get("lock").forEach(lock -> tx.lock(lock.get("service").asText(), lock(lock)));
     } else if (step.has("wait")) {
+      tx.interruptOnAbort();
       new CountDownLatch(1).await();
     } else if (step.path("own").has("sql")) {
       Postgres.update(tx.db(), step.at("/own/sql").asText());

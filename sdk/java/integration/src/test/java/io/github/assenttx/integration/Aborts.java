@@ -91,6 +91,7 @@ record Aborts(Assent operator, Assent assent, Assent.Task<Exception> slowStateme
   private void abortCancelsTheStatementOfAJoin(Lock key) throws Exception {
     CompletableFuture<Map<String, String>> headers = new CompletableFuture<>();
     Future<?> initiator = start(() -> assertThrows(AbortedException.class, () -> operator.run(patient(), tx -> {
+      tx.interruptOnAbort();
       headers.complete(tx.headers());
       Thread.sleep(LONG.toMillis());
     })));
@@ -107,8 +108,9 @@ record Aborts(Assent operator, Assent assent, Assent.Task<Exception> slowStateme
     assertTrue(Thread.interrupted());
   }
 
+  /** The function is not interrupted, and its own exception reaches the caller. */
   private void keyIsFreedAlthoughTheFunctionRunsOn(Lock key) {
-    assertThrows(AbortedException.class, () -> assent.run(patient(key), tx -> {
+    assertThrows(ArithmeticException.class, () -> assent.run(patient(key), tx -> {
       Semaphore freed = new Semaphore(0);
       start(() -> {
         operator.rollback(tx.id());
@@ -116,7 +118,8 @@ record Aborts(Assent operator, Assent assent, Assent.Task<Exception> slowStateme
         freed.release();
         return true;
       });
-      freed.acquireUninterruptibly();
+      freed.acquire();
+      throw new ArithmeticException("declined");
     }));
   }
 
@@ -141,6 +144,9 @@ record Aborts(Assent operator, Assent assent, Assent.Task<Exception> slowStateme
 
   private void deadlineInterruptsTheFunction(Lock key) {
     TxOptions hasty = patient(key).deadline(Duration.ofSeconds(1));
-    assertThrows(AssentException.class, () -> assent.run(hasty, tx -> Thread.sleep(LONG.toMillis())));
+    assertThrows(AssentException.class, () -> assent.run(hasty, tx -> {
+      tx.interruptOnAbort();
+      Thread.sleep(LONG.toMillis());
+    }));
   }
 }
