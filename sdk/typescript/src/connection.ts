@@ -7,7 +7,8 @@ import { Calls } from "./awaited.js";
 import { cancelStatement } from "./cancel.js";
 import { type Connection, isStatementError, lacksTables, noteServerError } from "./database.js";
 import { Deadline, ignore } from "./deadline.js";
-import { messageOf, TablesMissing, UsageError } from "./errors.js";
+import { Aborted, messageOf, TablesMissing, UsageError } from "./errors.js";
+import { excuse } from "./unhandled.js";
 
 /** The waits before each cancel request. Most statements need none, and the server ignores one that arrives too early. */
 const CANCEL_AFTER_MS = [50, 500, 1000, 2000];
@@ -23,6 +24,9 @@ export class PoolConnection<Db> implements Connection<Db> {
   #broken = false;
   /** An error arrives before the new transaction status, which is therefore unknown until another statement succeeds. */
   #statusUnknown = false;
+  #canceling = false;
+  /** pg's `query_timeout` has rejected a statement, which the server may still be running. */
+  #timedOut = false;
   #released = false;
   #interrupted: { reason: unknown } | undefined;
   #failedByInterrupt = false;
@@ -101,6 +105,7 @@ export class PoolConnection<Db> implements Connection<Db> {
     } finally {
       lent = false;
       await queue;
+      this.#canceling = false;
     }
   }
 
@@ -117,9 +122,14 @@ export class PoolConnection<Db> implements Connection<Db> {
       this.#statement = result.then(ignore, ignore);
       return await result;
     } catch (error) {
-      if (!this.#interrupted) throw error;
-      this.#failedByInterrupt = true;
-      throw this.#interrupted.reason;
+      this.#timedOut ||= messageOf(error) === "Query read timeout";
+      if (!this.#interrupted && !this.#canceling) throw error;
+      this.#failedByInterrupt = this.#interrupted !== undefined;
+      const cause = this.#interrupted?.reason ?? error;
+      // Prisma replaces an error that has a code, as a signal's reason does.
+      const canceled = cause instanceof Aborted ? cause : new Error(`the statement was canceled: ${messageOf(cause)}`, { cause });
+      excuse(canceled);
+      throw canceled;
     }
   }
 
@@ -128,8 +138,10 @@ export class PoolConnection<Db> implements Connection<Db> {
     const ended = this.#statement.then(() => true);
     let problem = "it is still running";
     for (const ms of CANCEL_AFTER_MS) {
-      if (await new Deadline(ms).race(ended)) return;
+      if ((await new Deadline(ms).race(ended)) && !this.#timedOut) return;
+      this.#timedOut = false;
       this.#broken = true; // a late request must not cancel the statement of the connection's next user
+      this.#canceling = true;
       try {
         await cancelStatement(this.#client, this.#newClient());
       } catch (error) {
@@ -144,6 +156,7 @@ export class PoolConnection<Db> implements Connection<Db> {
 
   release(): void {
     if (this.#released) return;
+    if (this.#timedOut) return void this.#endStatement().then(() => this.release());
     this.#released = true;
     const discard = this.#broken || this.#statusUnknown || !this.#isIdle();
     this.#client.release(discard);

@@ -60,7 +60,7 @@ export interface ServerError {
 
 const noted = new WeakMap<object, ServerError>();
 
-function* causes(error: unknown): Generator<Record<string, unknown>> {
+export function* causes(error: unknown): Generator<Record<string, unknown>> {
   for (let depth = 0; isObject(error) && depth < 8; error = error.cause, depth++) yield error;
 }
 

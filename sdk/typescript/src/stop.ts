@@ -36,8 +36,8 @@ export class Stop {
     }
   }
 
-  /** Whether `error` is how Node or an HTTP client reports the stop. */
+  /** Whether `error` is how Node or axios reports the stop. */
   caused(error: unknown): boolean {
-    return this.signal.aborted && isObject(error) && /(Abort|Canceled)Error$/.test(String(error.name));
+    return this.signal.aborted && isObject(error) && (error.name === "AbortError" || error.code === "ERR_CANCELED");
   }
 }

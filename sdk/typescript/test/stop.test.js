@@ -1,8 +1,11 @@
 // Aborts and cancellations. The transactions' timeouts are longer than the tests', so no test can pass by waiting for one.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { Assent } from "@assent-tx/sdk";
 import { fromDrizzle } from "@assent-tx/sdk/drizzle";
 import { fromPg } from "@assent-tx/sdk/pg";
@@ -112,14 +115,34 @@ void describe("an abort", { concurrency: 7, timeout }, () => {
     await released(assent, await call.catch((error) => error.message));
   });
 
+  test("by pg's query_timeout cancels the statement", async (t) => {
+    const assent = connect(t);
+    const call = assent.run(own(), async ({ db, id }) => {
+      await Promise.all([assert.rejects(db.query({ text: slowQuery(id), query_timeout: 1 }), /timeout/), sleeping(id)]);
+      throw new Error(id);
+    });
+    await released(assent, await call.catch((error) => error.message));
+  });
+
   test("does not replace the error that the function makes of it", async (t) => {
     const assent = connect(t);
     const call = assent.run(own(), async (tx) => {
       await assent.rollback(tx.id);
-      await tx.lock([{ service, key: "a" }]).catch((cause) => Promise.reject(new RangeError("sold out", { cause })));
+      await tx
+        .lock([{ service, key: "a" }])
+        .catch((cause) => Promise.reject(Object.assign(new RangeError("sold out", { cause }), { name: "OrderCanceledError" })));
     });
     await assert.rejects(call, RangeError);
   });
+
+  for (const adapter of ["drizzle", "prisma"]) {
+    test(`does not end the process through a query that is not awaited yet, with ${adapter}`, async () => {
+      const program = fileURLToPath(new URL("programs/late-await.js", import.meta.url));
+      const env = { DATABASE_URL: shop.dsn, ASSENT_URL: coordinator.url };
+      const exited = promisify(execFile)(process.execPath, [program, adapter, service], { env });
+      await assert.rejects(exited, { stdout: "AbortError\nRangeError\n", stderr: /Error: unrelated/ });
+    });
+  }
 
   test("by a conflict stops the function, and runs it again", async (t) => {
     const assent = connect(t);
