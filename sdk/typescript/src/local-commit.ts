@@ -28,6 +28,30 @@ export interface LocalRequest {
 
 const markOf = (t: Transaction): string | undefined => (t as { mark?: { sql?: string } }).mark?.sql;
 
+function rejectLateOperation(): never {
+  throw new UsageError("an operation was added after its function had returned, and will not run: add the missing await");
+}
+
+/** Returns a handle whose nested transactions drop their operations when they roll back. */
+function followSavepoints<Db>(db: Db, method: string | undefined, operations: Operation[]): Db {
+  if (!method) return db;
+  const handle = db as Db & object;
+  const nest: unknown = Reflect.get(handle, method);
+  if (typeof nest !== "function") return db;
+  const nested = async (work: unknown, ...options: unknown[]): Promise<unknown> => {
+    const count = operations.length;
+    const followed =
+      typeof work === "function" ? (inner: Db): unknown => work(followSavepoints(inner, method, operations)) : work;
+    try {
+      return await nest.call(db, followed, ...options);
+    } catch (error) {
+      operations.splice(count);
+      throw error;
+    }
+  };
+  return new Proxy(handle, { get: (target, name) => (name === method ? nested : Reflect.get(target, name)) });
+}
+
 /** One local transaction and its submission. Neither its id nor its mark is ever used in another. */
 export class LocalCommit {
   readonly #api: Api;
@@ -74,9 +98,11 @@ export class LocalCommit {
 
   async #perform<Db, T>(local: Local<Db>, db: Db, work: LocalWork<Db, T>): Promise<T> {
     const operations: Operation[] = [];
-    const value = await inside(`on ${local.service}`, () => work(db, operations));
+    const value = await inside(`on ${local.service}`, () =>
+      work(followSavepoints(db, local.nestedMethod, operations), operations),
+    );
     await local.flush?.(db);
-    Object.freeze(operations); // an operation that is added later must fail, not be lost
+    Object.freeze(Object.defineProperty(operations, "push", { value: rejectLateOperation }));
     const { fields, newScope } = this.#request;
     const scope = newScope();
     scope.deadline.signal?.throwIfAborted();

@@ -10,6 +10,8 @@ export interface Local<Db> {
   transaction(work: (db: Db) => Promise<void>): PromiseLike<unknown>;
   /** Runs a statement without parameters. Its text differs each time, so do not cache it. */
   execute(db: Db, statement: string): PromiseLike<unknown>;
+  /** The handle's method that runs a function in a savepoint. If it fails, the operations added meanwhile are dropped. */
+  readonly nestedMethod?: string;
   /** Sends the writes that the ORM has buffered, if it does that. */
   flush?(db: Db): PromiseLike<unknown>;
 }
@@ -53,12 +55,20 @@ export function localPg<Client extends PgClient>(service: string, pool: PgPool<C
 /** Runs transactions with Drizzle's `transaction`, which gets `config`. */
 export function localDrizzle<Db extends { execute(statement: string): PromiseLike<unknown> }, Config>(
   service: string,
-  db: { transaction(work: (tx: Db) => Promise<void>, config?: Config): Promise<unknown> },
+  db: { $client?: object; transaction(work: (tx: Db) => Promise<void>, config?: Config): Promise<unknown> },
   config?: Config,
 ): Local<Db> {
   if (typeof db?.transaction !== "function" || "rollback" in db)
     throw new UsageError("localDrizzle needs a service name and the database itself: a nested transaction cannot decide");
-  return { service, transaction: (work) => db.transaction(work, config), execute: (tx, statement) => tx.execute(statement) };
+  const isSingleConnection = ["connectionParameters", "beginTransaction"].some((member) => member in (db.$client ?? {})); // pg, mysql2
+  if (isSingleConnection) throw new UsageError("localDrizzle needs a pool, or concurrent calls would commit each other's work");
+  return {
+    service,
+    nestedMethod: "transaction",
+    transaction: (work) => db.transaction(work, config),
+    // Drizzle's own message only repeats the statement.
+    execute: (tx, statement) => tx.execute(statement).then(ignore, (error: Error) => Promise.reject(error.cause ?? error)),
+  };
 }
 
 /** Runs transactions with Prisma's `$transaction`, which gets `options`. Its `timeout` includes the wait for the other services. */
@@ -71,6 +81,7 @@ export function localPrisma<Db extends { $executeRawUnsafe(statement: string): P
     throw new UsageError("localPrisma needs a service name and the client itself: a nested transaction cannot decide");
   return {
     service,
+    nestedMethod: "$transaction",
     transaction: (work) => prisma.$transaction(work, options),
     execute: (tx, statement) => tx.$executeRawUnsafe(statement),
   };

@@ -7,6 +7,7 @@ import { fromPg } from "@assent-tx/sdk/pg";
 import { startCoordinator } from "@assent-tx/sdk/testing";
 import { PrismaPg } from "@prisma/adapter-pg";
 import { drizzle } from "drizzle-orm/node-postgres";
+import { Client } from "pg";
 import { z } from "zod";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
 import { createDatabase, listen, lossyProxy, until } from "./support.js";
@@ -100,7 +101,31 @@ for (const name of ["pg", "Drizzle", "Prisma"]) {
   });
 }
 
+for (const [name, nest] of Object.entries({ Drizzle: "transaction", Prisma: "$transaction" })) {
+  test(`a nested transaction of ${name} takes its operations with it when it rolls back`, async () => {
+    const [kept, undone] = [randomUUID(), randomUUID()];
+    await assent.commit(locals[name], LONG, async (db, operations) => {
+      async function place(tx, id) {
+        await locals[name].execute(tx, `INSERT INTO orders VALUES ('${id}')`);
+        operations.push({ service: "bank", payload: { id } });
+        if (id === undone) throw new RangeError();
+      }
+      await db[nest](async (tx) => {
+        await place(tx, kept);
+        await assert.rejects(
+          tx[nest]((inner) => place(inner, undone)),
+          RangeError,
+        );
+      });
+    });
+    await assertCounts(kept, 1);
+    await assertCounts(undone, 0);
+  });
+}
+
 test("a mistake names its cause, and commits nothing", async () => {
+  assert.throws(() => localDrizzle("shop-db", drizzle(new Client(shop.dsn))), /needs a pool/);
+  await assertFails(locals.Drizzle, { also: (db) => db.execute("ROLLBACK") }, /outside a transaction/);
   await assertFails(locals.pg, { also: (db) => db.query("ROLLBACK") }, { code: "AS011" });
   await assertFails(locals.pg, { also: (db) => db.query("SELECT 1/0").catch(() => {}) }, { code: "25P02" });
   await assertFails(locals.pg, { also: () => order(locals.pg, "inner") }, /cannot begin inside/);
@@ -120,7 +145,7 @@ test("a function without operations commits locally, and cannot add one later", 
   const late = await assent.commit(locals.pg, (db, operations) =>
     db.query("INSERT INTO orders VALUES ('free')").then(() => operations),
   );
-  assert.throws(() => late.push({}), TypeError);
+  assert.throws(() => late.push({}), /missing await/);
   await assertCounts("free", 1, 0);
 });
 
