@@ -28,7 +28,7 @@ mypy || status=1
 pytest -q || status=1
 uv pip install --quiet --python .venv --no-deps --target .venv/oldest --requirement requirements-oldest.txt || status=1
 PYTHONPATH=$PWD/.venv/oldest pytest -q -k 'not django' \
-	tests/test_client.py tests/test_failures.py tests/test_sqlalchemy.py tests/test_stop.py || status=1
+	tests/test_client.py tests/test_failures.py tests/test_local_commit.py tests/test_sqlalchemy.py tests/test_stop.py || status=1
 if wait $suites; then
 	grep -E '^conformance: |passed' "$log"
 else

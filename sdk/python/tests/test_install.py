@@ -61,9 +61,10 @@ def test_wheel_runs_the_guide(tmp_path):
     commands = install(tmp_path, *shlex.split(pip_install.replace("./sdk/python", str(wheel)))[2:])
     (commands / "assent").symlink_to(Path(os.environ["ASSENT_BIN"]).absolute())
 
-    with temporary_database() as url:
+    with temporary_database() as url, temporary_database() as shop:
         env = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
         env |= {"PATH": f"{commands}:{env['PATH']}", "DATABASE_URL": url, "ASSENT_URL": f"http://127.0.0.1:{port}"}
+        env["SHOP_URL"] = shop
         start = start.replace("assent serve", f"assent serve --http 127.0.0.1:{port} --grpc ''")
         servers = subprocess.Popen(["sh", "-ec", start + "wait"], cwd=tmp_path, env=env, start_new_session=True)
 
@@ -77,8 +78,11 @@ def test_wheel_runs_the_guide(tmp_path):
             assert [run("python", "shop.py", cwd=tmp_path, env=env)] == blocks["text"]
             eventually(lambda: query(url, "SELECT email FROM receipt") == ["ada@example.com"])
             eventually(lambda: not query(url, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"))
-            assert query(url, "SELECT id FROM orders") == [1]
+            assert query(shop, "SELECT id FROM orders") == [1]
             assert query(url, "SELECT balance FROM account") == [30]
+            run("python", "own.py", cwd=tmp_path, env=env)
+            eventually(lambda: query(shop, "SELECT price FROM orders") == [75])
+            eventually(lambda: query(url, "SELECT balance FROM account") == [25])
             run("python", "pay.py", cwd=tmp_path, env=env | {"PROVIDER_URL": env["ASSENT_URL"]})  # only declares
         finally:
             os.killpg(servers.pid, signal.SIGKILL)

@@ -71,6 +71,20 @@ class OutcomeUnknown(AssentError):
         return f"the outcome of transaction {self.id} is unknown: {self.message}"
 
 
+class LocalCommitLost(AssentError):
+    """The database confirmed the local COMMIT, but the transaction aborted at all other services. Do not retry.
+
+    The database has lost the commit in a failover, or it is a copy of the agent's, or an operator forced the abort.
+    """
+
+    def __init__(self, id: str, message: str):
+        super().__init__(id, message)
+        self.id, self.message = id, message
+
+    def __str__(self) -> str:
+        return f"the local COMMIT succeeded, but {self.message}; check the local rows before you repeat the work"
+
+
 class UsageError(AssentError):
     """The SDK was called or configured incorrectly."""
 

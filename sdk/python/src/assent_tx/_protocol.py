@@ -76,7 +76,7 @@ def check_options(options: Mapping[str, object], known: type) -> None:
 
 class Protocol:
     def __init__(self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None):
-        self._nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
+        self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
@@ -90,7 +90,7 @@ class Protocol:
         headers = {name: value for name, value in carrier.items() if name.lower() in ("traceparent", "tracestate")}
         return Scope(time.monotonic() + seconds(within), headers)
 
-    async def _open(
+    async def open(
         self, scope: Scope, path: str, fields: View, id: str | None, until: Callable[[View], bool] | None = None
     ) -> View:
         """Send a transaction's first request. Without an id, generate one, and another if its time is rejected."""
@@ -98,7 +98,7 @@ class Protocol:
         while True:
             like = fields["id"] = id or id_at(time.time() + self._clock_offset, like, key)
             try:
-                return await self._nodes.request(
+                return await self.nodes.request(
                     scope, "POST", path, _json.dumps(fields), id=like, key=key, until=until, adds="transaction"
                 )
             except Rejected as error:
@@ -115,27 +115,33 @@ class Protocol:
         with suppress(Exception):  # it is committed either way
             try:
                 if not _is_complete(view):
-                    return await Attempt(self._nodes, scope, view["id"]).request("", until=_is_complete)
+                    return await Attempt(self.nodes, scope, view["id"]).request("", until=_is_complete)
             except (Rejected, Unanswered) as error:
                 if (error if isinstance(error, Rejected) else error.rejection).reason in FORGOTTEN:
                     return view | {"state": "committed"}
         return view
 
-    async def submit(self, operations: Iterable[Operation], options: SubmitOptions) -> Transaction:
-        check_options(options, SubmitOptions)
-        id, wait, timeout = options.get("id"), options.get("wait"), options.get("timeout")
+    def submission(self, operations: Iterable[Operation], options: Mapping[str, Any]) -> tuple[Scope, View]:
+        """Return the scope and the body of a submission, without its id."""
+        timeout = options.get("timeout")
         scope = self._scope(options.get("deadline", seconds(timeout or _SUBMIT_TIMEOUT) + _GRACE))
         fields = present(
             operations=[wire_operation(op) for op in operations],
             timeout=wire_duration(timeout),
-            wait=wait,
+            wait=options.get("wait"),
             labels=options.get("labels") or None,
             idempotency_key=key_of(options),
         )
+        return scope, fields
+
+    async def submit(self, operations: Iterable[Operation], options: SubmitOptions) -> Transaction:
+        check_options(options, SubmitOptions)
+        id, wait = options.get("id"), options.get("wait")
+        scope, fields = self.submission(operations, options)
         path = "/v1/transactions"
         advice = "; repeat the call with the same idempotency key" if "idempotency_key" in fields else ""
         try:
-            view = await self._open(scope, path, fields, id, None if wait == "none" else is_decided)
+            view = await self.open(scope, path, fields, id, None if wait == "none" else is_decided)
         except Unanswered as error:
             raise OutcomeUnknown(fields["id"], str(error) + advice) from None
         except Rejected as error:
@@ -155,7 +161,7 @@ class Protocol:
         replayed = bool(id and view.get("replayed"))  # only this call can have used a generated id
         if wait == "completed" and view["state"] != "committed":
             with suppress(Exception):  # it is committed either way
-                view = await self._nodes.request(
+                view = await self.nodes.request(
                     scope,
                     "POST",
                     path,
@@ -168,13 +174,13 @@ class Protocol:
 
     async def get(self, id: str, deadline: Duration) -> Transaction:
         try:
-            return transaction_of(await Attempt(self._nodes, self._scope(deadline), _checked(id)).request(""))
+            return transaction_of(await Attempt(self.nodes, self._scope(deadline), _checked(id)).request(""))
         except Unanswered as error:
             raise error.rejection from None
 
     async def rollback(self, id: str, deadline: Duration) -> Transaction:
         try:
-            return transaction_of(await Attempt(self._nodes, self._scope(deadline), _checked(id)).request("rollback"))
+            return transaction_of(await Attempt(self.nodes, self._scope(deadline), _checked(id)).request("rollback"))
         except Unanswered as error:
             raise OutcomeUnknown(id, str(error)) from None
 
@@ -202,7 +208,7 @@ class Protocol:
             if view["id"] != fields["id"]:
                 view = await self._await_holder(scope.within(COMPLETION_WAIT), view)
                 raise Replayed(transaction_of(view, replayed=True))
-            attempt = Attempt(self._nodes, scope, view["id"])
+            attempt = Attempt(self.nodes, scope, view["id"])
             own = OwnBranch(self._own, locks, attempt) if self._own else None
             try:
                 result = await self._attempt(attempt, own, function, idle)
@@ -226,12 +232,12 @@ class Protocol:
 
     async def _begin(self, scope: Scope, fields: View) -> View:
         try:
-            return await self._open(scope, "/v1/transactions:begin", fields, None)
+            return await self.open(scope, "/v1/transactions:begin", fields, None)
         except Rejected:
             raise
         except BaseException as error:
             if scope.sent:  # the rollback also rejects a begin that arrives after it
-                await Attempt(self._nodes, scope, fields["id"]).send_last("rollback")
+                await Attempt(self.nodes, scope, fields["id"]).send_last("rollback")
             if isinstance(error, Unanswered):
                 raise error.rejection from None
             raise
@@ -279,7 +285,7 @@ class Protocol:
             raise NoTransaction(
                 f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
             )
-        attempt = Attempt(self._nodes, self._scope(deadline), ids[0], joiner=self._own.service)
+        attempt = Attempt(self.nodes, self._scope(deadline), ids[0], joiner=self._own.service)
         own = OwnBranch(self._own, locks, attempt)
         try:
             with attempt.watched():

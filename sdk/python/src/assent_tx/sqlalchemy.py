@@ -20,9 +20,10 @@ from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, W
 from ._errors import UsageError
 from ._io import spawn, watch_forks
 from ._schema import SUPPORTED
+from ._sqlalchemy_commit import async_commit, commit
 from ._sqlalchemy_pool import DedicatedPool
 
-__all__ = ["AsyncSQLAlchemy", "SQLAlchemy"]
+__all__ = ["AsyncSQLAlchemy", "SQLAlchemy", "async_commit", "commit"]
 
 T = TypeVar("T")
 

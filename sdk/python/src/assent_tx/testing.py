@@ -55,7 +55,7 @@ class Coordinator:
         self._cleanup.close()
 
     def start_agent(self, service: str, dsn: str, *flags: str) -> None:
-        """Run `assent agent postgres`, which own branches need, until the coordinator stops."""
+        """Run `assent agent postgres`, which local commits and own branches need, until the coordinator stops."""
         arguments = ["agent", "postgres", "--service", service, "--coordinator", self.url, *flags]
         agent = self._run(arguments, {"ASSENT_AGENT_DSN": dsn}, lambda _: self._has(f"/v1/services/{service}"))
         self._cleanup.enter_context(agent)

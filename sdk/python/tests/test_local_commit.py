@@ -1,0 +1,250 @@
+"""The application's own COMMIT decides a payment in another database."""
+
+import asyncio
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, TypeAlias
+
+import pytest
+from sqlalchemy import Engine, event, text
+from sqlalchemy.exc import DBAPIError, IntegrityError
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
+from support import query, temporary_database
+
+from assent_tx import (
+    Aborted,
+    AsyncClient,
+    Client,
+    LocalCommitLost,
+    Operation,
+    OutcomeUnknown,
+    Rejected,
+    Replayed,
+    UsageError,
+)
+from assent_tx._nodes import Nodes, Unanswered
+from assent_tx.sqlalchemy import async_commit, commit
+
+LONG: Any = {"timeout": 600, "idle_timeout": 600, "deadline": 120}  # no timeout can end a transaction for the SDK
+NOTHING: tuple[list[str], list[str]] = ([], [])
+BOTH = (["order"], ["paid"])
+
+Stored: TypeAlias = Callable[[], tuple[list[str], list[str]]]
+Place: TypeAlias = Callable[..., Any]
+
+
+class Base(DeclarativeBase): ...
+
+
+class Note(Base):
+    __tablename__ = "note"
+    text: Mapped[str] = mapped_column(primary_key=True)
+
+
+def pay(note: str = "paid") -> Operation:
+    return Operation("till", {"op": "add", "text": note})
+
+
+@pytest.fixture(scope="module")
+def till(assent_coordinator: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    operations = tmp_path_factory.mktemp("till") / "till.yaml"
+    operations.write_text(
+        "operations: {add: {params: {text: string}, locks: [notes],"
+        " statements: [{sql: 'INSERT INTO note VALUES ($1)', args: [text]}]}}"
+    )
+    with temporary_database() as url:
+        query(url, "CREATE TABLE note (text text CHECK (text <> 'refused'))")
+        assent_coordinator.start_agent("till", url, "--operations", str(operations))
+        yield url
+
+
+@pytest.fixture
+def stored(till: str, notes: Callable[[], list[str]]) -> Stored:
+    """Returns the notes of both databases, once their transactions have ended."""
+    query(till, "TRUNCATE note")
+
+    def read() -> tuple[list[str], list[str]]:
+        query(till, "DO $$ BEGIN SET LOCAL lock_timeout = '120s'; LOCK note; END $$")
+        return notes(), query(till, "SELECT text FROM note")
+
+    return read
+
+
+@pytest.fixture
+def session(engine: Engine, stored: Stored) -> Iterator[Session]:
+    with Session(engine) as session:
+        session.add(Note(text="order"))
+        yield session
+
+
+def django_insert(note: str) -> None:
+    from django.db import connection
+
+    with connection.cursor() as cursor:
+        cursor.execute("INSERT INTO note VALUES (%s)", [note])
+
+
+@pytest.fixture(params=["sqlalchemy", "asyncpg", "django"])
+def place(request: Any, client: Client[Any], endpoints: list[str], engine: Engine) -> Place:
+    """Stores a note, and commits it with an operation."""
+
+    def with_session(note: str, op: Operation, service: str = "shop-db", **options: Any) -> Any:
+        session = scoped_session(sessionmaker(engine))
+        session.add(Note(text=note))
+        try:
+            return commit(client, session, service, [op], **LONG, **options)
+        finally:
+            session.commit()  # as a framework may, if the application catches the error
+
+    async def with_asyncio(note: str, op: Operation, service: str = "shop-db", **options: Any) -> Any:
+        pool = create_async_engine(engine.url.set(drivername="postgresql+asyncpg"))
+        async with AsyncClient(endpoints) as assent, AsyncSession(pool) as session:
+            session.add(Note(text=note))
+            try:
+                return await async_commit(assent, session, service, [op], **LONG, **options)
+            finally:
+                await session.commit()
+                await pool.dispose()
+
+    def with_django(note: str, op: Operation, service: str = "shop-db", **options: Any) -> Any:
+        request.getfixturevalue("django_database")
+        from assent_tx.django import atomic
+
+        with atomic(client, service, **LONG, **options) as submission:
+            django_insert(note)
+            submission.add(op)
+        return submission.transaction
+
+    if request.param == "asyncpg":
+        return lambda *arguments, **options: asyncio.run(with_asyncio(*arguments, **options))
+    return with_django if request.param == "django" else with_session
+
+
+def fail_once(monkeypatch: pytest.MonkeyPatch, path: str, error: BaseException) -> None:
+    """Replace the next response to a request with an exception."""
+    request = Nodes.request
+
+    async def failing(self: Nodes, scope: Any, method: str, target: str, *arguments: Any, **options: Any) -> Any:
+        response = await request(self, scope, method, target, *arguments, **options)
+        if target.endswith(path):
+            monkeypatch.undo()
+            raise error
+        return response
+
+    monkeypatch.setattr(Nodes, "request", failing)
+
+
+def test_both_sides_commit_once(place: Place, stored: Stored) -> None:
+    key = str(uuid.uuid4())
+    first = place("order", pay(), idempotency_key=key, locks="notes/order")
+    with pytest.raises(Replayed) as duplicate:
+        place("again", pay(), idempotency_key=key, locks="notes/order")
+    assert first.committed
+    assert duplicate.value.transaction.id == first.id
+    assert stored() == BOTH
+
+
+def test_local_work_is_rolled_back_without_a_mark(place: Place, stored: Stored) -> None:
+    with pytest.raises(Aborted, match="VOTED_NO"):
+        place("order", pay("refused"))
+    with pytest.raises(Rejected, match="UNKNOWN_SERVICE"):
+        place("order", pay(), "missing")
+    with pytest.raises(Rejected, match="idempotency key"):
+        place("order", pay(), idempotency_key=None)
+    assert stored() == NOTHING
+
+
+def test_abandoned_submission_frees_its_key(place: Place, stored: Stored, monkeypatch: pytest.MonkeyPatch) -> None:
+    key = str(uuid.uuid4())
+    for error, raised in (Unanswered("lost"), Rejected), (asyncio.CancelledError(), asyncio.CancelledError):
+        fail_once(monkeypatch, "/transactions", error)
+        with pytest.raises(raised):
+            place("abandoned", pay(), idempotency_key=key)
+    place("order", pay(), idempotency_key=key)
+    assert stored() == BOTH
+
+
+def test_rejection_after_commit_is_unknown(place: Place, stored: Stored, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_once(monkeypatch, "/commit", Rejected("UNAVAILABLE", "no node was reachable"))
+    with pytest.raises(OutcomeUnknown):
+        place("order", pay())
+    assert stored() == BOTH
+
+
+def test_failed_commit_raises_the_error_of_the_database(client: Client[Any], session: Session, stored: Stored) -> None:
+    session.execute(text("CREATE TEMPORARY TABLE late (n int UNIQUE INITIALLY DEFERRED)"))
+    session.execute(text("INSERT INTO late VALUES (1), (1)"))
+    with pytest.raises(IntegrityError):
+        commit(client, session, "shop-db", [pay()], **LONG)
+    assert stored() == NOTHING
+
+
+def test_check_overrules_an_error_after_commit(client: Client[Any], session: Session, stored: Stored) -> None:
+    event.listen(session, "after_commit", lambda _: 1 / 0)
+    assert commit(client, session, "shop-db", [pay()], **LONG).committed
+    assert stored() == BOTH
+
+
+def test_commit_without_its_mark_is_reported(client: Client[Any], session: Session, stored: Stored) -> None:
+    session.flush()
+    session.execute(text("SAVEPOINT unmarked"))
+    event.listen(session, "before_commit", lambda _: session.execute(text("ROLLBACK TO unmarked")))
+    with pytest.raises(LocalCommitLost):
+        commit(client, session, "shop-db", [pay()], **LONG)
+    assert stored() == (["order"], [])
+
+
+def test_only_the_outermost_transaction_decides(client: Client[Any], engine: Engine, stored: Stored) -> None:
+    with Session(engine) as nested, nested.begin_nested(), pytest.raises(UsageError, match="savepoint"):
+        commit(client, nested, "shop-db", [pay()], **LONG)
+    with engine.begin() as outer, Session(outer) as joined, pytest.raises(UsageError, match="has joined"):
+        commit(client, joined, "shop-db", [pay()], **LONG)
+    autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
+    with Session(autocommit) as none, pytest.raises(DBAPIError, match="outside a transaction"):
+        commit(client, none, "shop-db", [pay()], **LONG)
+    assert stored() == NOTHING
+    with Session(engine) as unchanged, unchanged.begin():
+        commit(client, unchanged, "shop-db", [pay()], **LONG)
+    assert stored() == ([], ["paid"])
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_savepoints_and_hooks_work_as_usual(client: Client[Any], stored: Stored) -> None:
+    from django.db import transaction
+
+    from assent_tx.django import atomic
+
+    seen = []
+    with atomic(client, "shop-db", **LONG) as submission:
+        django_insert("order")
+        transaction.on_commit(lambda: seen.append(stored()))
+        with suppress(KeyError), transaction.atomic():
+            submission.add(pay("discarded"))
+            raise KeyError
+        submission.add(pay())
+    assert seen == [BOTH]
+    with pytest.raises(UsageError, match="had ended"):
+        submission.add(pay())
+    with pytest.raises(UsageError, match="outermost"), transaction.atomic(), atomic(client, "shop-db"):
+        django_insert("nested")
+    with suppress(KeyError), atomic(client, "shop-db") as failing:
+        django_insert("failed")
+        failing.add(pay())
+        raise KeyError
+    with atomic(client, "shop-db"):
+        django_insert("plain")
+    assert stored() == (["order", "plain"], ["paid"])
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_example_of_the_guide(client: Client[Any], stored: Stored) -> None:
+    guide = (Path(__file__).parents[3] / "docs/guides/python.md").read_text()
+    example: dict[str, Any] = {}
+    exec(guide.partition("# orders.py")[2].partition("```")[0], example)
+    example.update(assent=client, Operation=lambda *_: pay())
+    example["place"](SimpleNamespace(price=70, save=lambda: django_insert("order")))
+    assert stored() == BOTH
