@@ -9,6 +9,8 @@ import (
 var (
 	// ErrForeignDirectory means that the directory is not empty and was not created by this program.
 	ErrForeignDirectory = errors.New("not a data directory of this program")
+	// ErrHoldsData means that a restore found the data of a node in its directory.
+	ErrHoldsData = errors.New("already a data directory")
 	// ErrOtherNode means that the directory was created by another node.
 	ErrOtherNode = errors.New("data directory of another node")
 	// ErrOtherCluster means that the directory was created by a node of another cluster.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -89,6 +90,10 @@ func (l *Log) claimEmpty() error {
 	names, err := l.disk.List(dir)
 	if err != nil {
 		return err
+	}
+	if slices.Contains(names, identityName) {
+		return rejectDir(dir, ErrHoldsData, "stop its node and move it aside, or use an empty or absent directory; nothing was changed",
+			"its data may be newer than the backup")
 	}
 	for _, name := range names {
 		if name != lockName && name != "lost+found" { // a failed restore leaves its lock file

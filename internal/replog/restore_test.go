@@ -92,11 +92,14 @@ func TestRestoreRejectsInvalidInput(t *testing.T) {
 	dir := made(t, 3)
 	before := tree(t, dir)
 	var refusal *DirError
-	if _, err := Restore(dir, "n1", restoration(sound)); !errors.Is(err, ErrForeignDirectory) || !errors.As(err, &refusal) {
+	if _, err := Restore(dir, "n1", restoration(sound)); !errors.Is(err, ErrHoldsData) || !errors.As(err, &refusal) {
 		t.Error("over another directory: ", err)
 	}
 	if !slices.Equal(before, tree(t, dir)) {
 		t.Error("another directory was changed")
+	}
+	if _, err := Restore(filepath.Dir(dir), "n1", restoration(sound)); !errors.Is(err, ErrForeignDirectory) {
+		t.Error("over its parent: ", err)
 	}
 }
 
