@@ -37,7 +37,10 @@ func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry
 		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: initialMembers, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Protection: c.protection(), DropAuthentication: c.DropAuthentication, Registry: registry, Logger: log,
-		API:     server.Config{Hosts: hosts, Limits: c.limits(), Version: version(), ConfigFile: absolutePath(c.Config), NoConsole: c.NoConsole},
+		API: server.Config{
+			Hosts: hosts, Limits: c.limits(), Version: version(), ConfigFile: absolutePath(c.Config),
+			NoConsole: c.NoConsole, NoIdempotencyHeader: c.NoIdempotencyHeader,
+		},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
 		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{

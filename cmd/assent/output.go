@@ -13,8 +13,8 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/search"
 	"github.com/assent-tx/assent/internal/server/rest"
 	escape "github.com/assent-tx/assent/internal/visible"
 )

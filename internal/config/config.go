@@ -62,6 +62,8 @@ type Serve struct {
 	AllowHost []string `placeholder:"NAME" help:"Host name by which a local proxy or /etc/hosts reaches the APIs on loopback; repeatable. Other names except localhost are rejected there, because they may belong to web pages. *.NAME matches all subdomains; * matches any name."`
 	NoConsole bool     `help:"Do not serve the web console at /console/."`
 
+	NoIdempotencyHeader bool `help:"Ignore the Idempotency-Key header of submissions. Keys in the body still apply."`
+
 	Peer            string        `group:"cluster" placeholder:"ADDR" help:"Address to listen on for the other nodes of the cluster; without it, the node runs standalone."`
 	Cluster         []string      `group:"cluster" placeholder:"NAME=HOST:PORT" help:"All nodes of a new cluster, including this one, by their --node and --peer; must be the same on every node. Only needed at the first start."`
 	Join            string        `group:"cluster" placeholder:"HOST:PORT" help:"Join the cluster of the node with this --peer address. Only needed at the first start. With --cluster, the node joins unless it is listed there and the cluster does not exist yet."`

@@ -26,6 +26,8 @@ const (
 	warnHeaderOnBegin   = headerIgnored + `on a begin: set "idempotency_key" in the body`
 	warnHeaderOnBatch   = headerIgnored + `on a batch: set "idempotency_key" in each line`
 	warnHeaderInUpgrade = headerIgnored + "until every node is upgraded"
+	warnHeaderOnRead    = headerIgnored + "because the first such submission only read"
+	warnHeaderOff       = headerIgnored + "because this node has --no-idempotency-header"
 )
 
 // A derived key is the start of the header, "#" and a hash in hexadecimal.
@@ -56,6 +58,8 @@ func (h idempotencyHeader) ignored(bodyKey, warning string) []string {
 // submitWithHeader submits under a key that is derived from the header, unless the body identifies the work itself.
 func (s *Server) submitWithHeader(ctx context.Context, sub *wire.Submission, h idempotencyHeader) (submitted, error) {
 	switch {
+	case s.noIdempotencyHeader:
+		return s.submit(ctx, sub, h.ignored(sub.IdempotencyKey, warnHeaderOff))
 	case sub.ID != "" || sub.IdempotencyKey != "":
 		return s.submit(ctx, sub, h.ignored(sub.IdempotencyKey, warnHeaderWithID))
 	case h.value() == "":
@@ -63,11 +67,51 @@ func (s *Server) submitWithHeader(ctx context.Context, sub *wire.Submission, h i
 	}
 	keyed := *sub
 	keyed.IdempotencyKey = derivedKey(h.value(), sub)
+	keyed.Labels = withHeaderLabel(sub.Labels, h.value())
 	out, err := s.submit(ctx, &keyed, nil)
 	if errors.Is(err, &reason.Error{Code: reason.UpgradePending}) { // nothing has begun
 		return s.submit(ctx, sub, []string{warnHeaderInUpgrade})
 	}
+	if err == nil && out.Replayed && onlyRead(&out.Transaction) { // a program that polls must see changes
+		return s.submit(ctx, sub, []string{warnHeaderOnRead})
+	}
 	return out, err
+}
+
+// onlyRead reports whether each branch voted read_only or declared only reads. A reservation that reads votes yes.
+func onlyRead(t *wire.Transaction) bool {
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		declaresReads := b.Action == "" && locksOnlyShared(t, b.Service)
+		if b.Vote != "read_only" && !declaresReads {
+			return false
+		}
+	}
+	return len(t.Branches) > 0
+}
+
+func locksOnlyShared(t *wire.Transaction, service string) bool {
+	locked := false
+	for _, k := range t.Keys {
+		if k.Service != service {
+			continue
+		}
+		if k.Mode != wire.Shared {
+			return false
+		}
+		locked = true
+	}
+	return locked && !t.KeysOmitted
+}
+
+// withHeaderLabel adds the header as a label if it fits. Users search by the header, and do not know the derived key.
+func withHeaderLabel(labels wire.Labels, header string) wire.Labels {
+	all := wire.Labels{"idempotency-header": header}
+	maps.Copy(all, labels)
+	if wire.CheckLabels(all) != nil {
+		return labels
+	}
+	return all
 }
 
 // derivedKey covers a submission's operations, locks and labels. It omits the limits that a retry may adjust, such as

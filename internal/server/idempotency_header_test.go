@@ -115,3 +115,51 @@ func TestIdempotencyHeaderIsMetadataInGRPC(t *testing.T) {
 		t.Errorf("a begin got %v, %v", begun, err)
 	}
 }
+
+func TestIdempotencyHeaderDoesNotReplayReads(t *testing.T) {
+	shared := wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: "k", Mode: wire.Shared}}
+	exclusive := wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: "l", Mode: wire.Exclusive}}
+	for _, c := range []struct {
+		branch           wire.Branch
+		keys             []wire.ServiceLock
+		omitted, replays bool
+	}{
+		{branch: wire.Branch{Service: "a", Vote: "read_only"}},
+		{branch: wire.Branch{Service: "a", Vote: "yes"}, keys: []wire.ServiceLock{shared}},
+		{branch: wire.Branch{Service: "a", Vote: "yes"}, keys: []wire.ServiceLock{shared}, omitted: true, replays: true},
+		{branch: wire.Branch{Service: "a", Vote: "yes"}, keys: []wire.ServiceLock{shared, exclusive}, replays: true},
+		{branch: wire.Branch{Service: "b", Vote: "yes"}, keys: []wire.ServiceLock{shared}, replays: true},
+		{branch: wire.Branch{Service: "a", Action: "charge"}, keys: []wire.ServiceLock{shared}, replays: true},
+	} {
+		f := &fake{submit: func(_ context.Context, s wire.Submission) (wire.Transaction, error) {
+			return wire.Transaction{
+				ID: someID, State: "committed", Replayed: s.IdempotencyKey != "",
+				Branches: []wire.Branch{{Vote: "read_only"}, c.branch}, Keys: c.keys, KeysOmitted: c.omitted,
+			}, nil
+		}}
+		w := send(t, newServer(t, f, Limits{}), http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, "k")
+		if w.Code != http.StatusOK || strings.Contains(w.Body.String(), `"replayed"`) != c.replays {
+			t.Errorf("%+v: %s", c, w.Body)
+		}
+	}
+}
+
+func TestIdempotencyHeaderBecomesLabelIfItFits(t *testing.T) {
+	for header, want := range map[string]string{"order/4711": "order/4711", "\xff": "", strings.Repeat("x", wire.MaxLabelBytes): ""} {
+		f := &fake{}
+		send(t, newServer(t, f, Limits{}), http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, header)
+		if got := f.submits[0].Labels["idempotency-header"]; got != want {
+			t.Errorf("the label is %q, want %q", got, want)
+		}
+	}
+}
+
+func TestIdempotencyHeaderCanBeTurnedOff(t *testing.T) {
+	f := &fake{}
+	s := newServer(t, f, Limits{})
+	s.noIdempotencyHeader = true
+	w := send(t, s, http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, "k")
+	if key := f.submits[0].IdempotencyKey; key != "" || !strings.Contains(w.Body.String(), warnHeaderOff) {
+		t.Errorf("submitted with the key %q: %s", key, w.Body)
+	}
+}

@@ -35,6 +35,8 @@ type Config struct {
 	ConfigFile string                // absolute path, also recorded in backups; may be empty
 	NoConsole  bool
 
+	NoIdempotencyHeader bool // ignore that header
+
 	Refused func(reason.Code) // called for each rejected request; may be nil
 
 	Logins Logins
@@ -62,6 +64,8 @@ type Server struct {
 
 	emptyOrderAt atomic.Int64 // Unix time of the latest warnOfEmptyOrder
 
+	noIdempotencyHeader bool
+
 	logins Logins
 	rates  *rates
 	audit  *auditLog
@@ -84,6 +88,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{
 		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
+		noIdempotencyHeader: cfg.NoIdempotencyHeader,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
