@@ -148,7 +148,7 @@ public final class Assent {
 
   /** Returns the steps of {@link #commit}, for a framework that commits the connection itself. */
   public LocalCommit localCommit(String service, Connection connection) {
-    return new LocalCommit(this, service, connection);
+    return new LocalCommit(this, payloads, service, connection);
   }
 
   public <E extends Throwable> void run(Task<E> task) throws E {

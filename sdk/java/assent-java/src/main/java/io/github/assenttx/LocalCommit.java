@@ -18,6 +18,7 @@ import org.jspecify.annotations.Nullable;
  */
 public final class LocalCommit {
   private final Assent assent;
+  private final Payloads payloads;
   private final Session session;
   private final String service;
   private final Connection connection;
@@ -25,11 +26,17 @@ public final class LocalCommit {
   /** Set once the coordinator may be waiting for this commit. */
   private @Nullable String id;
 
-  LocalCommit(Assent assent, String service, Connection connection) {
+  LocalCommit(Assent assent, Payloads payloads, String service, Connection connection) {
     this.assent = assent;
+    this.payloads = payloads;
     this.session = assent.session(null);
     this.service = service;
     this.connection = connection;
+  }
+
+  /** Returns a copy of an operation that later changes to its payload do not affect. */
+  public Operation snapshot(Operation operation) {
+    return operation.withEncodedPayload(payloads);
   }
 
   /** Submits the operations, and writes the mark once they are ready. It must be the last work of the outermost local transaction. */

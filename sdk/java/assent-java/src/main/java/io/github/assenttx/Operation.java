@@ -51,6 +51,10 @@ public final class Operation {
     return new Operation(copy, payload);
   }
 
+  Operation withEncodedPayload(Payloads payloads) {
+    return new Operation(fields, payloads.encode(payload));
+  }
+
   /** Like {@link #encode}, but independent of the order of a map, which can differ between JVMs. Exact text stays as it is. */
   Json encodeSorted(Payloads payloads) {
     return payload instanceof Json ? encode(payloads) : encode(payloads).sorted();

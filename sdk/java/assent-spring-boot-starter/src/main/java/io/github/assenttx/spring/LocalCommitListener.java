@@ -26,6 +26,7 @@ final class LocalCommitListener implements TransactionExecutionListener {
   private final String service;
   private final DataSource source;
   private final Runnable cacheCheck;
+  private final RollbackDetector detector = new RollbackDetector();
   /** Spring drops a transaction's synchronizations before it reports the end. The keys are weak, because it does not on every path. */
   private final Map<TransactionExecution, PendingCommit> committing = Collections.synchronizedMap(new WeakHashMap<>());
 
@@ -39,8 +40,11 @@ final class LocalCommitListener implements TransactionExecutionListener {
   @Override
   public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
     boolean canDecide = failure == null && transaction.isNewTransaction() && !transaction.isReadOnly();
-    if (canDecide && TransactionSynchronizationManager.isSynchronizationActive()) {
-      TransactionSynchronizationManager.registerSynchronization(new PendingCommit());
+    if (canDecide && TransactionSynchronizationManager.isSynchronizationActive()
+        && TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
+      detector.begin(holder);
+      PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, holder.getConnection()), holder, detector);
+      TransactionSynchronizationManager.registerSynchronization(pending);
     }
   }
 
@@ -69,13 +73,10 @@ final class LocalCommitListener implements TransactionExecutionListener {
     if (status.isRollbackOnly()) {
       throw new IllegalStateException("the transaction is rolled back, because it is marked as rollback-only");
     }
-    if (!(TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder)) {
-      throw new IllegalStateException("the transaction manager does not manage the connections of the application's DataSource");
-    }
     cacheCheck.run();
     status.flush();
     pending.close();
-    pending.mark(assent.localCommit(service, holder.getConnection()));
+    pending.mark();
   }
 
   @Override

@@ -12,7 +12,7 @@ public class LocalCommits {
   LocalCommits() {}
 
   /**
-   * Adds operations to the current transaction. They are encoded and submitted just before it commits, so the outermost transactional
+   * Adds operations to the current transaction. They are encoded now and submitted just before it commits, so the outermost transactional
    * method throws their errors, as {@link io.github.assenttx.Assent#commit} does.
    *
    * @throws IllegalStateException if there is no such transaction

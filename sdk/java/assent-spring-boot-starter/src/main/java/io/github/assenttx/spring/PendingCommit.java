@@ -11,21 +11,34 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.WeakHashMap;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.function.SingletonSupplier;
 
 /** The operations that one local transaction will decide. As a synchronization, it follows Spring's suspensions and savepoints. */
 final class PendingCommit implements TransactionSynchronization {
+  /** Lazy, because most transactions add no operations, and Hibernate may not have connected yet. */
+  private final SingletonSupplier<LocalCommit> local;
+  private final ConnectionHolder connection;
+  private final RollbackDetector detector;
   private final List<Operation> operations = new ArrayList<>();
   private final Map<Object, Savepoint> savepoints = new WeakHashMap<>();
   private @Nullable TxOptions options;
-  private @Nullable LocalCommit local;
   private boolean closed;
+  private boolean submitted;
   private boolean marked;
   private @Nullable RuntimeException failure;
 
   private record Savepoint(int operations, @Nullable TxOptions options) {}
+
+  PendingCommit(Supplier<LocalCommit> local, ConnectionHolder connection, RollbackDetector detector) {
+    this.local = SingletonSupplier.of(local);
+    this.connection = connection;
+    this.detector = detector;
+  }
 
   static Optional<PendingCommit> find() {
     if (!TransactionSynchronizationManager.isSynchronizationActive()) {
@@ -37,12 +50,14 @@ final class PendingCommit implements TransactionSynchronization {
 
   static PendingCommit current() {
     return find().filter(pending -> !pending.closed).orElseThrow(() -> new IllegalStateException("LocalCommits needs an open, writable "
-        + "@Transactional of the primary transaction manager, and assent.enabled. In an own branch, use Tx.current() instead"));
+        + "@Transactional of the primary manager and DataSource, and assent.enabled. In an own branch, use Tx.current() instead"));
   }
 
   /** Removes the current one from a branch's local transaction, whose commit decides nothing. */
   static void detach() {
-    if (find().isPresent()) {
+    PendingCommit pending = find().orElse(null);
+    if (pending != null) {
+      pending.detector.withdraw(pending.connection);
       List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();
       TransactionSynchronizationManager.clearSynchronization();
       TransactionSynchronizationManager.initSynchronization();
@@ -51,7 +66,7 @@ final class PendingCommit implements TransactionSynchronization {
   }
 
   void add(List<Operation> more) {
-    operations.addAll(more);
+    operations.addAll(more.stream().map(local.obtain()::snapshot).toList());
   }
 
   void setOptions(TxOptions value) {
@@ -70,9 +85,10 @@ final class PendingCommit implements TransactionSynchronization {
     closed = true;
   }
 
-  void mark(LocalCommit commit) throws SQLException {
-    local = commit;
-    commit.mark(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
+  void mark() throws SQLException {
+    detector.check(connection);
+    submitted = true;
+    local.obtain().mark(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
     marked = true;
   }
 
@@ -118,8 +134,8 @@ final class PendingCommit implements TransactionSynchronization {
 
   private void finish(Consumer<LocalCommit> step) {
     try {
-      if (local != null) {
-        step.accept(local);
+      if (submitted) {
+        step.accept(local.obtain());
       }
     } catch (RuntimeException e) {
       failure = e;

@@ -25,6 +25,7 @@ import org.springframework.beans.factory.BeanCreationException;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -58,9 +59,17 @@ class MariaDbTest {
         assertTrue(registration.isRegistered());
         JdbcTemplate jdbc = new JdbcTemplate(pool);
         jdbc.execute("CREATE OR REPLACE TABLE java_note (text varchar(20) PRIMARY KEY)");
-        new TransactionTemplate(context.getBean(JdbcTransactionManager.class)).executeWithoutResult(status -> {
+        TransactionTemplate template = new TransactionTemplate(context.getBean(JdbcTransactionManager.class));
+        failure(DataAccessException.class, "ended early", () -> template.executeWithoutResult(status -> {
+          jdbc.update("INSERT INTO java_note VALUES ('lost')");
+          context.getBean(LocalCommits.class).add(Operation.action("mail", "send", "lost"));
+          jdbc.execute("ROLLBACK"); // as the server does after a deadlock
+        }));
+        template.executeWithoutResult(status -> {
           jdbc.update("INSERT INTO java_note VALUES ('paid')");
-          context.getBean(LocalCommits.class).add(Operation.action("mail", "send", "paid"));
+          StringBuilder reused = new StringBuilder("paid");
+          context.getBean(LocalCommits.class).add(Operation.action("mail", "send", reused));
+          reused.append(" twice");
         });
         assertEquals(List.of("paid"), jdbc.queryForList("SELECT text FROM java_note", String.class));
         Await.equal(true, () -> sent.contains("paid"));
