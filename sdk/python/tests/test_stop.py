@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
+import anyio
 import pytest
 from sqlalchemy import Engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -146,6 +147,10 @@ def test_an_abort_cancels_the_task_and_its_statement(
                 await asyncio.to_thread(operator.await_released, aborted.value.id)
             with pytest.raises(LookupError):
                 await client.run(lambda tx: asyncio.gather(tx.db.execute(text(SLEEP)), fail()), **LONG)
+            async with anyio.create_task_group() as group:  # as in Starlette, it cancels every later await too
+                group.start_soon(lambda: client.run(lambda tx: tx.db.execute(text(SLEEP)), **LONG))
+                await asyncio.to_thread(operator.await_sleep)
+                group.cancel_scope.cancel()
             await client.run(lambda tx: tx.db.execute(text(WRITE)))
         assert engine.pool.checkedout() == 0
         await engine.dispose()

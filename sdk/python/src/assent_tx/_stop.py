@@ -3,15 +3,17 @@
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any
 
 from ._database import server_error
+from ._io import Coro, spawn
 from ._settings import log
 
 _ACTIVE = 1  # libpq's transaction status during a statement
 _CANCEL_WAIT = 5.0
 _CANCEL_PAUSES = (0.25, 0.5, 1, 2)
+_CANNOT_CANCEL = "cannot cancel the statement of an aborted transaction, so its keys stay locked: %s"
 
 
 class Stop:
@@ -56,7 +58,7 @@ class Stop:
         try:
             if cancellation:
                 async with cancellation:
-                    with self._armed(lambda: cancellation.reschedule(0)):
+                    with self._armed(lambda: cancellation.reschedule(0)), _protected_cancellation(driver):
                         yield
             else:
                 with self._armed((lambda: _end_transaction(driver)) if driver else None):
@@ -66,6 +68,36 @@ class Stop:
             if self.reason and error is not self.reason and (canceled or server_error(error)[0]):
                 raise self.reason from error
             raise
+
+
+async def finish_cancellation(driver: Any) -> None:
+    """Wait for the cancel request that asyncpg sends when its task is canceled."""
+    if hasattr(driver, "is_in_transaction"):
+        await _uninterrupted(driver.close())
+
+
+@contextmanager
+def _protected_cancellation(driver: Any) -> Iterator[None]:
+    """Let async psycopg finish its cancel request. If that is interrupted, it only closes the connection."""
+    cancel = getattr(driver, "cancel_safe", None)
+    if not cancel:
+        yield
+        return
+    driver.cancel_safe = lambda **options: _uninterrupted(cancel(**options))
+    try:
+        yield
+    finally:
+        del driver.cancel_safe
+
+
+async def _uninterrupted(request: Coro[None]) -> None:
+    """Send a cancel request from a task that is already being canceled, which anyio repeats at every await."""
+    sending = spawn(asyncio.wait_for(request, _CANCEL_WAIT))
+    while not sending.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([sending])
+    if error := sending.exception():
+        log.warning(_CANNOT_CANCEL, error)
 
 
 def _end_transaction(driver: Any) -> None:
@@ -98,4 +130,4 @@ def _cancel_statement(driver: Any) -> None:
         else:
             driver.cancel()
     except Exception as error:
-        log.warning("cannot cancel the statement of an aborted transaction, so its keys stay locked: %s", error)
+        log.warning(_CANNOT_CANCEL, error)

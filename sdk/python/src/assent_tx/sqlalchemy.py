@@ -22,6 +22,7 @@ from ._io import spawn, watch_forks
 from ._schema import SUPPORTED
 from ._sqlalchemy_commit import async_commit, commit
 from ._sqlalchemy_pool import DedicatedPool
+from ._stop import finish_cancellation
 
 __all__ = ["AsyncSQLAlchemy", "SQLAlchemy", "async_commit", "commit"]
 
@@ -68,10 +69,8 @@ def _end_statement(connection: Connection | None, *_: Any) -> None:
 def _fail_statement(context: ExceptionContext) -> None:
     _end_statement(context.connection)
     local = _working.get(context.connection) if context.connection else None
-    if local and local.is_asyncpg and isinstance(context.original_exception, asyncio.CancelledError):
-        # Early versions of SQLAlchemy 2.0 would drop the connection before asyncpg has sent its cancel request.
-        with suppress(Exception):
-            await_only(local.driver.close(timeout=_CANCEL_WAIT))
+    if local and isinstance(context.original_exception, asyncio.CancelledError):
+        await_only(finish_cancellation(local.driver))  # SQLAlchemy is about to drop the connection
 
 
 def _reject_early_hooks(session: Session) -> None:
@@ -278,7 +277,6 @@ class _Local(Local[DB]):
         self._session = adapter._session_class(connection, **adapter._session_options)
         self._session.coroutines = []
         self.driver = connection.connection.driver_connection
-        self.is_asyncpg = connection.dialect.driver == "asyncpg"
         self.executing: set[Any] = set()  # the tasks whose statements are in progress
         self._check: Hook | None = None
 
