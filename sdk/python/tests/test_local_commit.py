@@ -201,15 +201,29 @@ def test_commit_without_its_mark_is_reported(client: Client[Any], session: Sessi
 def test_only_the_outermost_transaction_decides(client: Client[Any], engine: Engine, stored: Stored) -> None:
     with Session(engine) as nested, nested.begin_nested(), pytest.raises(UsageError, match="savepoint"):
         commit(client, nested, "shop-db", [pay()], **LONG)
-    with engine.begin() as outer, Session(outer) as joined, pytest.raises(UsageError, match="has joined"):
-        commit(client, joined, "shop-db", [pay()], **LONG)
+    with engine.begin() as outer, Session(outer) as joined:
+        joined.add(Note(text="joined"))
+        with pytest.raises(UsageError, match="has joined"):
+            commit(client, joined, "shop-db", [pay()], **LONG)
     autocommit = engine.execution_options(isolation_level="AUTOCOMMIT")
-    with Session(autocommit) as none, pytest.raises(DBAPIError, match="outside a transaction"):
+    with Session(autocommit) as none, none.begin(), pytest.raises(DBAPIError, match="outside a transaction"):
         commit(client, none, "shop-db", [pay()], **LONG)
     assert stored() == NOTHING
-    with Session(engine) as unchanged, unchanged.begin():
-        commit(client, unchanged, "shop-db", [pay()], **LONG)
-    assert stored() == ([], ["paid"])
+    with Session(engine) as outermost, outermost.begin():
+        outermost.add(Note(text="order"))
+        commit(client, outermost, "shop-db", [pay()], **LONG)
+    assert stored() == BOTH
+
+
+def test_retry_without_the_local_work_pays_nothing(client: Client[Any], session: Session, stored: Stored) -> None:
+    with pytest.raises(Aborted):
+        commit(client, session, "shop-db", [pay("refused")], **LONG)
+    with pytest.raises(UsageError, match="no open transaction"):
+        commit(client, session, "shop-db", [pay()], **LONG)
+    session.get(Note, "order")
+    with pytest.raises(DBAPIError, match="written nothing"):
+        commit(client, session, "shop-db", [pay()], **LONG)
+    assert stored() == NOTHING
 
 
 @pytest.mark.usefixtures("django_database")
@@ -248,3 +262,34 @@ def test_django_example_of_the_guide(client: Client[Any], stored: Stored) -> Non
     example.update(assent=client, Operation=lambda *_: pay())
     example["place"](SimpleNamespace(price=70, save=lambda: django_insert("order")))
     assert stored() == BOTH
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_sends_a_payload_as_it_was_added(client: Client[Any], stored: Stored) -> None:
+    from assent_tx.django import atomic
+
+    with atomic(client, "shop-db", **LONG) as submission:
+        django_insert("order")
+        reused = pay()
+        submission.add(reused)
+        reused.payload["text"] = "changed"
+    assert stored() == BOTH
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_notices_a_restarted_transaction(client: Client[Any], stored: Stored, monkeypatch: Any) -> None:
+    from django.db import DatabaseError, connections
+
+    from assent_tx.django import atomic
+
+    def place() -> None:
+        with atomic(client, "shop-db", **LONG) as submission, connections["default"].cursor() as cursor:
+            django_insert("order")
+            submission.add(pay())
+            cursor.execute("ROLLBACK AND CHAIN")  # what InnoDB does to the victim of a deadlock
+            django_insert("later")
+
+    monkeypatch.setattr(connections["default"], "vendor", "mysql")
+    with pytest.raises(DatabaseError, match="savepoint"):
+        place()
+    assert stored() == NOTHING

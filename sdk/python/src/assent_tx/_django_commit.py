@@ -2,16 +2,18 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any, Unpack
 
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from . import _json
 from ._client import Client
 from ._errors import OutcomeUnknown, UsageError
 from ._io import block
-from ._local_commit import ASSIGN_TRANSACTION_ID, CommitOptions, commit_local
-from ._model import Operation, Transaction
+from ._local_commit import CommitOptions, commit_local
+from ._model import Operation, Transaction, lock_list
 from ._protocol import check_options
 
 
@@ -20,6 +22,11 @@ class _Added(list[Operation]):
 
     def __call__(self) -> None:
         """Do nothing: `atomic` submits them before the commit."""
+
+
+def _snapshot(op: Operation) -> Operation:
+    """Copy an operation, because the application may reuse its objects before the block ends."""
+    return replace(op, payload=_json.loads(_json.dumps(op.payload)), locks=lock_list(op.locks))
 
 
 class Submission:
@@ -35,7 +42,7 @@ class Submission:
         """Add operations, which are sent when the block ends. An inner block that rolls back discards its own."""
         if not self._open:
             raise UsageError("an operation was added after its atomic block had ended")
-        self._connection.on_commit(_Added(operations))
+        self._connection.on_commit(_Added(map(_snapshot, operations)))
 
 
 @contextmanager
@@ -62,6 +69,7 @@ def atomic(
     submission = Submission(using)
     with ExitStack() as outermost:
         outermost.enter_context(transaction.atomic(using, durable=True))
+        local = _DecidingBlock(connection, outermost)
         try:
             yield submission
         finally:
@@ -69,7 +77,6 @@ def atomic(
         operations = [op for hook in connection.run_on_commit if isinstance(hook[1], _Added) for op in hook[1]]
         if not operations and not options.keys() & {"idempotency_key", "locks"}:
             return
-        local = _DecidingBlock(connection, outermost)
         try:
             submission.transaction = block(commit_local(client._protocol, local, service, operations, options))
         except OutcomeUnknown:
@@ -84,12 +91,18 @@ class _DecidingBlock:
         self._connection, self._outermost = connection, outermost
         self._hooks: list[Any] = []
         self.committed = False
+        # After a deadlock, MySQL rolls back and continues in a new transaction, which lacks this savepoint.
+        self._start = connection.savepoint() if connection.vendor == "mysql" else None
 
     async def flush(self) -> None:
         if self._connection.needs_rollback:
             raise UsageError("the block is rolled back, because it ignored an error or called set_rollback(True)")
-        if self._connection.vendor == "postgresql":
-            await self.execute(ASSIGN_TRANSACTION_ID)
+        if self._start:
+            try:
+                self._connection.savepoint_commit(self._start)
+            except DatabaseError as error:
+                error.add_note("the block's transaction has ended early, as after an ignored deadlock: nothing is sent")
+                raise
 
     async def execute(self, statement: str) -> None:
         with self._connection.cursor() as cursor:

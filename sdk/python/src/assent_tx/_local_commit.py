@@ -31,9 +31,6 @@ from ._tx import Attempt
 
 _CHECK_WAIT = 10.0  # the least time that the check gets, even after the deadline
 
-ASSIGN_TRANSACTION_ID = "SELECT pg_current_xact_id()"
-"""Without it, PostgreSQL's mark cannot distinguish a transaction that has written nothing from autocommit mode."""
-
 
 class CommitOptions(TypedDict, total=False):
     idempotency_key: str

@@ -11,7 +11,7 @@ from sqlalchemy.util import greenlet_spawn
 from ._client import AsyncClient, Client
 from ._errors import UsageError
 from ._io import block
-from ._local_commit import ASSIGN_TRANSACTION_ID, CommitOptions, commit_local
+from ._local_commit import CommitOptions, commit_local
 from ._model import Operation, Transaction
 
 _MISMATCH = "use commit with a Client and a Session, and async_commit with an AsyncClient and an AsyncSession"
@@ -74,10 +74,10 @@ class _DecidingSession:
         def run() -> None:
             if self._session.in_nested_transaction():
                 raise UsageError("a savepoint cannot decide: leave begin_nested() before you commit")
+            if not self._session.in_transaction():  # the operations would commit without the work that they belong to
+                raise UsageError("the session has no open transaction: after a failed commit, repeat its work too")
             self._session.flush()
             self._connection = self._session.connection(self._bind_arguments)
-            if self._connection.dialect.name == "postgresql":
-                self._connection.exec_driver_sql(ASSIGN_TRANSACTION_ID).close()
 
         await self._run(run)
 
