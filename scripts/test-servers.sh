@@ -33,7 +33,7 @@ run_part() {
 		run ./internal/test/mysqltest ./internal/agent/mysql ./internal/test/transitiontest
 		run ./participant ./internal/test/reservations ./internal/test/local -run MySQL
 		run ./internal/declare -run WithServer
-		run -tags integration,deep ./internal/test/e2e -run '^TestDatabase(Failover|Restore)/mysql'
+		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/mysql'
 		run_tagged ./internal/test/own ./examples/conformance/client ./internal/test/sdks -run '^TestMySQL'
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;

@@ -65,11 +65,15 @@ func proxyPort(p *proxytest.Proxy) string {
 }
 
 func replicatedPostgreSQL(ctx context.Context, t *testing.T) *replicatedDatabase {
+	return replicatedPostgreSQLWith(ctx, t)
+}
+
+func replicatedPostgreSQLWith(ctx context.Context, t *testing.T, settings ...string) *replicatedDatabase {
 	rows := func(c *pgtest.Cluster, statements ...string) []string {
 		return queryRows(ctx, t, c.Query, "postgres", statements...)
 	}
 	address := func(c *pgtest.Cluster) string { return fmt.Sprint("127.0.0.1:", c.Port) }
-	primary := pgtest.Start(t)
+	primary := pgtest.Start(t, settings...)
 	front := proxytest.New(t, address(primary))
 	return &replicatedDatabase{
 		agent: "postgres", dsn: "postgres://postgres@" + front.Address + "/postgres?sslmode=disable",
