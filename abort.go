@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"time"
 )
@@ -90,47 +89,4 @@ func (tx *Tx) untilAbort(parent context.Context) context.Context {
 		c.end(context.Canceled)
 	}
 	return c
-}
-
-// functionContext is like the result of context.WithCancel, but need not be canceled to be freed. Programs may use a
-// function's context after it has returned, for example to read the body of a response.
-type functionContext struct {
-	context.Context // the parent
-
-	ended context.Context // its cause is the result of Err
-	end   context.CancelCauseFunc
-}
-
-func newFunctionContext(parent context.Context) *functionContext {
-	ended, end := context.WithCancelCause(context.Background())
-	c := &functionContext{Context: parent, ended: ended, end: end}
-	if parent.Done() == nil {
-		return c
-	}
-	unlink := context.AfterFunc(parent, func() { end(parent.Err()) }) // must not refer to c
-	cleanup := runtime.AddCleanup(c, func(unlink func() bool) { unlink() }, unlink)
-	context.AfterFunc(ended, func() { // a value of the parent may refer to c, and then the cleanup would never run
-		cleanup.Stop()
-		unlink()
-	})
-	return c
-}
-
-// current returns c.ended, which would otherwise follow the parent only after a delay.
-func (c *functionContext) current() context.Context {
-	if err := c.Context.Err(); err != nil {
-		c.end(err)
-	}
-	return c.ended
-}
-
-// Done implements context.Context.
-func (c *functionContext) Done() <-chan struct{} { return c.current().Done() }
-
-// Err implements context.Context.
-func (c *functionContext) Err() error { return context.Cause(c.current()) }
-
-// AfterFunc saves package context a goroutine for each derived context.
-func (c *functionContext) AfterFunc(f func()) (stop func() bool) {
-	return context.AfterFunc(c.ended, f)
 }

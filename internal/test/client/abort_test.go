@@ -30,8 +30,8 @@ func TestStoppedFunctionReportsTheAbortAndItsOwnError(t *testing.T) {
 
 // countingContext counts the contexts that are linked to it.
 type countingContext struct {
-	context.Context
-	links atomic.Int32
+	context.Context //nolint:containedctx // it is a context
+	links           atomic.Int32
 }
 
 func (*countingContext) Value(any) any { return nil } // so that package context uses AfterFunc
@@ -56,22 +56,30 @@ func TestFunctionContextOutlivesRunWithoutLeaking(t *testing.T) {
 		kept = ctx
 		return nil
 	}
+	if err := c.Run(caller, keep); err != nil {
+		t.Fatal(err)
+	}
+	done := kept.Done() // a waiter keeps only the channel
 	for range 5 {
 		if err := c.Run(caller, keep); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for deadline := time.Now().Add(time.Minute); caller.links.Load() > 1; runtime.GC() {
+	for deadline := time.Now().Add(time.Minute); caller.links.Load() > 2; runtime.GC() {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d contexts are still linked to the caller's, want only the one in use", caller.links.Load())
+			t.Fatalf("%d contexts are still linked to the caller's, want only the two in use", caller.links.Load())
 		}
 	}
 	if err := kept.Err(); err != nil {
 		t.Fatalf("after Run, the function's context has the error %v", err)
 	}
-	done := kept.Done()
+	runtime.GC()
 	cancel()
-	<-done
+	select {
+	case <-done:
+	case <-time.After(30 * time.Second):
+		t.Fatal("the caller's cancellation does not reach a waiter")
+	}
 	if err := kept.Err(); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want the caller's cancellation", err)
 	}

@@ -1,0 +1,69 @@
+package assent
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"unsafe"
+	"weak"
+)
+
+// functionContext is like the result of context.WithCancel, but need not be canceled to be freed. Programs may use a
+// function's context after it has returned, for example to read the body of a response. With context.WithCancel, we
+// would either break them, or add a child to a long-lived parent for every transaction.
+//
+// It stays linked to its parent for as long as its channel is reachable, because a waiter may hold nothing else.
+type functionContext struct {
+	context.Context //nolint:containedctx // the parent
+
+	done  chan struct{}
+	ended context.Context //nolint:containedctx // its cause is the result of Err
+	end   func(error)     // the parent holds it, so it must not keep done reachable
+}
+
+func newFunctionContext(parent context.Context) *functionContext {
+	done := make(chan struct{})
+	weakDone := weak.Make(addressOf(done))
+	closeDone := sync.OnceFunc(func() {
+		if address := weakDone.Value(); address != nil {
+			close(channelAt(address))
+		}
+	})
+	ended, cancel := context.WithCancelCause(context.Background())
+	end := func(err error) {
+		cancel(err)
+		closeDone()
+	}
+	if parent.Done() != nil {
+		unlink := context.AfterFunc(parent, func() { end(parent.Err()) })
+		cleanup := runtime.AddCleanup(addressOf(done), func(unlink func() bool) { unlink() }, unlink)
+		context.AfterFunc(ended, func() { // a value of the parent may refer to done, and then the cleanup would never run
+			cleanup.Stop()
+			unlink()
+		})
+	}
+	return &functionContext{Context: parent, done: done, ended: ended, end: end}
+}
+
+// A channel is a pointer to a heap object, but weak.Make and runtime.AddCleanup accept only pointer types.
+func addressOf(c chan struct{}) *byte { return *(**byte)(unsafe.Pointer(&c)) }
+func channelAt(p *byte) chan struct{} { return *(*chan struct{})(unsafe.Pointer(&p)) }
+
+// Done implements context.Context.
+func (c *functionContext) Done() <-chan struct{} {
+	_ = c.Err() // closes done if the parent has just ended
+	return c.done
+}
+
+// Err implements context.Context.
+func (c *functionContext) Err() error {
+	if err := c.Context.Err(); err != nil || c.ended.Err() != nil {
+		c.end(err) // the link follows the parent only after a delay
+	}
+	return context.Cause(c.ended)
+}
+
+// AfterFunc saves package context a goroutine for each derived context.
+func (c *functionContext) AfterFunc(f func()) (stop func() bool) {
+	return context.AfterFunc(c.ended, f)
+}
