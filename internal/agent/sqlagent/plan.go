@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 
@@ -64,7 +65,8 @@ type Step struct {
 	Control bool
 
 	source    []templateStatement
-	rehearsed bool // a later step undoes it
+	rehearsed bool              // a later step undoes it
+	proves    participant.Phase // the decision that it rehearses as that will run, if any
 }
 
 // ReadsGeneratedKey reports whether the text of a statement asks the session for the last key that it has generated.
@@ -74,7 +76,11 @@ func (s Step) ReadsGeneratedKey() bool {
 
 // Run is Operation.Run for the step.
 func (s Step) Run(execute func(statement int, r *StatementResult) error) (Result, error) {
-	return s.run(s.Index, s.NeedsRows, execute)
+	result, err := s.run(s.Index, s.NeedsRows, execute)
+	if s.Control { // the statement has no position in the file
+		err = errors.Unwrap(err)
+	}
+	return result, err
 }
 
 // plan returns the operations of a branch that reserves. It returns neither a plan nor an error for any other branch.

@@ -10,10 +10,10 @@ import (
 	"github.com/assent-tx/assent/internal/declare"
 )
 
-// invoker returns a function that invokes an operation whose lock and confirm can use the parameter v.
+// invoker returns a function that invokes an operation whose lock and statements can use the parameter v.
 func invoker(t *testing.T, kind, lock string) func(value string) invocation {
 	t.Helper()
-	const text = `operations: {a: {params: {v: %q}, locks: [%s], confirm: [{sql: "SELECT $1", args: v}]}}`
+	const text = `operations: {a: {params: {v: %q}, locks: [%s], reserve: [&s {sql: "SELECT $1", args: v}], confirm: [*s]}}`
 	file, _, err := parseFile(fmt.Appendf(nil, text, kind, lock), PostgreSQL)
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func TestOperationsAreRehearsedInOrderOnlyIfTheyShareAnExclusiveKey(t *testing.T
 	const commute = "{key: a/1, mode: commute}"
 	for locks, want := range map[[2]string]bool{
 		{"a/1", "a/1"}: true, {"a", "a/1"}: true, {"", "a/1"}: true, {commute, "a/1"}: true, {commute, "a"}: true,
-		{"a/1", "a/10"}: false, {commute, commute}: false, {commute, "{key: a, mode: shared}"}: false,
+		{"a/1", "a/10"}: false, {commute, commute}: false, {commute, "{key: a, mode: shared}"}: true,
 	} {
 		a, b := invoker(t, "integer", locks[0])("1"), invoker(t, "integer", locks[1])("1")
 		for _, p := range []plan{{a, b}, {b, a}} {
@@ -67,8 +67,8 @@ func TestOnlyUnprovenValuesAreRehearsed(t *testing.T) {
 		var got []string
 		for value := range strings.FieldsSeq(test.values) {
 			p := plan{invoke(value)}
-			if _, rehearsed := p.prepareSteps(false); len(rehearsed) > 0 {
-				p.markProven(rehearsed)
+			if steps := p.prepareSteps(false, PostgreSQL); len(steps) > 1 {
+				p.markProven(steps, make([]Result, len(steps)))
 				got = append(got, value)
 			}
 		}

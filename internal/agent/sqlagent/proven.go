@@ -2,7 +2,9 @@ package sqlagent
 
 import (
 	"bytes"
+	"hash/maphash"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -11,15 +13,38 @@ import (
 )
 
 // provenValues remembers the arguments with which an operation's confirm and cancel have passed a rehearsal, so that
-// most branches need none. A type that accepts two numbers accepts those between them, and one that accepts a UUID
-// accepts all. Nothing like that holds for text, JSON and lists.
+// most branches need none. Text, JSON and lists are always rehearsed.
+//
+// A value that reserve takes too has been checked there, and only has to fit its type. A type that accepts two numbers
+// accepts those between them, and one that accepts a UUID accepts all. The other values of a phase must have passed
+// exactly, and together.
 type provenValues struct {
 	mu     sync.Mutex
 	ranges map[valueClass]valueRange
+	exact  map[uint64]struct{} // see exactValues
 }
 
-// valueClass is the values of an argument that differ only in their magnitude. Without a param, it stands for the
-// statements themselves.
+// maxExactValues bounds provenValues.exact, which starts over when it is full.
+const maxExactValues = 1 << 14
+
+var exactSeed = maphash.MakeSeed()
+
+// exactValues returns a hash of the phase and of its arguments that reserve does not take.
+func (in invocation) exactValues(phase participant.Phase) uint64 {
+	statements, key := in.definition.ending(phase)
+	text := append(make([]byte, 0, 64), key...)
+	for _, s := range statements {
+		for _, param := range s.Params {
+			inReserve := slices.ContainsFunc(in.statements, func(r templateStatement) bool { return slices.Contains(r.Params, param) })
+			if !inReserve && param != transactionArgument {
+				text = append(append(text, ','), in.args[param]...)
+			}
+		}
+	}
+	return maphash.Bytes(exactSeed, text)
+}
+
+// valueClass is the values of an argument that differ only in their magnitude.
 type valueClass struct {
 	phase       participant.Phase
 	param, form string
@@ -66,14 +91,16 @@ func (in invocation) isProven(phase participant.Phase) bool {
 			}
 		}
 	}
-	return len(statements) == 0 || proven.includes(valueClass{phase: phase}, 0)
+	_, passed := proven.exact[in.exactValues(phase)]
+	return passed || len(statements) == 0
 }
 
-// markProven records that the rehearsals of the given decisions have passed.
-func (p plan) markProven(rehearsed []participant.Phase) {
-	for _, phase := range rehearsed {
-		for _, in := range p {
-			in.markProven(phase)
+// markProven records the rehearsals among the steps of a prepare that has succeeded. A statement that found no row may
+// not have converted its arguments.
+func (p plan) markProven(steps []Step, results []Result) {
+	for i, step := range steps {
+		if step.proves != "" && !results[i].missed {
+			p[step.Index].markProven(step.proves)
 		}
 	}
 }
@@ -83,7 +110,10 @@ func (in invocation) markProven(phase participant.Phase) {
 	proven := &in.definition.proven
 	proven.mu.Lock()
 	defer proven.mu.Unlock()
-	proven.add(valueClass{phase: phase}, 0)
+	if proven.exact == nil || len(proven.exact) >= maxExactValues {
+		proven.exact = map[uint64]struct{}{}
+	}
+	proven.exact[in.exactValues(phase)] = struct{}{}
 	for _, s := range statements {
 		for _, param := range s.Params {
 			form, magnitude := in.classify(param)

@@ -16,6 +16,7 @@ import (
 var (
 	beginRehearsal = &Operation{Statements: []Statement{{SQL: "SAVEPOINT assent_rehearsal"}}}
 	undoRehearsal  = &Operation{Statements: []Statement{{SQL: "ROLLBACK TO SAVEPOINT assent_rehearsal"}, {SQL: "RELEASE SAVEPOINT assent_rehearsal"}}}
+	checkDeferred  = &Operation{Statements: []Statement{{SQL: "SET CONSTRAINTS ALL IMMEDIATE"}, {SQL: "SET CONSTRAINTS ALL DEFERRED"}}}
 
 	decisions = [...]participant.Phase{participant.PhaseCommit, participant.PhaseRollback}
 )
@@ -29,39 +30,54 @@ func rehearse(steps []Step) []Step {
 	return steps
 }
 
-// prepareSteps returns reserveSteps with the rehearsals that the branch needs, and the decisions that those include.
-func (p plan) prepareSteps(onePhase bool) (steps []Step, rehearsed []participant.Phase) {
-	steps = p.reserveSteps(onePhase)
-	if p.dependsOnOwnConfirm() {
+// prepareSteps returns reserveSteps with the rehearsals that the branch needs.
+func (p plan) prepareSteps(onePhase bool, dialect Dialect) []Step {
+	steps := p.reserveSteps(onePhase)
+	dependent := p.dependsOnOwnConfirm()
+	if dependent {
 		steps = append(rehearse(p.sequentialSteps()), steps...)
 	}
 	if onePhase { // its confirms precede the vote anyway
-		return steps, nil
+		return steps
+	}
+	var endOfPhase []Step
+	if dialect == PostgreSQL {
+		endOfPhase = []Step{{Operation: checkDeferred, Control: true}}
 	}
 	for _, phase := range decisions {
-		if slices.ContainsFunc(p, func(in invocation) bool { return !in.isProven(phase) }) {
-			steps = append(steps, rehearse(p.trialSteps(phase))...)
-			rehearsed = append(rehearsed, phase)
+		// One confirm can break the expectation of the next, which sequentialSteps leaves unchecked.
+		strict := dependent && phase == participant.PhaseCommit
+		if !strict && !slices.ContainsFunc(p, func(in invocation) bool { return !in.isProven(phase) }) {
+			continue
 		}
+		trial := p.trialSteps(phase, strict)
+		for i := range trial {
+			trial[i].proves = phase
+		}
+		steps = slices.Concat(steps, endOfPhase, rehearse(append(trial, endOfPhase...)))
 	}
-	return steps, rehearsed
+	return steps
 }
 
-// sequentialSteps returns the work of the operations as if each committed before the next began.
+// sequentialSteps returns the work of the operations as if each committed before the next began. The confirms have
+// no expectations, because they may rely on the later reserves.
 func (p plan) sequentialSteps() (steps []Step) {
-	confirms := p.endSteps(participant.PhaseCommit)
+	confirms := p.trialSteps(participant.PhaseCommit, false)
 	for i, reserve := range p.reserveSteps(false) {
-		confirms[i].key = "confirm"
 		steps = append(steps, reserve, confirms[i])
 	}
 	return steps
 }
 
-// trialSteps returns the work of a decision without its expectations, which are about the rows at the time of the decision.
-func (p plan) trialSteps(phase participant.Phase) []Step {
+// trialSteps returns the work of a decision. Unless strict is set, it has no expectations, which are about the rows at
+// the time of the decision.
+func (p plan) trialSteps(phase participant.Phase, strict bool) []Step {
 	steps := p.endSteps(phase)
 	for _, step := range steps {
 		_, step.key = p[step.Index].definition.ending(phase)
+		if strict {
+			continue
+		}
 		for i := range step.Statements {
 			step.Statements[i].Expect = nil
 		}
@@ -69,27 +85,27 @@ func (p plan) trialSteps(phase participant.Phase) []Step {
 	return steps
 }
 
-// dependsOnOwnConfirm reports whether an operation shares a key with an earlier one that has a confirm, and one of the
-// two has it exclusively. Its reserve would not see that confirm. A key includes the keys below it.
+// dependsOnOwnConfirm reports whether an operation shares a key with an earlier one that has a confirm, in modes that
+// together are exclusive. Its reserve would not see that confirm. A key includes the keys below it.
 func (p plan) dependsOnOwnConfirm() bool {
 	if len(p) < 2 {
 		return false
 	}
-	var all, exclusive keyTree // of the earlier operations that have a confirm
+	earlier := map[wire.LockMode]*keyTree{wire.Exclusive: {}, wire.Shared: {}, wire.Commute: {}}
 	for _, in := range p {
 		for _, lock := range in.locks {
-			if exclusive.overlaps(lock.Key) || lock.Mode == wire.Exclusive && all.overlaps(lock.Key) {
-				return true
+			for mode, keys := range earlier {
+				exclusive := mode != lock.Mode || mode == wire.Exclusive
+				if exclusive && keys.overlaps(lock.Key) {
+					return true
+				}
 			}
 		}
 		if len(in.definition.Confirm) == 0 {
 			continue
 		}
 		for _, lock := range in.locks {
-			all.add(lock.Key)
-			if lock.Mode == wire.Exclusive {
-				exclusive.add(lock.Key)
-			}
+			earlier[lock.Mode].add(lock.Key)
 		}
 	}
 	return false

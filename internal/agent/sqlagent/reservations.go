@@ -87,7 +87,7 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 	if p == nil && unfit == nil {
 		return v, false, nil
 	}
-	steps, rehearsed := p.prepareSteps(c.OnePhase)
+	steps := p.prepareSteps(c.OnePhase, r.catalog.dialect)
 	c = r.link.SDK.AsReservation(c, p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
 		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
 		results, err := []Result(nil), unfit
@@ -100,7 +100,7 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		if r.metrics.CountVote(err, false); err != nil {
 			return nil, err
 		}
-		p.markProven(rehearsed)
+		p.markProven(steps, results)
 		return p.voteResults(steps, results), nil
 	})
 	v, err = participant.Carry(ctx, r.sdk, c, func(ctx context.Context) (participant.Vote, error) {
@@ -122,7 +122,7 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 			r.metrics.CountVote(m.refusal, false)
 		}
 		if m.done && m.refusal == nil {
-			p.markProven(rehearsed)
+			p.markProven(steps, m.Results)
 		}
 		// After a vote from the SDK, the row may be that of another instance, which had another file.
 		if m.done && !c.OnePhase {

@@ -9,6 +9,7 @@ import (
 type Result struct {
 	Encoded json.RawMessage
 	hasRows bool // a statement returned rows or generated a key
+	missed  bool // a statement neither changed nor returned a row
 }
 
 // StatementResult is the result of one statement.
@@ -44,13 +45,14 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 		bytes = r.bytes
 		hasRows = hasRows || r.Rows != nil || r.LastInsertID != 0
 	}
+	missed := slices.ContainsFunc(results, func(r StatementResult) bool { return r.RowCount == 0 })
 	if !encode {
-		return Result{}, nil
+		return Result{missed: missed}, nil
 	}
 	encoded, err := json.Marshal(struct {
 		Statements []StatementResult `json:"statements"`
 	}{results})
-	return Result{encoded, hasRows}, err
+	return Result{encoded, hasRows, missed}, err
 }
 
 // SetColumns names the columns of the rows that follow. The names must be distinct, because they become the

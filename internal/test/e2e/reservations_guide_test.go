@@ -122,25 +122,25 @@ func TestReservationsGuide(t *testing.T) {
 		expectRows(ctx, t, server, "seats", "SELECT guest FROM seat WHERE name = '12A' AND paid", "second")
 	})
 	t.Run("failing confirm", func(t *testing.T) {
-		// A rehearsal does not check deferred constraints, so the branch votes yes.
-		expectRows(ctx, t, server, "seats", "ALTER TABLE seat ADD CONSTRAINT one_paid EXCLUDE (paid WITH =) WHERE (paid) DEFERRABLE INITIALLY DEFERRED", "")
+		// The confirm changes no row. A rehearsal ignores its expectation, so the branch votes yes.
+		expectRows(ctx, t, server, "seats", "CREATE RULE never_paid AS ON UPDATE TO seat WHERE NEW.paid DO INSTEAD NOTHING", "")
 		if _, err := client.Submit(ctx, assent.Submission{Operations: []assent.Operation{book("12B", "fourth"), debit(4)}}); err != nil {
 			t.Fatal(err)
 		}
 		await(ctx, t, func() error {
-			if found, err := proc.Get(ctx, "/v1/findings"); err != nil || !strings.Contains(string(found), "one_paid") {
-				return errors.Join(fmt.Errorf("no finding names the constraint: %s", found), err)
+			if found, err := proc.Get(ctx, "/v1/findings"); err != nil || !strings.Contains(string(found), "expected 1 rows") {
+				return errors.Join(fmt.Errorf("no finding names the cause: %s", found), err)
 			}
 			return nil
 		})
 		status, _ := exec.CommandContext(ctx, build(t), "status", "--url", proc.URL).CombinedOutput() // findings change the exit code
 		t.Logf("%s", status)
-		for _, want := range []string{"seats", "confirm", "one_paid"} {
+		for _, want := range []string{"seats", "confirm", "expected 1 rows"} {
 			if !strings.Contains(string(status), want) {
 				t.Errorf("the status lacks %q", want)
 			}
 		}
-		expectRows(ctx, t, server, "seats", "ALTER TABLE seat DROP CONSTRAINT one_paid", "")
+		expectRows(ctx, t, server, "seats", "DROP RULE never_paid ON seat", "")
 		command(ctx, t, build(t), "", "service", "wake", "seats", "--url", proc.URL)
 		if err := proc.Settled(ctx); err != nil {
 			t.Fatal(err)

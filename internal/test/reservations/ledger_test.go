@@ -19,6 +19,7 @@ var ledgerCases = cases{
 	"two instances do not overdraw a sum":    twoInstancesDoNotOverdraw,
 	"decisions take the key locks":           decisionsTakeKeyLocks,
 	"a locked payer does not stop its payee": lockedPayerDoesNotStopPayee,
+	"a number between two that fit":          numberBetweenProvenOnesIsRefused,
 	"a value that a decision cannot take":    unfitValueIsRefused,
 	"operations on an exclusive key":         exclusiveOperationsSeeEachOther,
 	"generated keys stay in their branch":    generatedKeysStayInTheirBranch,
@@ -186,6 +187,21 @@ func unfitValueIsRefused(_ *testing.T, d *database) {
 	d.expectAccount(1, 100, 0)
 }
 
+func numberBetweenProvenOnesIsRefused(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE loan (id int PRIMARY KEY, months int CHECK (months IN (3, 12)))", "INSERT INTO loan VALUES (2, 3)")
+	in := d.start(bank + `
+  lend:
+    params: {id: integer, months: integer}
+    reserve: [{sql: "SELECT 1 FROM loan WHERE id = $1", args: id}]
+    confirm: [{sql: "UPDATE loan SET months = $1 WHERE id = $2", args: [months, id]}]
+`)
+	const lend = `{"op":"lend","id":%d,"months":%d}`
+	in.vote(prepare(fmt.Sprintf(lend, 2, 3)), "yes")
+	in.vote(prepare(fmt.Sprintf(lend, 2, 12)), "yes")
+	in.vote(prepare(fmt.Sprintf(lend, 1, 5)), "yes") // it changes no row, so it proves nothing
+	in.vote(prepare(fmt.Sprintf(lend, 2, 5)), "no .*(?i:constraint)")
+}
+
 func exclusiveOperationsSeeEachOther(_ *testing.T, d *database) {
 	in := d.start(bank + `
   capped:
@@ -193,7 +209,14 @@ func exclusiveOperationsSeeEachOther(_ *testing.T, d *database) {
     locks: [account/1]
     reserve: [{sql: "SELECT balance FROM account WHERE id = 1 AND balance + $1 <= 200", args: amount, expect: {rows: 1, message: over the cap}}]
     confirm: [{sql: "UPDATE account SET balance = balance + $1 WHERE id = 1", args: amount}]
+  leg:
+    params: {amount: integer}
+    locks: [account/2]
+    reserve: [{sql: "UPDATE account SET held = held + $1 WHERE id = 2", args: amount}]
+    confirm: [{sql: "SELECT 1 FROM account WHERE id = 2 AND held = 0", expect: {rows: 1, message: not balanced}}]
 `)
+	in.commit(in.vote(prepare(`{"op":"leg","amount":5}`, `{"op":"leg","amount":-5}`), "yes"))
+	in.vote(prepare(`{"op":"leg","amount":5}`, `{"op":"leg","amount":5}`), "no not balanced")
 	const small, large = `{"op":"capped","amount":10}`, `{"op":"capped","amount":60}`
 	in.vote(prepare(large, large), "no over the cap")
 	in.vote(prepare(large, alone(large)), "no over the cap")
@@ -256,10 +279,14 @@ func journalIsCheckedAsAWhole(t *testing.T, d *database) {
 	in, other := d.start(bank+`
   post: {params: {amount: integer}, confirm: [{sql: "INSERT INTO leg VALUES ($1)", args: amount}]}
 `), d.start("")
-	other.commit(in.vote(prepare(`{"op":"post","amount":5}`, `{"op":"post","amount":-5}`), "yes"))
-	_, err := other.Finish(t.Context(), decision(in.vote(prepare(`{"op":"post","amount":5}`), "yes"), participant.PhaseCommit))
+	const plus, minus = `{"op":"post","amount":5}`, `{"op":"post","amount":-5}`
+	in.vote(prepare(plus), "no ERROR: not balanced")
+	other.commit(in.vote(prepare(plus, minus), "yes"))
+	c := in.vote(prepare(plus, minus), "yes")
+	d.exec("UPDATE leg SET amount = 1")
+	_, err := other.Finish(t.Context(), decision(c, participant.PhaseCommit))
 	if want := "the confirm of post failed: ERROR: not balanced"; !strings.Contains(fmt.Sprint(err), want) {
-		t.Errorf("commit of one leg: %v, want %q", err, want)
+		t.Errorf("commit: %v, want %q", err, want)
 	}
 	d.expect("SELECT count(*) FROM leg", "2")
 }
