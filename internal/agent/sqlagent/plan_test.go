@@ -61,6 +61,7 @@ func TestOnlyUnprovenValuesAreRehearsed(t *testing.T) {
 		{"number", "1 3 2 2.5", "1 3 2.5"},
 		{"boolean", "true true false", "true false"},
 		{"string", `"1" "3" "2"`, `"1" "3" "2"`},
+		{"string", `"0198c0de-0000-7000-8000-00000000000a" "0198c0de-0000-7000-8000-00000000000b"`, `"0198c0de-0000-7000-8000-00000000000a"`},
 		{"integer[]", "[1] [1]", "[1] [1]"},
 	} {
 		invoke := invoker(t, test.kind, "a")

@@ -4,20 +4,19 @@ import (
 	"bytes"
 	"hash/maphash"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 
 	"github.com/assent-tx/assent/participant"
 )
 
 // provenValues remembers the arguments with which an operation's confirm and cancel have passed a rehearsal, so that
-// most branches need none. Text, JSON and lists are always rehearsed.
+// most branches need none. A type that accepts a UUID accepts all. Other text, JSON and lists are always rehearsed.
 //
 // A value that reserve takes too has been checked there, and only has to fit its type. A type that accepts two numbers
-// accepts those between them, and one that accepts a UUID accepts all. The other values of a phase must have passed
-// exactly, and together.
+// accepts those between them. The other values of a phase must have passed exactly, and together.
 type provenValues struct {
 	mu     sync.Mutex
 	ranges map[valueClass]valueRange
@@ -27,16 +26,19 @@ type provenValues struct {
 // maxExactValues bounds provenValues.exact, which starts over when it is full.
 const maxExactValues = 1 << 14
 
-var exactSeed = maphash.MakeSeed()
+var (
+	exactSeed  = maphash.MakeSeed()
+	quotedUUID = regexp.MustCompile(`^"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"$`)
+)
 
-// exactValues returns a hash of the phase and of its arguments that reserve does not take.
+// exactValues returns a hash of the phase and of its arguments that reserve does not take, apart from UUIDs.
 func (in invocation) exactValues(phase participant.Phase) uint64 {
 	statements, key := in.definition.ending(phase)
 	text := append(make([]byte, 0, 64), key...)
 	for _, s := range statements {
 		for _, param := range s.Params {
 			inReserve := slices.ContainsFunc(in.statements, func(r templateStatement) bool { return slices.Contains(r.Params, param) })
-			if !inReserve && param != transactionArgument {
+			if !inReserve && !quotedUUID.Match(in.args[param]) {
 				text = append(append(text, ','), in.args[param]...)
 			}
 		}
@@ -62,7 +64,7 @@ func (in invocation) classify(param string) (form string, magnitude float64) {
 	case 'n', 't', 'f':
 		return string(value), 0
 	case '"':
-		if param == transactionArgument || strings.HasPrefix(in.Params[param], "uuid") {
+		if quotedUUID.Match(value) {
 			return "uuid", 0
 		}
 		return "", 0

@@ -92,7 +92,11 @@ func postgresServer(t *testing.T, pooled bool, settings ...string) server {
 		must(t, c.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
 		db, err := sql.Open("pgx", c.DSN(name))
 		must(t, err)
-		t.Cleanup(func() { _ = db.Close() })
+		t.Cleanup(func() {
+			// PgBouncer would keep the sessions of every case, until the server has no room for more.
+			_, _ = db.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
+			_ = db.Close()
+		})
 		return (&database{t, "postgres", dsn(name), db}).withAccounts()
 	}
 }
