@@ -12,6 +12,9 @@ func beginDemand(b *txn.Begin) shard.Demand {
 	for i := range b.Branches {
 		d.Lanes = appendLane(d.Lanes, b.Branches[i].Service, b.Branches[i].Act)
 	}
+	if b.LocalIdleMs != 0 { // the check is the last branch
+		d.Decider = b.Branches[len(b.Branches)-1].Service
+	}
 	return d
 }
 

@@ -22,6 +22,7 @@ type Demand struct {
 	TimeoutMs uint32         // of a new transaction; a step has what is left of it
 	Lanes     []Lane         // the calls before the decision, each lane once
 	Foreign   []txn.LockPart // the locks at other shards
+	Decider   string         // the service in decided_by, or empty
 }
 
 // Lane identifies the calls to one action of a service, or to its prepared branches if Action is empty.
@@ -195,6 +196,9 @@ func (w *newWork) prepares() bool {
 // admitWork returns an error if new work must be rejected for its share or its wait. Otherwise it counts the work as
 // accepted, so it must be the last check.
 func (s *Shard) admitWork(w *newWork) *reason.Error {
+	if err := s.checkDecider(w.Decider); err != nil {
+		return err
+	}
 	if err := s.checkShares(w); err != nil {
 		return err
 	}

@@ -121,6 +121,9 @@ func (s *Shard) localChecked(r *run, ev *CallDone) {
 	b := &r.branches[i]
 	outdated := b.checkAgain
 	b.checkAgain, b.stillOpen = false, ev.StillOpen
+	if r.t.AwaitsLocalCommit() {
+		s.participant(r.t.Branches[i].Service).checks.noteLocalCheck(ev, s.now.MonoUs)
+	}
 	switch found, definite := localOutcomes[ev.Answer]; {
 	case !r.t.AwaitsLocalCommit(): // an operator has decided
 		s.stopAwaiting(r, i)

@@ -172,3 +172,13 @@ func TestLocalCommitWaitsForTheUpgrade(t *testing.T) {
 	p := play{newScenario(scenarioDefaults()), t}
 	p.do("lead level=%d; submit t1 a decided-by=db", txn.LevelLocalCommit-1).shows("UPGRADE_PENDING")
 }
+
+func TestFailingDeciderGetsNoNewTransactionsUntilItResponds(t *testing.T) {
+	for _, end := range []string{"answer t1 2 committed", "answer t1 2 lost open", "settle t1 2 committed force; answer t1 2 lost"} {
+		p := marked(t).do("seal t1; answer t1 2 lost")
+		p.do("submit t2 b decided-by=db").lacks("OVERLOADED")
+		p.do("after 6000; answer t1 2 lost; submit t3 c decided-by=db").shows("OVERLOADED")
+		p.do("submit t4 c decided-by=other").lacks("OVERLOADED")
+		p.do("after 6000; %s; submit t5 c decided-by=db", end).shows("BEGIN t5")
+	}
+}

@@ -485,6 +485,7 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			check := &txn.Action{Name: "check", Kind: txn.Check}
 			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`null`)}, Act: check})
 			b.LocalIdleMs = 5000
+			ev.Demand.Decider = d.CmdArgs[i].Vals[0]
 		case name == "validated":
 			b.Branches[len(b.Branches)-1].Act.Validate = true
 		case name == "now":
