@@ -230,7 +230,8 @@ func TestEnlistTimeoutRollsBack(t *testing.T) {
 				if err := tx.Defer(ctx, "bank-a", posting(tx.ID(), 1, -5), assent.Exclusive("accounts/1")); err != nil {
 					return err
 				}
-				if err := call(ctx, t, web.URL, tx.ID()); err == nil || !strings.HasPrefix(err.Error(), "503 ") {
+				// The rollback may cancel ctx before the service has responded.
+				if err := call(context.WithoutCancel(ctx), t, web.URL, tx.ID()); err == nil || !strings.HasPrefix(err.Error(), "503 ") {
 					t.Errorf("the service: %v", err)
 				}
 				return nil // ignore the failure
