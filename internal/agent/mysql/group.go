@@ -29,6 +29,9 @@ type engine struct {
 	configured *session // the last session that RunGroup has set up
 }
 
+// MayDefer implements sqlagent.Engine.
+func (*engine) MayDefer() bool { return false }
+
 // parseSteps returns the steps as operations. Its error is a no vote.
 func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 	operations = make([]*operation, len(steps))

@@ -18,6 +18,9 @@ type engine struct {
 	schema schemaCache
 }
 
+// MayDefer implements sqlagent.Engine.
+func (e *engine) MayDefer() bool { return !e.schema.current().noDeferrable }
+
 // endWork reports what the commit would. For the temporary objects, see dropTemporaryObjects.
 const endWork = checkConstraints + "; " + deferConstraints + "; " + discardTemporary
 

@@ -68,7 +68,7 @@ func TestOnlyUnprovenValuesAreRehearsed(t *testing.T) {
 		var got []string
 		for value := range strings.FieldsSeq(test.values) {
 			p := plan{invoke(value)}
-			if steps := p.prepareSteps(false, PostgreSQL); len(steps) > 1 {
+			if steps := p.prepareSteps(false, false); len(steps) > 1 {
 				p.markProven(steps, make([]Result, len(steps)))
 				got = append(got, value)
 			}

@@ -31,7 +31,7 @@ func rehearse(steps []Step) []Step {
 }
 
 // prepareSteps returns reserveSteps with the rehearsals that the branch needs.
-func (p plan) prepareSteps(onePhase bool, dialect Dialect) []Step {
+func (p plan) prepareSteps(onePhase, mayDefer bool) []Step {
 	steps := p.reserveSteps(onePhase)
 	dependent := p.dependsOnOwnConfirm()
 	if dependent {
@@ -41,7 +41,7 @@ func (p plan) prepareSteps(onePhase bool, dialect Dialect) []Step {
 		return steps
 	}
 	var endOfPhase []Step
-	if dialect == PostgreSQL {
+	if mayDefer {
 		endOfPhase = []Step{{Operation: checkDeferred, Control: true}}
 	}
 	for _, phase := range decisions {

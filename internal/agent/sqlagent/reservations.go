@@ -31,6 +31,8 @@ type Engine interface {
 	// for a connection that anything else can take. Only one call runs at a time. It may start over if the first request
 	// has failed on its key locks.
 	RunGroup(ctx context.Context, f func(GroupTx) error) error
+	// MayDefer reports whether the database may have deferrable constraints.
+	MayDefer() bool
 }
 
 // Reservations runs the branches whose operations reserve.
@@ -87,7 +89,7 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 	if p == nil && unfit == nil {
 		return v, false, nil
 	}
-	steps := p.prepareSteps(c.OnePhase, r.catalog.dialect)
+	steps := p.prepareSteps(c.OnePhase, r.engine.MayDefer())
 	c = r.link.SDK.AsReservation(c, p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
 		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
 		results, err := []Result(nil), unfit
