@@ -83,6 +83,9 @@ func (a *Agent) Sweep(ctx context.Context) error {
 	a.metrics.prepared.Set(float64(len(branches)))
 	a.metrics.oldest.Set(oldest.Seconds())
 	a.metrics.sweeps.Inc()
+	if db, ok := a.db.(interface{ Maintain(context.Context) error }); ok {
+		errs = append(errs, db.Maintain(ctx))
+	}
 	return errors.Join(errs...)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
@@ -29,6 +30,9 @@ type comparison struct {
 	compared, prepared int
 	lost, found        []txnid.ID // the changes to the service's list
 
+	wrongAborts      int // refused local commits that have a record
+	firstWrongAborts []string
+
 	deletableBefore time.Time // the service may have deleted earlier records without saying so
 	historySince    time.Time // earlier transactions were needed, but have left the history
 	gaps            uint64    // records that the history lacks after that
@@ -41,6 +45,7 @@ type commit struct {
 	id      txnid.ID
 	branch  uint32
 	outcome rm.Outcome
+	refused bool // it is a local commit that its check did not find, so it must have no record
 }
 
 func (v *Verifier) compare(ctx context.Context, c *comparison) error {
@@ -154,6 +159,9 @@ func (c *comparison) commitsIn(page []wire.Transaction) (commits []commit) {
 		t := &page[i]
 		id, err := txnid.Parse(t.ID)
 		committed := t.State == "committed" || t.State == "committing"
+		if err == nil && c.checkedHere(t) && t.Abort != nil && t.Abort.Reason == reason.CheckRefused {
+			commits = append(commits, commit{id: id, branch: evidence.LocalCommit, refused: true})
+		}
 		// Before the registration, the name may have belonged to other data.
 		if err != nil || !committed || t.Decided.Before(unixMs(c.service.RegisteredMs)) || c.service.Verification.IsResolved(id) {
 			continue
@@ -163,12 +171,17 @@ func (c *comparison) commitsIn(page []wire.Transaction) (commits []commit) {
 				commits = append(commits, commit{id: id, branch: uint32(j + 1)})
 			}
 		}
-		// An ordinary status call does not know local commits.
-		if b := t.LocalCheck(); b != nil && b.Service == c.service.Name && b.Settlement == nil && c.server.Run != "" {
+		if c.checkedHere(t) {
 			commits = append(commits, commit{id: id, branch: evidence.LocalCommit})
 		}
 	}
 	return commits
+}
+
+// checkedHere reports whether t has decided_by with this service. An ordinary status call does not know local commits.
+func (c *comparison) checkedHere(t *wire.Transaction) bool {
+	b := t.LocalCheck()
+	return b != nil && b.Service == c.service.Name && b.Settlement == nil && c.server.Run != ""
 }
 
 // needsRecord is true for an open hazard too, so that one list has all that a failover has lost.
@@ -236,6 +249,10 @@ func mayBeDeleted(id txnid.ID, watermarks []evidence.Watermark, history *wire.Co
 }
 
 func (c *comparison) judge(b commit) {
+	if b.refused {
+		c.judgeRefusal(b)
+		return
+	}
 	c.compared++
 	if b.outcome == rm.OutcomePrepared { // it can still commit, and the sweep finds it
 		c.prepared++
@@ -249,6 +266,18 @@ func (c *comparison) judge(b commit) {
 	}
 	if len(c.lost) > 2*txn.MaxLost {
 		c.trimLost()
+	}
+}
+
+// judgeRefusal notes a local commit that its check has missed, because that ran in a copy of the database.
+func (c *comparison) judgeRefusal(b commit) {
+	const maxNamed = 100
+	if b.outcome != rm.OutcomeCommitted {
+		return
+	}
+	c.wrongAborts++
+	if c.wrongAborts <= maxNamed {
+		c.firstWrongAborts = append(c.firstWrongAborts, b.id.String())
 	}
 }
 

@@ -129,6 +129,12 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 		const format = "%d of the listed commits are too old to compare again. If you have switched servers since, check their data."
 		p.comparison.Unverified = append(p.comparison.Unverified, fmt.Sprintf(format, c.unchecked))
 	}
+	if c.wrongAborts > 0 {
+		const format = "Some transactions have committed here, but aborted at their other services. Repeat or reverse their work. %d in all: %s"
+		p.comparison.Unverified = append(p.comparison.Unverified, fmt.Sprintf(format, c.wrongAborts, strings.Join(c.firstWrongAborts, " ")))
+		v.log.Error("transactions with decided_by have aborted although their local transactions committed: an agent may have used a copy of the database",
+			"service", service.Name, "transactions", c.wrongAborts, "first", c.firstWrongAborts)
+	}
 	if len(c.lost) > 0 {
 		v.log.Error("a service's database has lost commits: see assent service verify", "service", service.Name, "commits", len(c.lost))
 	} else if moved {

@@ -28,6 +28,7 @@ type database struct {
 	groups       *sql.DB // the connection of reservations' groups
 	reservations *sqlagent.Reservations
 	ownBranches  atomic.Bool // the database is set up for them
+	localCommits bool        // likewise
 }
 
 var _ agent.Database = (*database)(nil)

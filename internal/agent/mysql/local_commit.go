@@ -16,12 +16,23 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 	switch err := d.installMark(within); {
 	case err == nil:
 		d.worker.SDK.AllowLocalCommits()
+		d.localCommits = true
 	case within.Err() == nil && unreachable(err):
 		return err
 	default:
 		d.log.Info("local commits are off: if you need decided_by, grant CREATE, CREATE ROUTINE and EXECUTE, and restart the agent", "error", err)
 	}
 	return ctx.Err()
+}
+
+// Maintain runs at each sweep. It recreates the mark's procedure, which a dump omits by default.
+func (d *database) Maintain(ctx context.Context) error {
+	if !d.localCommits {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, installTimeout)
+	defer cancel()
+	return d.installProcedure(ctx, "assent_v1_mark", localcommit.MySQLProcedure)
 }
 
 func (d *database) installMark(ctx context.Context) error {

@@ -119,7 +119,7 @@ var Table = map[string]Package{
 	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
 	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/agentlink", "internal/evidence", "internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
-	"internal/verify":      {Ring: Edge, Imports: []string{"internal/evidence", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
+	"internal/verify":      {Ring: Edge, Imports: []string{"internal/reason", "internal/evidence", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/localcommit", "internal/outcome", "internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
 		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",

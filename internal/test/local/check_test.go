@@ -31,13 +31,14 @@ type checks struct {
 	name, identity string
 	db             *sql.DB
 	agent          participant.Resource
+	sweep          func(context.Context) error
 }
 
 func newChecks(t *testing.T, on *server, name string) *checks {
 	a := on.openAgent(t, name, name)
 	t.Cleanup(a.Close)
 	identity := participant.RegistrationFor(a.Resource(), "").Identity
-	return &checks{server: on, name: name, identity: identity, db: on.open(t, on.admin, name), agent: a.Resource()}
+	return &checks{server: on, name: name, identity: identity, db: on.open(t, on.admin, name), agent: a.Resource(), sweep: a.Sweep}
 }
 
 func (c *checks) call(ctx context.Context, id, forgottenBelow, verifiedRun string) (localcommit.Result, error) {

@@ -264,6 +264,18 @@ func (s *system) lostCommit(t *testing.T) {
 	}
 }
 
+func (s *system) wrongAbort(t *testing.T) {
+	local, order := s.order(t)
+	local.Commit = local.Rollback
+	got, err := s.Client.Commit(t.Context(), local, payment(order))
+	wantKind(t, err, "lost")
+	s.sql(t, "shop", `UPDATE `+s.table+` SET committed = TRUE WHERE txn = '`+got.ID+`'`) // as if the check had run in a copy
+	s.request(t, http.MethodPost, "/v1/services/shop-db:verify")
+	eventually(t, "only that abort is named", func() bool {
+		return strings.Contains(s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits"), "1 in all: "+got.ID)
+	})
+}
+
 func (s *system) upgradedAgent(t *testing.T) {
 	s.stopAgent()
 	s.sql(t, "shop", s.uninstall...)

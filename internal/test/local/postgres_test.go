@@ -102,7 +102,7 @@ func (c *checks) manualCheck(t *testing.T) {
 	yes, no := assent.NewID(), assent.NewID()
 	c.commit(t, yes)
 	for id, want := range map[string]string{yes: "t", no: "f"} {
-		if got := c.sql(t, c.name, strings.ReplaceAll(script, "'ID'", "'"+id+"'")); got != want {
+		if got := c.sql(t, c.name, strings.ReplaceAll(script, "'ID'", "'"+id+"/1'")); got != want {
 			t.Errorf("committed = %q, want %q", got, want)
 		}
 	}

@@ -88,7 +88,7 @@ func TestMySQLLocalCommits(t *testing.T) {
 	}
 	noOperations := filepath.Join(t.TempDir(), "operations.yaml")
 	check(t, os.WriteFile(noOperations, []byte("operations: {}\n"), 0o600))
-	start(t, &server{
+	s := start(t, &server{
 		driver: "mysql", action: localcommit.MySQLCheck, table: "assent_v1_decision", query: my.Query, admin: "root",
 		dsn: func(user, database string) string { return user + "@tcp(" + my.Address + ")/" + database },
 		settings: func(dsn string) agent.Opener {
@@ -110,7 +110,15 @@ func TestMySQLLocalCommits(t *testing.T) {
 		countWaiting:   `SELECT count(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%' AND db = 'checks'`,
 		readOnly:       []string{`SET GLOBAL read_only = ON`},
 		readWrite:      []string{`SET GLOBAL read_only = OFF`},
-	}).run(t)
+	})
+	t.Run("a sweep recreates the procedure", func(t *testing.T) {
+		s.sql(t, "checks", `DROP PROCEDURE assent_v1_mark`)
+		check(t, s.checks.sweep(t.Context()))
+		if !s.checks.commit(t, assent.NewID()) {
+			t.Error("the mark failed")
+		}
+	})
+	s.run(t)
 }
 
 // system has a coordinator, a fake bank and the database shop. Its application and its agent may create nothing.
@@ -150,6 +158,7 @@ func (s *system) run(t *testing.T) {
 	t.Run("a panic rolls the order back", s.panics)
 	t.Run("locks are held until the decision", s.locks)
 	t.Run("verify lists a lost local commit", s.lostCommit)
+	t.Run("verify names an abort whose local transaction has committed", s.wrongAbort)
 	t.Run("an upgraded agent starts without the right to create", s.upgradedAgent)
 
 	t.Run("marks and checks follow the transition table", s.checks.transitions)
