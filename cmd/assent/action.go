@@ -12,8 +12,10 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/wire"
 )
 
 // This file registers actions, and displays the actions of services and transactions.
@@ -231,8 +233,18 @@ func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
 	}, func(l unfinishedGroup) bool { return len(l.names) == 0 })
 }
 
+// localForgotten is wire.Transaction.LocalForgotten for a response.
+func localForgotten(t *rest.Transaction) bool {
+	checked := slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.When == "check" })
+	return checked && !t.Interactive && t.Abort != nil && t.Abort.Reason == string(reason.Restored)
+}
+
 // pendingActionsText prints the commands that an operator can use to end failing or waiting actions.
 func pendingActionsText(out io.Writer, t *rest.Transaction) {
+	if t.Hazard && localForgotten(t) {
+		fmt.Fprintf(out, "\n%s\n", wire.LocalForgottenAdvice)
+		return
+	}
 	for _, b := range t.Branches {
 		name, branch := quoteIfNeeded(target(b.Service, b.Action)), quoteIfNeeded(t.ID)+" "+quoteIfNeeded(b.ID)
 		retry, settle := "assent txn retry "+branch, "assent txn settle "+branch
@@ -240,7 +252,7 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 		case b.State == "stuck", b.State == "undoing" && b.LastError != "":
 			fmt.Fprintf(out, "\n%s is not undone yet. Once the service is fixed: assent service wake %s\n", name, quoteIfNeeded(b.Service))
 			fmt.Fprintf(out, "If you have undone it manually: %s undone --reason ... (done, if it stays in effect)\n", settle)
-		case b.Action != "" && b.Hazard == "unknown" && b.Resolution == "":
+		case b.Action != "" && b.When != "check" && b.Hazard == "unknown" && b.Resolution == "":
 			fmt.Fprintf(out, "\n%s may have taken effect. Look up the Idempotency-Key %s/%s/do at the provider, and undo it there if it has.\n", name, quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
 		case inOutbox(t, &b) && b.LastError != "":
 			fmt.Fprintf(out, "\n%s is not done yet. To retry it now: %s\n", name, retry)

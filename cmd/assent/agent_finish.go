@@ -38,6 +38,9 @@ or --rollback, this command lists the database's prepared branches.
   assent agent finish --kind redis --dsn-file shop.dsn
   assent agent finish --kind redis --dsn-file shop.dsn --commit 0197b0c4-8000-7abc-8000-000000000001/1
 
+If applications use decided_by, first look the outcome up in their databases: see
+"After a restore" in docs/guides/local-commit.md.
+
 Use the agent's DSN. The agent may keep running. The outcome is recorded in the database,
 so the branch cannot run again. It must agree with the coordinator's decision, unless
 that has expired or a restore has put it in doubt. Services that use the Go SDK with
@@ -169,6 +172,7 @@ func printPrepared(std *streams, branches []participant.InDoubt) error {
 		fmt.Fprintln(std.out, "no branch is prepared in this database")
 		return nil
 	}
+	fmt.Fprintln(std.err, `If applications use decided_by, look each outcome up in their databases first: see "After a restore" in docs/guides/local-commit.md.`)
 	w := table(std.out, "BRANCH", "PREPARED")
 	for _, b := range branches {
 		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339))

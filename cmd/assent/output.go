@@ -135,7 +135,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		row(w, "WAITS FOR", fmt.Sprintf("%s (%s), held or requested by %s", quoteIfNeeded(t.WaitsFor.Key), t.WaitsFor.Mode, holders))
 	}
 	if t.AwaitsLocalCommit {
-		row(w, "WAITS FOR", "its client's local commit")
+		row(w, "WAITS FOR", "its client's local commit, and the check by that database's agent")
 	}
 	if t.Replayed {
 		row(w, "REPLAYED", "the ID or idempotency key was already known: this is the outcome of the earlier submission")

@@ -59,11 +59,11 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 			restored = append(restored, t.ID)
 		}
 		for _, b := range t.Branches {
-			if (branch{&b}).Doubtful() {
+			if (branch{&b}).Doubtful() && !t.LocalForgotten() {
 				doubtful = append(doubtful, t.ID+"/"+b.ID+"/do")
 			}
 		}
-		if firstBranch(&t, func(b branch) bool { return b.State == "hazard" && !b.Doubtful() }) != nil {
+		if !t.LocalForgotten() && firstBranch(&t, func(b branch) bool { return b.State == "hazard" && !b.Doubtful() }) != nil {
 			differing = append(differing, t.ID)
 		}
 	}

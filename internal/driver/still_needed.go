@@ -114,6 +114,9 @@ func (c *instanceChange) strands(t *wire.Transaction) error {
 		}
 		if what := c.drops(b.Action, b.When == "before_commit"); what != "" {
 			err := reason.New(reason.StillNeeded, c.hint, "%s %s, which branch %s of transaction %s still needs", c.subject, what, b.ID, t.ID)
+			if b == t.LocalCheck() {
+				err.Hint = "keep an agent that supports decided_by running until the transaction is decided"
+			}
 			err.Details = map[string]string{"service": b.Service, "id": t.ID}
 			return err
 		}

@@ -33,7 +33,7 @@ func Doubtful(b *wire.Branch) bool {
 func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "Manually settled branches at " + service + " are not resolved yet", Outlook: needsOperator}
 	remedy := Way{Case: "The data has not been checked", Advice: "Make sure that it matches what was settled, then record what you found. " + discardFirst, Action: Resolve}
-	first, differ, held := list[0], 0, false
+	first, differ, forgotten, held := list[0], 0, 0, false
 	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known
 	for _, t := range list {
 		held = held || holdsMessages(t)
@@ -41,7 +41,9 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 		if at < 0 {
 			continue
 		}
-		if b := &t.Branches[at]; Doubtful(b) {
+		if t.LocalForgotten() {
+			forgotten++
+		} else if b := &t.Branches[at]; Doubtful(b) {
 			inDoubt = append(inDoubt, t.ID+"/"+b.ID+"/do")
 		}
 		if differ++; differ == 1 {
@@ -64,6 +66,15 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 		} else {
 			lookUp = []Way{{Case: "An action's outcome is unknown", Advice: advice}}
 		}
+	}
+	switch {
+	case forgotten == 0:
+	case forgotten == differ:
+		f.Severity, f.Cause = Warning, "The outcome of "+count(forgotten, "restored transaction")+" at "+service+" is no longer known"
+		f.Affected[0] = transactions(forgotten, "is", "are", "shown as aborted, but may have committed.", filter).lowerBoundIfMore(next)
+		remedy.Case, remedy.Advice = forgottenCase, wire.LocalForgottenAdvice
+	default:
+		lookUp = append(lookUp, Way{Case: forgottenCase, Advice: wire.LocalForgottenAdvice})
 	}
 	if n := len(list) - differ; n > 0 {
 		f.Affected = append(f.Affected, transactions(n, "was", "were", "settled by an operator.", filter).lowerBoundIfMore(next))

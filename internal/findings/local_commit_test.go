@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -23,6 +24,22 @@ func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
 		f := s.checksFailing()[0]
 		if way := f.Ways[len(f.Ways)-1]; !strings.Contains(way.Advice+way.Command, remedy) || f.Affected[0].Filter.State != "preparing" {
 			t.Errorf("%s: finding = %+v, want the remedy %q for preparing transactions", lastError, f, remedy)
+		}
+	}
+}
+
+func TestForgottenLocalCommitIsNotToBeUndone(t *testing.T) {
+	var s Snapshot
+	s.hazards.Transactions = []wire.Transaction{{ID: "t", State: "aborted", Abort: &wire.Abort{Reason: reason.Restored}, Branches: []wire.Branch{
+		{ID: "1", Service: "cards", Action: "charge", Hazard: "unknown"}, {ID: "2", Service: "shop", Action: "check", When: "check", Hazard: "unknown"},
+	}}}
+	all := s.hazardFindings()
+	if len(all) != 2 {
+		t.Fatalf("findings = %+v, want one for each service", all)
+	}
+	for _, f := range all {
+		if len(f.Ways) != 1 || f.Ways[0].Advice != wire.LocalForgottenAdvice {
+			t.Errorf("%s: remedies = %+v", f.Subject, f.Ways)
 		}
 	}
 }

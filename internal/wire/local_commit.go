@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/reason"
+)
 
 // DecidedBy names the database whose local commit decides a submission.
 type DecidedBy struct {
@@ -19,4 +23,13 @@ func (t *Transaction) LocalCheck() *Branch {
 		return nil
 	}
 	return &t.Branches[last]
+}
+
+// LocalForgottenAdvice is for the operator of a transaction for which LocalForgotten holds.
+const LocalForgottenAdvice = "The old cluster had already ended it, and the states shown here do not say how. Undo and repeat nothing. " +
+	"If its rows are in the deciding database, it committed: make sure that its messages arrived. Then resolve it."
+
+// LocalForgotten reports whether a restored transaction with decided_by has aborted only because its mark's row may be deleted.
+func (t *Transaction) LocalForgotten() bool {
+	return t.LocalCheck() != nil && t.Abort != nil && t.Abort.Reason == reason.Restored
 }
