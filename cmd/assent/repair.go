@@ -51,7 +51,7 @@ func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	if len(stuck) == 0 {
-		return &exitError{exitFailed, fmt.Errorf("no reservation is failing at %s", quoteIfNeeded(c.Service))}
+		return &exitError{exitFailed, fmt.Errorf("no reservation is failing at %s; name a settled one as ID/BRANCH", quoteIfNeeded(c.Service))}
 	}
 	var failures []error
 	for _, name := range stuck {
@@ -162,6 +162,7 @@ func discardedText(out io.Writer, t *rest.Transaction, branch string) {
 			payloadText(out, &b)
 		}
 	}
+	fmt.Fprintf(out, "\nOnce the data is correct: assent txn resolve %s --note TEXT\n", quoteIfNeeded(t.ID))
 }
 
 // repairError returns nil if a reservation has ended as requested.

@@ -116,8 +116,10 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	s.run(exitRefused, "no branch 3", "txn repair "+discarded+"/3")
 	s.run(exitUsage, "name the branch", "txn repair "+discarded)
 	s.run(exitOK, `(?s)Now correct the data by hand.*lacks the confirm.*"op":"add"`, discard)
-	s.run(exitOK, "discarded earlier", discard)
+	s.run(exitOK, `(?s)discarded earlier.*"op":"add"`, discard)
 	s.await(`STATE +committed`, "txn get "+discarded)
+	s.run(exitOK, discarded, "txn list --state hazard")
+	s.run(exitOK, discarded, s.run(exitOK, `txn resolve .*`, discard))
 	s.run(exitOK, "(?s)at bank: discarded.*at bank to be discarded", "audit")
 
 	settled := s.stuck()

@@ -102,7 +102,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 	for _, page := range []string{
 		"ask?service=bank-b", "address?service=bank-b", "settle?service=bank-b", "rollback?id=" + waiting,
 		"remove?service=bank-b", "resolve", "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
-		"retry?branch=1&id=" + ids[0], "drop?branch=1&id=" + ids[0], "release?back=cluster",
+		"retry?branch=1&id=" + ids[0], "drop?branch=1&id=" + ids[0], "repair?branch=2&id=" + ids[0], "release?back=cluster",
 	} {
 		for _, form := range []url.Values{nil, form} {
 			if r := w.request(page, form); !strings.HasPrefix(r.header.Get("Location"), "login?") {

@@ -2,18 +2,20 @@ package driver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
-// RepairReservation has an agent end a reservation with its current statements, or with none. The transaction's state
-// does not change here: the agent acknowledges the decision at its next retry. This node must lead the home shard.
+// RepairReservation has an agent end a reservation with its current statements, or with none.
+// This node must lead the home shard.
 func (d *Driver) RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error) {
 	t, err := d.Transaction(ctx, q.ID)
 	if err != nil {
@@ -31,7 +33,12 @@ func (d *Driver) RepairReservation(ctx context.Context, q wire.Repair) (wire.Rep
 	if err := d.auditRepair(ctx, call.Txn, subject+" "+request, q.Reason); err != nil {
 		return wire.Repaired{}, err
 	}
-	repaired := d.sendRepair(ctx, call)
+	var repaired wire.Repaired
+	if q.Discard && isEnding(&t.Branches[call.Branch-1]) {
+		repaired = d.settleAndDiscard(ctx, call, q)
+	} else {
+		repaired = d.sendRepair(ctx, call)
+	}
 	repaired.Transaction = t
 	// From here on the operator needs the result, whatever else fails.
 	if err := d.auditRepair(ctx, call.Txn, subject+": "+string(repaired.Result), q.Reason); err != nil {
@@ -76,11 +83,10 @@ func repairDecision(t *wire.Transaction, b *wire.Branch, discard bool) (outcome.
 	if t.Abort != nil {
 		decision, decided = outcome.Rollback, outcome.RolledBack
 	}
-	beingEnded := b.State == "committing" || b.State == "rolling_back"
 	switch {
 	case !t.Terminal():
 		return "", reason.New(reason.NotDecided, "wait for its decision, or roll it back", "transaction %s is %s", t.ID, t.State)
-	case t.Restored && !beingEnded && b.Settlement == nil:
+	case t.Restored && !isEnding(b) && b.Settlement == nil:
 		return "", reason.New(reason.BranchEnded, "if it is still reserved, choose its outcome with: assent agent finish",
 			"branch %s has ended here, but the cluster before the restore may have decided otherwise", b.ID)
 	case !discard && b.Settlement != nil && b.Settlement.Outcome != decided:
@@ -88,6 +94,26 @@ func repairDecision(t *wire.Transaction, b *wire.Branch, discard bool) (outcome.
 			"branch %s was settled as %s, which its statements would contradict", b.ID, b.Settlement.Outcome)
 	}
 	return decision, nil
+}
+
+func isEnding(b *wire.Branch) bool { return b.State == "committing" || b.State == "rolling_back" }
+
+// settleAndDiscard settles the branch, which keeps the transaction and its payloads listed until an operator has
+// corrected the data. That must come first: after the discard, the next retry would end the branch without a trace.
+func (d *Driver) settleAndDiscard(ctx context.Context, call *rm.Call, q wire.Repair) wire.Repaired {
+	dryRun := *call
+	dryRun.Repair = &outcome.Repair{Decision: call.Repair.Decision, Discard: true, DryRun: true}
+	if r := d.sendRepair(ctx, &dryRun); r.Result != outcome.Reserved {
+		return r
+	}
+	s := wire.Settlement{Outcome: outcome.Committed, Reason: rm.Printable("discard requested: "+q.Reason, txn.MaxMessageBytes), Force: true}
+	if call.Repair.Decision == outcome.Rollback {
+		s.Outcome = outcome.RolledBack
+	}
+	if _, err := d.Settle(ctx, q.ID, q.Branch, s); err != nil && !errors.Is(err, &reason.Error{Code: reason.BranchEnded}) {
+		return wire.Repaired{Result: wire.RepairUnknown, Error: err.Error()}
+	}
+	return d.sendRepair(ctx, call)
 }
 
 func (d *Driver) sendRepair(ctx context.Context, call *rm.Call) wire.Repaired {

@@ -6,6 +6,8 @@ type Repair struct {
 	Decision Kind `json:"decision"` // Commit or Rollback
 	// Discard ends the reservation without statements. Otherwise those of the current operations file run.
 	Discard bool `json:"discard"`
+	// DryRun changes nothing. Its result is Reserved if the repair would end the reservation.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // The results of a Repair.
@@ -16,6 +18,7 @@ const (
 	AlreadyConfirmed = "already_confirmed"
 	AlreadyCanceled  = "already_canceled"
 	NotReserved      = "not_reserved"
+	Reserved         = "reserved"
 )
 
 // Next returns the transition of a reservation's row, and the repair's result. The row ends in the state that the
@@ -27,6 +30,9 @@ func (r Repair) Next(row Row, stamp Stamp) (step Step, result string, err error)
 	step, err = Next(row, Call{Kind: r.Decision, Stamp: stamp})
 	if err != nil {
 		return Step{}, "", err
+	}
+	if r.DryRun {
+		return Step{Row: row, Response: Response{Value: Prepared}}, Reserved, nil
 	}
 	if !r.Discard {
 		return step, Retried, nil

@@ -7,7 +7,7 @@ import (
 
 func TestDecisionAfterDiscardIsAcknowledgedWithoutWork(t *testing.T) {
 	for decision, want := range map[Kind]string{Commit: Committed, Rollback: RolledBack} {
-		discarded, result, err := Repair{decision, true}.Next(Row{State: Prepared}, Stamp{})
+		discarded, result, err := Repair{Decision: decision, Discard: true}.Next(Row{State: Prepared}, Stamp{})
 		if err != nil || discarded.Work || result != Discarded {
 			t.Fatalf("discard for a %s = %+v, %q, %v", decision, discarded, result, err)
 		}
@@ -24,7 +24,7 @@ func TestRepairChangesOnlyPreparedRows(t *testing.T) {
 		{}: NotReserved, {State: Refused, Reason: Discarded}: NotReserved, {State: ReadOnly}: NotReserved,
 		{State: Committed}: AlreadyConfirmed, {State: RolledBack}: AlreadyCanceled, {State: Committed, Reason: Discarded}: AlreadyDiscarded,
 	} {
-		for _, r := range []Repair{{Commit, false}, {Commit, true}, {Rollback, false}, {Rollback, true}} {
+		for _, r := range []Repair{{Decision: Commit}, {Decision: Commit, Discard: true}, {Decision: Rollback}, {Decision: Rollback, Discard: true}} {
 			if step, result, err := r.Next(row, Stamp{Term: 2}); err != nil || step.Work || step.Row != row || result != want {
 				t.Errorf("%+v of %+v = %+v, %q, %v; want %s", r, row, step, result, err, want)
 			}
@@ -33,7 +33,7 @@ func TestRepairChangesOnlyPreparedRows(t *testing.T) {
 }
 
 func TestRepairFromDeposedLeaderIsStale(t *testing.T) {
-	_, _, err := Repair{Commit, true}.Next(Row{State: Prepared, Stamp: Stamp{Term: 2}}, Stamp{Term: 1})
+	_, _, err := Repair{Decision: Commit, Discard: true}.Next(Row{State: Prepared, Stamp: Stamp{Term: 2}}, Stamp{Term: 1})
 	if !errors.Is(err, ErrStale) {
 		t.Errorf("error = %v, want a stale call", err)
 	}

@@ -37,6 +37,7 @@ var repairTexts = map[RepairResult]string{
 	outcome.AlreadyConfirmed: "The confirm came first, and has taken effect. Do not correct the data by hand.",
 	outcome.AlreadyCanceled:  "The cancel came first, and has taken effect. Do not correct the data by hand.",
 	outcome.NotReserved:      "Nothing was changed: the branch is not a reservation, or it has ended and its record has expired.",
+	outcome.Reserved:         "Nothing was changed: the reservation is still open.",
 	RepairUnsupported:        "Nothing was changed: the service is not a PostgreSQL or MySQL agent, or one of its instances needs an upgrade.",
 	RepairUnknown:            "The reservation is not known to have ended. Do not correct the data by hand yet. It is safe to repeat the request.",
 }

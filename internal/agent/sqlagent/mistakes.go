@@ -35,6 +35,10 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 	if !t.reserves() {
 		return
 	}
+	// A row that names its transaction is usually pending, and waits for a confirm.
+	if !given.confirm && t.uses(transactionArgument) && slices.ContainsFunc(t.statements, p.writes) {
+		p.warnOfLoss(line, "operation %s has no confirm, so what reserve writes stays as it is after a commit: add one, or write confirm: [] if you mean that", name)
+	}
 	const addCancel = "stays after an abort: add one, or write cancel: [] if you mean that"
 	switch {
 	case !given.reserve && len(t.definition.Cancel) > 0:

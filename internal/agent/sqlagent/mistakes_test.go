@@ -16,6 +16,8 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`params: {n: integer}, reserve: [{sql: SELECT 1}], confirm: []`, "nothing uses the parameter n", false},
 		{`params: {n: number}, statements: [{sql: SELECT $1, args: [n]}]`, "without a scale", true},
 		{`reserve: [{sql: DELETE FROM t}]`, "has no cancel", true},
+		{`reserve: [{sql: INSERT INTO t VALUES ($1), args: [assent.transaction]}], cancel: []`, "has no confirm", true},
+		{`reserve: [{sql: INSERT INTO t VALUES ($1), args: [assent.transaction]}], cancel: [], confirm: []`, "", false},
 		{`reserve: [{sql: DELETE FROM t}], cancel: []`, "", false},
 		{`cancel: [{sql: DELETE FROM t}]`, "no reserve", true},
 		{`reserve: [], cancel: [{sql: DELETE FROM t}]`, "", false},

@@ -129,7 +129,7 @@ func refuseMixed(name string) error {
 func (p plan) record() json.RawMessage {
 	record := make([]reserved, len(p))
 	for i, in := range p {
-		record[i] = reserved{in.definition.version, arguments{}, in.keys(nil), keyLocksOf(in.locks)}
+		record[i] = reserved{in.definition.version, in.spareArguments(), in.keys(nil), keyLocksOf(in.locks)}
 		for _, s := range in.allStatements[len(in.statements):] {
 			for _, name := range s.Params {
 				record[i].Args[name] = in.args[name]

@@ -35,17 +35,21 @@ func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id st
 			return nil, err
 		}
 		entry.Args.identify(id, position)
-		return file.replacement(stored.Name, participant.Phase(decision), entry.Args)
+		return file.replacement(stored, participant.Phase(decision), entry.Args)
 	})
 }
 
 // replacement returns the file's definition of an operation, if a reservation has all the arguments that it needs.
-func (f operationsFile) replacement(name string, phase participant.Phase, args arguments) (*definition, error) {
+func (f operationsFile) replacement(stored *definition, phase participant.Phase, args arguments) (*definition, error) {
+	name := stored.Name
 	t := f[name]
 	if !t.reserves() {
 		return nil, fmt.Errorf("the current file has no operation %s that reserves: add it, or discard the reservation", name)
 	}
 	statements, key := t.definition.ending(phase)
+	if before, _ := stored.ending(phase); len(statements) == 0 && len(before) > 0 { // that would be a discard, but not be reported as one
+		return nil, fmt.Errorf("the current file has no %s for %s: add it, or discard the reservation", key, name)
+	}
 	for _, s := range statements {
 		for _, param := range s.Params {
 			if args[param] == nil {
@@ -54,4 +58,16 @@ func (f operationsFile) replacement(name string, phase participant.Phase, args a
 		}
 	}
 	return t.definition, nil
+}
+
+// spareArguments returns the numbers and UUIDs among the arguments. A reservation stores them even if its confirm and
+// cancel do not use them, because a corrected one may. Other values can be large.
+func (in invocation) spareArguments() arguments {
+	spare := arguments{}
+	for i := range in.params {
+		if p := &in.params[i]; !p.List && (p.Name == "integer" || p.Name == "number" || p.Name == "uuid") {
+			spare[p.name] = in.args[p.name]
+		}
+	}
+	return spare
 }

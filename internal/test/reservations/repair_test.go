@@ -4,6 +4,7 @@ package reservations
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -38,13 +39,16 @@ func (in *instance) expectRepair(c *participant.Call, request outcome.Repair, wa
 
 func retryUsesCurrentFile(t *testing.T, d *database) {
 	retry := outcome.Repair{Decision: outcome.Rollback}
-	wrong := d.start(strings.Replace(bank, "[amount, amount, account]", "[account, account, amount]", 1))
+	// Neither the confirm nor the cancel uses the account.
+	typos := strings.NewReplacer("[amount, amount, account]", "[amount, amount, amount]", "account], expect: {rows: 1}}\n    cancel", "amount]}\n    cancel")
+	wrong := d.start(typos.Replace(bank))
 	c := wrong.vote(prepare(debit(1, 30)), "yes")
 	if _, err := wrong.Finish(t.Context(), decision(c, participant.PhaseRollback)); err == nil || !wire.IsReservationFailure(err.Error()) {
 		t.Errorf("the wrong cancel returned %v, want an error that the coordinator recognizes", err)
 	}
 	wrong.expectRepair(c, retry, "the cancel of debit failed")
 	d.start(strings.Replace(bank, "debit:", "charge:", 1)).expectRepair(c, retry, "the current file has no operation debit")
+	d.start(regexp.MustCompile(`    cancel:\n.*\n`).ReplaceAllString(bank, "")).expectRepair(c, retry, "the current file has no cancel")
 	withFee := strings.NewReplacer("[amount, amount,", "[fee, amount,", "params: {", "params: {fee: {type: integer, default: 0}, ")
 	d.start(withFee.Replace(bank)).expectRepair(c, retry, "line 14: this cancel needs fee")
 	d.expectAccount(1, 70, 30)
@@ -62,6 +66,7 @@ func discardRunsNoStatements(t *testing.T, d *database) {
 	c := prepare(credit(1, 30))
 	other.expectRepair(c, discard, outcome.NotReserved)
 	holder.vote(c, "yes")
+	other.expectRepair(c, outcome.Repair{Decision: outcome.Commit, Discard: true, DryRun: true}, outcome.Reserved)
 	other.expectRepair(c, discard, outcome.Discarded)
 	holder.commit(c)
 	holder.vote(c, "yes")
