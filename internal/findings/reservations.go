@@ -28,7 +28,8 @@ func reservationRemedies(service, branch string) []Way {
 	return []Way{
 		wakeRemedy(service, "The data or the schema is wrong", "Correct it so that the reservation's statements succeed. Do not apply their effect by hand."),
 		{
-			Case: "A confirm or cancel is wrong", Advice: "Correct the agent's operations file, then retry the failing reservations with it.",
+			Case: "A confirm or cancel is wrong", Advice: "Correct the agent's operations file, then retry the failing reservations with it. " +
+				"The new statements must fit the reserve that has already run.",
 			Command: "assent txn repair --service " + service, Action: Repair, Target: branch,
 		},
 		{

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant"
@@ -24,19 +25,52 @@ func (r *Reservations) Repair(ctx context.Context, c *participant.Call, request 
 
 // endWithCurrentFile is endAlone with the statements of the latest file. It does not wait for that file to take effect,
 // because the stuck transaction may be what keeps the change pending.
+//
+// It replaces only the operations whose stored statements fail. Another one's new statements may not fit its old reserve.
 func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id string, decision outcome.Kind, record json.RawMessage) error {
 	if r.catalog == nil {
 		return errors.New("the agent has no operations file")
 	}
 	file := r.catalog.versions.Load().current
-	return r.end(ctx, tx, decision, record, func(position int, entry reserved) (*definition, error) {
+	var names, replaced []string
+	define := func(position int, entry reserved) (*definition, error) {
 		stored, err := r.loadDefinition(ctx, tx, entry.Version)
 		if err != nil {
 			return nil, err
 		}
+		names = append(names[:position], stored.Name)
+		if !slices.Contains(replaced, stored.Name) {
+			return stored, nil
+		}
 		entry.Args.identify(id, position)
 		return file.replacement(stored, participant.Phase(decision), entry.Args)
-	})
+	}
+	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_repair`); err != nil {
+		return err
+	}
+	for {
+		failure := r.end(ctx, tx, decision, record, define)
+		failed := failedOperations(failure, names)
+		if !slices.ContainsFunc(failed, func(name string) bool { return !slices.Contains(replaced, name) }) {
+			return failure
+		}
+		replaced = append(replaced, failed...)
+		if _, err := tx.ExecContext(ctx, `ROLLBACK TO SAVEPOINT assent_repair`); err != nil {
+			return errors.Join(failure, err)
+		}
+	}
+}
+
+// failedOperations returns the names of the operations whose statements are at fault, if any.
+func failedOperations(err error, names []string) []string {
+	var no *voteError
+	if !errors.As(err, &no) || no.class == ClassLockTimeout || errors.Is(no.cause, ErrKeyLocks) {
+		return nil
+	}
+	if at, known := errors.AsType[*StatementError](no.cause); known {
+		return names[at.Operation : at.Operation+1]
+	}
+	return names // a deferred constraint
 }
 
 // replacement returns the file's definition of an operation, if a reservation has all the arguments that it needs.

@@ -98,3 +98,12 @@ func discardRacesWithConfirm(t *testing.T, d *database) {
 		d.expectAccount(1, balance, 0)
 	}
 }
+
+func retryReplacesOnlyWhatFails(t *testing.T, d *database) {
+	wrong := d.start(strings.Replace(bank, "rows: 1, message: no such account", "rows: 2", 1))
+	c := wrong.vote(prepare(debit(1, 30), credit(2, 30)), "yes")
+	takesInConfirm := strings.Replace(bank, "SET held = held - $1", "SET balance = balance - $1", 1)
+	d.start(takesInConfirm).expectRepair(c, outcome.Repair{Decision: outcome.Commit}, outcome.Retried)
+	d.expectAccount(1, 70, 0)
+	d.expectAccount(2, 130, 0)
+}

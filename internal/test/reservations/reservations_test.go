@@ -27,6 +27,7 @@ var commonCases = cases{
 	"duplicates at two instances":          duplicatesAtTwoInstances,
 	"a branch ends under its own file":     branchEndsUnderItsOwnFile,
 	"a retry uses the current file":        retryUsesCurrentFile,
+	"a retry replaces only what fails":     retryReplacesOnlyWhatFails,
 	"a discard runs no statements":         discardRunsNoStatements,
 	"a discard races with the confirm":     discardRacesWithConfirm,
 	"a locked row delays only its key":     lockedRowDelaysOnlyItsKey,
