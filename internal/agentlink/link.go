@@ -48,9 +48,7 @@ type Work = func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error)
 
 // SDK is implemented and documented by agentSDK in package participant.
 type SDK[Call, Vote any] interface {
-	Script(c *Call) (Script, bool)
-	Prepared(c *Call)
-	CommitScript(c *Call) (string, bool)
+	FastPath[Call]
 
 	AsReservation(c *Call, record json.RawMessage, reserve Work) *Call
 	StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error
@@ -63,6 +61,13 @@ type SDK[Call, Vote any] interface {
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
 
 	AllowLocalCommits()
+}
+
+// FastPath prepares and commits a branch in one round trip each.
+type FastPath[Call any] interface {
+	Script(c *Call) (Script, bool)
+	Prepared(c *Call)
+	CommitScript(c *Call) (string, bool)
 }
 
 // Statement is an SQL statement that is the same for every branch, with its parameters in text format.

@@ -29,7 +29,7 @@ type Request struct {
 
 // Encode returns r as JSON.
 func (r Request) Encode() []byte {
-	encoded, _ := json.Marshal(r) // a string cannot fail
+	encoded, _ := json.Marshal(r) //nolint:errchkjson // a string cannot fail
 	return encoded
 }
 

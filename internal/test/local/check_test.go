@@ -157,7 +157,8 @@ func (c *checks) standby(t *testing.T) {
 		done <- nil
 		eventually(t, "a check waits", func() bool {
 			select {
-			case <-done: // the setting takes a moment to reach every session
+			case err := <-done: // the setting takes a moment to reach every session
+				check(t, err)
 				go func() {
 					_, err := c.call(t.Context(), id, "", "")
 					done <- err

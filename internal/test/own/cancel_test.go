@@ -25,7 +25,7 @@ func (s *system) canceledAtEveryStep(t *testing.T) {
 		order := fmt.Sprint("canceled", point)
 		patience, giveUp := context.WithTimeout(t.Context(), 2*time.Minute)
 		first, cancel := context.WithCancel(patience)
-		client := s.clientWith(t, cancelingAt(point, cancel))
+		client := s.clientWith(t, cancelingAt(point, cancel)) //nolint:bodyclose // it returns a function, not a response
 		stock := httptest.NewServer(reserveHandler(client, s.stock.DB))
 		var id string
 		place := func(ctx context.Context) error {

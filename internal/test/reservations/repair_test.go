@@ -20,7 +20,7 @@ func (in *instance) repair(c *participant.Call, request outcome.Repair) string {
 	result, err := retried(in.t, decision(c, participant.PhaseStatus), func(ctx context.Context, c *participant.Call) (string, error) {
 		result, err := in.Resource.(agentlink.Repairer[participant.Call]).Repair(ctx, c, request)
 		if err != nil && !request.Discard { // only a discard races in these tests, and may need another attempt
-			return err.Error(), nil //nolint:nilerr // the error is the expected result
+			return err.Error(), nil // the error is the expected result
 		}
 		return result, err
 	})
