@@ -54,14 +54,20 @@ func (tx *Tx) awaitAbort(ctx context.Context, interval time.Duration, method, pa
 	}
 }
 
+// contextList is a linked list, because Tx must stay comparable and so cannot have a slice.
+type contextList struct {
+	first *functionContext
+	rest  *contextList
+}
+
 // stop records the abort, and cancels the contexts from untilAbort.
 func (tx *Tx) stop(abort error) {
 	tx.end(abort)
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	tx.stoppedBy = abort
-	for _, c := range tx.contexts {
-		c.end(context.Canceled)
+	for l := tx.contexts; l != nil; l = l.rest {
+		l.first.end(context.Canceled)
 	}
 }
 
@@ -84,7 +90,7 @@ func (tx *Tx) untilAbort(parent context.Context) context.Context {
 	c := newFunctionContext(parent)
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	tx.contexts = append(tx.contexts, c)
+	tx.contexts = &contextList{c, tx.contexts}
 	if tx.stoppedBy != nil {
 		c.end(context.Canceled)
 	}

@@ -159,8 +159,8 @@ type Tx struct {
 	ended error // set once the transaction is known to be aborted, or must not commit
 	open  error // the error of the first step whose outcome is unknown
 
-	contexts  []*functionContext // of the running function and its own branches; guarded by mu
-	stoppedBy error              // the abort that has canceled them; guarded by mu
+	contexts  *contextList // of the running function and its own branches; guarded by mu
+	stoppedBy error        // the abort that has canceled them; guarded by mu
 
 	until     until
 	checked   bool         // WithCheck was given: the coordinator can determine the outcome itself
