@@ -58,6 +58,7 @@ const (
 	fieldAbort
 	fieldIdempotencyKey
 	fieldDigest
+	fieldReady
 )
 
 // words are frequent strings, which are stored as their index. The list must never change: an older node could
@@ -154,6 +155,7 @@ func (r *Record) appendTo(dst []byte) []byte {
 	for i, at := range times(t) {
 		e.time(fieldBegan+protowire.Number(i), *at)
 	}
+	e.time(fieldReady, t.Ready)
 	e.uint(fieldTimeout, uint64(t.Timeout.Milliseconds()))
 	e.uint(fieldIdleTimeout, uint64(t.IdleTimeout.Milliseconds()))
 	for i := range t.Branches {
@@ -285,6 +287,8 @@ func decodeRecord(b []byte) (*Record, error) {
 			t.IdempotencyKey = d.text(v)
 		case fieldOwner:
 			t.Owner = d.text(v)
+		case fieldReady:
+			t.Ready = d.time(v)
 		case fieldBegan, fieldGranted, fieldDecided, fieldEnded, fieldAge:
 			*times(t)[field-fieldBegan] = d.time(v)
 		case fieldTimeout:

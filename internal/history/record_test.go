@@ -17,12 +17,13 @@ func TestRecordKeepsEveryField(t *testing.T) {
 	tx, b := &in.Transaction, &in.Transaction.Branches[0]
 	in.ArchivedMs, tx.ID, b.ID, tx.Timeout, tx.IdleTimeout = startMs, in.ID.String(), "1", time.Second, time.Minute
 	stamps := times(tx)
-	for _, at := range append(stamps[:], &b.Settlement.At) {
+	for _, at := range append(stamps[:], &tx.Ready, &b.Settlement.At) {
 		*at = at.Truncate(time.Millisecond)
 	}
 	encoded := in.appendTo(nil)
 
 	tx.WaitsFor, tx.Replayed, tx.Releases, tx.ReleasesOf, tx.StepResults = nil, false, nil, "", nil
+	tx.AwaitsLocalCommit, tx.Mark = false, "" // only an undecided transaction has them
 	b.Results, b.Result, b.Payloads, b.Omitted, b.Withheld = nil, nil, nil, false, false
 	b.Attempts, b.RetryAt, b.FailingSince, b.Queued = 0, time.Time{}, time.Time{}, false
 	b.Settlement.DryRun, b.Settlement.Force = false, false
