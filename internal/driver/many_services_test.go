@@ -3,6 +3,7 @@ package driver_test
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"slices"
 	"sync"
@@ -130,5 +131,19 @@ func TestMetricsOfManyServicesAreBoundedAndNameTheOneThatFails(t *testing.T) {
 		if metrics["assent_"+name][broken.name] == 0 {
 			t.Errorf("%s, which an alert needs, does not show the failing service", name)
 		}
+	}
+}
+
+func TestMetricsOfManyServicesNameTheOneWithAnUnsafeOperation(t *testing.T) {
+	o, f := startObserved(t, 1), newFake(t, "bank")
+	listing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"branches":[],"unsafe_operations":{"debit":"it has no cancel"}}`)
+	}))
+	defer listing.Close()
+	o.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
+	o.registerMany(f, 0, 1100)
+	o.eventually("the listing is read", func() bool { return len(o.driver.SweepReport().Unsafe) == 1 })
+	if got := o.byService()["assent_service_unsafe_operations"][f.name]; got != 1 {
+		t.Errorf("%v unsafe operations, want 1", got)
 	}
 }

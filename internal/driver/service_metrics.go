@@ -83,7 +83,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	healthy := func(s wire.Service) bool {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
-			lost[s.Name]+split[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
+			lost[s.Name]+split[s.Name]+unsafe[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
 	}
 	if len(services) > maxShownServices {
 		services = slices.DeleteFunc(services, healthy)
