@@ -54,10 +54,8 @@ public final class LocalCommit {
     }
     deadline = options.nextDeadline(Assent.SUBMIT_TIMEOUT);
     String statement = submit(options, operations, deadline);
-    // The mark takes a transaction without an id for autocommit mode, and one that has changed no row has none yet.
-    String before = Dialect.of(connection) == Dialect.POSTGRESQL ? "SELECT pg_current_xact_id(); " : "";
     try {
-      Sql.execute(connection, before + statement);
+      Sql.execute(connection, statement);
     } catch (SQLException e) {
       boolean foreign = String.valueOf(e.getSQLState()).matches("AS010|3F000|42883|42000");
       String hint = foreign ? ": check that the agent of " + service + " uses this database" : "";

@@ -347,9 +347,14 @@ class LocalCommitTest {
   }
 
   @Test
-  void transactionThatHasChangedNoRowCanDecide() throws Exception {
-    checkout.run(() -> commits.add(PATIENT, debit(1)));
-    Await.equal(List.of("1"), () -> bank.query("SELECT amount FROM debit"));
+  void commitThatIsRepeatedWithoutItsWorkPaysNothing() throws Exception {
+    try (Connection connection = context.getBean(DataSource.class).getConnection()) {
+      connection.setAutoCommit(false);
+      Postgres.update(connection, "INSERT INTO purchase VALUES (1, 1)");
+      assertThrows(AbortedException.class, () -> assent.commit("shop-db", connection, PATIENT, List.of(debit(1000))));
+      failure(SQLException.class, "written nothing", () -> assent.commit("shop-db", connection, PATIENT, List.of(debit(1))));
+    }
+    audit();
   }
 
   @Test
