@@ -52,7 +52,7 @@ func Scope(service, token string) string {
 	return hex.EncodeToString(sum[:8]) + "-" + incarnation
 }
 
-// ValidIdentity reports whether a service's identity may appear in a mark. Whoever registers the service chooses it.
+// ValidIdentity reports whether a service's identity may appear in a mark. It comes from the registration, so it is untrusted.
 func ValidIdentity(identity string) bool {
 	return identity != "" && strings.Trim(identity, "0123456789abcdef") == ""
 }

@@ -63,7 +63,7 @@ type Message struct {
 	Needs      []lock.Need `json:"Needs"`      // ask: the folded lock set, in key order
 	Token      uint64      `json:"Token"`      // granted: the fencing token; release: the sender's grant counter
 	Service    string      `json:"Service"`    // the service concerned; in release and released, empty means all
-	Waiting    bool        `json:"Waiting"`    // release, released, refused: about the wait; give way: a deadlock victim
+	Waiting    bool        `json:"Waiting"`    // release, released, refused: about the wait; MessageGiveWay: a deadlock victim
 	Key        string      `json:"Key"`        // blocked, give way: the key, including its service
 	Mode       string      `json:"Mode"`       // blocked, give way: a name that lock.ParseMode accepts
 	Behind     []txnid.ID  `json:"Behind"`     // blocked: some of the blockers; give way: the older transaction
