@@ -55,7 +55,8 @@ func takeSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func()
 	leave := func() {
 		poolShares.mu.Lock()
 		defer poolShares.mu.Unlock()
-		if share.users--; share.users == 0 {
+		share.users--
+		if share.users == 0 {
 			delete(poolShares.of, db)
 		}
 	}

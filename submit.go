@@ -162,7 +162,8 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 				if t, err := c.Get(ctx, body.ID); err == nil && (t.State == "committed" || t.Committed() && !s.Completed) {
 					return t, nil
 				}
-				if accepted = true; !sleep(ctx, pause) {
+				accepted = true
+				if !sleep(ctx, pause) {
 					return nil, unknown(body.ID, ended(ctx), &Transaction{State: "committing"})
 				}
 				continue // resubmit until the response comes from the transaction's record

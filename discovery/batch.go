@@ -165,7 +165,8 @@ func (q *batcher) abandon(l *line) {
 	}
 	l.finished = true // take skips it if it is still queued
 	if b := l.batch; b != nil {
-		if b.waiting--; b.waiting == 0 {
+		b.waiting--
+		if b.waiting == 0 {
 			b.cancel()
 		}
 	}
@@ -206,7 +207,8 @@ func (n *Nodes) probeBatches(e *endpoint, cluster string) {
 	q := &e.batcher
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.probing, q.usable = false, err == nil; q.usable {
+	q.probing, q.usable = false, err == nil
+	if q.usable {
 		q.backoff = 0
 		return
 	}
@@ -285,7 +287,8 @@ func (q *batcher) take(cancel context.CancelFunc) *batch {
 		b.lines, size = append(b.lines, l), size+len(l.text)
 		return true
 	})
-	if b.waiting = len(b.lines); b.waiting == 0 {
+	b.waiting = len(b.lines)
+	if b.waiting == 0 {
 		q.sending = false
 		return nil
 	}
@@ -407,7 +410,8 @@ func readResponses(body io.Reader, count int, maxBytes int64, deliver func(int, 
 		for text = text[:0]; errors.Is(err, bufio.ErrBufferFull); {
 			var part []byte
 			part, err = in.ReadSlice('\n')
-			if size += int64(len(part)); size <= maxBytes+envelopeBytes {
+			size += int64(len(part))
+			if size <= maxBytes+envelopeBytes {
 				text = append(text, part...)
 			}
 		}

@@ -294,7 +294,8 @@ func (n *Nodes) verifyClusterLocked(e *endpoint) error {
 		return n.excludeLocked(e, errForeign)
 	}
 	if v := e.view; v != nil {
-		if e.view = nil; !n.cfg.Static {
+		e.view = nil
+		if !n.cfg.Static {
 			return n.adoptViewLocked(e, v)
 		}
 	}

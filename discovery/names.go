@@ -117,7 +117,8 @@ func (n *Names) runLookup(host string, h *hostEntry, l *pendingLookup) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if h.current = nil; l.err == nil {
+	h.current = nil
+	if l.err == nil {
 		h.last = l.addresses
 	}
 	close(l.done)
@@ -258,7 +259,8 @@ func (r *race) run(ctx context.Context) (net.Conn, error) {
 				r.names.mark(r.host, got.address, false)
 				return got.conn, nil
 			}
-			if ended++; first == nil {
+			ended++
+			if first == nil {
 				first = got.err
 			}
 			r.names.mark(r.host, got.address, true)

@@ -319,7 +319,8 @@ func (n *Nodes) resolve(ctx context.Context, urls []*url.URL) ([]lookupResult, e
 		select {
 		case r := <-resolved:
 			results[r.i] = r.lookupResult
-			if pending--; r.err == nil {
+			pending--
+			if r.err == nil {
 				known++
 			}
 		case <-enough.C:

@@ -129,7 +129,8 @@ func (n *Nodes) adoptViewLocked(from *endpoint, v *view) error {
 			incomplete = true
 			continue // it has not advertised its client address yet
 		}
-		if u = n.usableURLLocked(u, m.Protection == "upgrading"); u == nil {
+		u = n.usableURLLocked(u, m.Protection == "upgrading")
+		if u == nil {
 			continue
 		}
 		e := n.endpointLocked(u, "")

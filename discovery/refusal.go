@@ -72,7 +72,8 @@ func (r *RefusedError) readDetail(raw json.RawMessage) {
 	// Fake coordinators in the tests of services omit the domain.
 	if d.Reason != "" && (d.Domain == errorDomain || d.Domain == "") && r.Reason == "" {
 		r.Reason, r.Hint, r.Leader = d.Reason, d.Metadata["hint"], d.Metadata["leader_http"]
-		if delete(d.Metadata, "hint"); len(d.Metadata) > 0 {
+		delete(d.Metadata, "hint")
+		if len(d.Metadata) > 0 {
 			r.Details = d.Metadata
 		}
 	}

@@ -137,7 +137,8 @@ func (n *Nodes) Do(ctx context.Context, r *Request) (*Answer, error) {
 			if response.Status != http.StatusMisdirectedRequest {
 				n.recordLostResponse(r, cluster)
 			}
-			if misdirected++; misdirected > maxMisdirected {
+			misdirected++
+			if misdirected > maxMisdirected {
 				return nil, fmt.Errorf("%s: %w", e.name, errForeign)
 			}
 			continue

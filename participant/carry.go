@@ -100,7 +100,8 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 		batch.GrowStack()
 		a := result{err: errors.New("the service exited the goroutine that ran its work")}
 		defer func() {
-			if a.panic = recover(); a.panic != nil {
+			a.panic = recover()
+			if a.panic != nil {
 				cause := fmt.Errorf("%v", a.panic)
 				redacted := c.Redact(cause)
 				if redacted != cause.Error() {
@@ -259,7 +260,8 @@ func (w *jobTracker) leave(t *turn, c *Call) {
 
 // dropUser removes a user of the turn, and deletes the turn if it was the last. w.mu must be held.
 func (w *jobTracker) dropUser(t *turn, c *Call) {
-	if t.users--; t.users == 0 {
+	t.users--
+	if t.users == 0 {
 		delete(w.turns, keyOf(c))
 	}
 }

@@ -159,7 +159,8 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "in-doubt":
 		method = http.MethodGet
 	case string(PhaseDo), string(PhaseUndo), string(PhaseValidate):
-		if isAction = h.servesAction(actionNameIn(r.URL.Path), Phase(route)); !isAction {
+		isAction = h.servesAction(actionNameIn(r.URL.Path), Phase(route))
+		if !isAction {
 			serve.Fail(w, http.StatusNotFound, "no such action: want actions/NAME/do, or undo or validate if the action supports them")
 			return
 		}
@@ -334,7 +335,8 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if after := q.Get("after"); after != "" {
 		dir, number := path.Split(after)
 		n, err := strconv.ParseUint(number, 10, 32)
-		if transaction = path.Clean(dir); err != nil || !protocol.ValidID(transaction) {
+		transaction = path.Clean(dir)
+		if err != nil || !protocol.ValidID(transaction) {
 			serve.Fail(w, http.StatusBadRequest, "after: not transaction/branch")
 			return
 		}

@@ -66,7 +66,8 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 	}
 	switch c.Phase {
 	case PhasePrepare:
-		if c.Own = w.Own; c.Own {
+		c.Own = w.Own
+		if c.Own {
 			if len(w.Operations) > 0 || w.Executed != 0 || w.OnePhase {
 				return nil, errors.New("own: such a prepare has no operations, and is never one_phase")
 			}
@@ -101,7 +102,8 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 	case len(c.Digest) != 2*sha256.Size:
 		return nil, fmt.Errorf("digest: not %d hex digits", 2*sha256.Size)
 	}
-	if c.Count = len(w.Operations); w.Count != nil {
+	c.Count = len(w.Operations)
+	if w.Count != nil {
 		c.Count = *w.Count
 	}
 	c.Operations = make([]json.RawMessage, len(w.Operations))

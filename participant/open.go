@@ -160,7 +160,8 @@ func (o *openBranches) handOver(b *openBranch) {
 
 // dropUser removes a user, and deletes the branch if it is unused and not open. o.mu must be held.
 func (o *openBranches) dropUser(b *openBranch) {
-	if b.users--; b.users == 0 && b.stop == nil {
+	b.users--
+	if b.users == 0 && b.stop == nil {
 		delete(o.branches, b.key)
 	}
 }

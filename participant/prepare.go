@@ -176,7 +176,8 @@ func (p *Participant) handle(ctx context.Context, tx *sql.Tx, c *Call) ([]json.R
 	size := 0
 	results = slices.Clone(results) // the slice belongs to the service
 	for i, r := range results {
-		if results[i] = orNull(r); !json.Valid(results[i]) {
+		results[i] = orNull(r)
+		if !json.Valid(results[i]) {
 			return nil, fmt.Errorf("result %d of the handler is not valid JSON", i)
 		}
 		size += len(results[i])

@@ -99,7 +99,8 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	if response.Status != http.StatusOK {
 		return healthy
 	}
-	if healthy.Known = true; now.State == "draining" {
+	healthy.Known = true
+	if now.State == "draining" {
 		healthy.Draining = true
 		return healthy
 	}

@@ -33,7 +33,8 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 	if r.HTTP.Vote != "" && !now.Registered && (err == nil || tooNew()) {
 		nodes.Logger().InfoContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered without own branches", "service", service)
 	}
-	if accepted.Older = lacks; !tooNew() {
+	accepted.Older = lacks
+	if !tooNew() {
 		return accepted, err
 	}
 	reduced, losses := r.withoutLevel9()

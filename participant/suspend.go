@@ -151,7 +151,8 @@ func (p *Participant) executeOne(ctx context.Context, c *Call, b *openBranch, op
 	if err != nil {
 		return nil, fmt.Errorf("execute: %w", err)
 	}
-	if result = orNull(result); !json.Valid(result) {
+	result = orNull(result)
+	if !json.Valid(result) {
 		return nil, fmt.Errorf("the result of operation %d is not valid JSON", branch.Executed)
 	}
 	return result, nil

@@ -136,7 +136,8 @@ func (d *demoCmd) loadShop(ctx context.Context, s *shop.Shop, logf func(string, 
 		}
 	}()
 	killErr := d.killShop(ctx, s, load, logf)
-	if killing.Store(false); killErr != nil {
+	killing.Store(false)
+	if killErr != nil {
 		stop()
 	}
 	progress := time.NewTicker(progressInterval(os.Stdout, 2*time.Second))

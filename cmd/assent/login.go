@@ -49,7 +49,8 @@ func (a *auditFile) Write(line []byte) (int, error) {
 	if err != nil && !a.failing {
 		a.log.Error("cannot write to --audit-log; writing its entries to this log for now", "error", err)
 	}
-	if a.failing = err != nil; a.failing {
+	a.failing = err != nil
+	if a.failing {
 		return a.fallback.Write(line)
 	}
 	return len(line), nil

@@ -36,7 +36,8 @@ func table(out io.Writer, head ...string) *tabwriter.Writer {
 
 func row(w io.Writer, cells ...string) {
 	for i, c := range cells {
-		if cells[i] = quoteIfNeeded(c); c == "" {
+		cells[i] = quoteIfNeeded(c)
+		if c == "" {
 			cells[i] = "-"
 		}
 	}

@@ -35,7 +35,8 @@ var subjectName = regexp.MustCompile(`^\w[\w.-]{0,62}$`)
 // parseSubject parses NAME[=NAME+NAME...] into a certificate's subject and its subject alternative names.
 func parseSubject(text string) (subject string, names []string, err error) {
 	subject, rest, named := strings.Cut(text, "=")
-	if subject = typed.Value(subject); !subjectName.MatchString(subject) {
+	subject = typed.Value(subject)
+	if !subjectName.MatchString(subject) {
 		return "", nil, fmt.Errorf("%q does not begin with a name: use up to 63 letters, digits, '-', '_' and '.', as in n1=10.0.0.1", text)
 	}
 	if named {

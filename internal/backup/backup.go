@@ -128,7 +128,8 @@ func (w *Writer) Part(size int64, from func(put func([]byte) error) error) error
 	w.write(to, binary.BigEndian.AppendUint64(head, uint64(size)))
 	left := size
 	err := from(func(b []byte) error {
-		if left -= int64(len(b)); left < 0 {
+		left -= int64(len(b))
+		if left < 0 {
 			return fmt.Errorf("backup: more than the %d bytes of shard %d", size, w.next)
 		}
 		w.write(to, b)

@@ -202,7 +202,8 @@ func (b *requests) build(ctx context.Context, u *url.URL, c *Call) *http.Request
 	r.Header = make(http.Header, len(b.shared.Header)+len(c.Names))
 	maps.Copy(r.Header, b.shared.Header)
 	for i, name := range c.Names {
-		if name = http.CanonicalHeaderKey(name); CallHeader(name) {
+		name = http.CanonicalHeaderKey(name)
+		if CallHeader(name) {
 			r.Header[name] = c.Values[i : i+1 : i+1]
 		}
 	}

@@ -339,7 +339,8 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 		}
 		v := wire.Member{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: "down", Draining: m.Draining, Level: m.Level}
 		s, up := c.statusOf(m.ID)
-		if v.Protection = s.Protection; m.ID == c.self.Member {
+		v.Protection = s.Protection
+		if m.ID == c.self.Member {
 			v.Protection = c.self.Protection
 		}
 		if up || m.ID == c.self.Member || c.via(m.ID) != "" {

@@ -121,7 +121,8 @@ func (f *refiller) round() (progress bool) {
 		f.stalled = time.Time{}
 		return false
 	}
-	if f.asked = time.Now(); f.stalled.IsZero() {
+	f.asked = time.Now()
+	if f.stalled.IsZero() {
 		f.stalled = f.asked
 	}
 	members := f.others(f.r)

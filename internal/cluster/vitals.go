@@ -31,7 +31,8 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 			list[i] = own
 			continue
 		}
-		if list[i] = c.vitalsFromStatus(r, m); c.reachable(m) {
+		list[i] = c.vitalsFromStatus(r, m)
+		if c.reachable(m) {
 			all.Go(func() {
 				if v, err := vitalsCall.send(ctx, c, m, 0, true); err == nil {
 					list[i] = v

@@ -79,7 +79,8 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 	for _, n := range d.Nodes {
 		if n.ID == s.Leader && !n.down() {
 			n.Leads++
-			if row.Leader, ahead = n, n.replica(s.Shard); ahead != nil && n.Vitals.Answered {
+			row.Leader, ahead = n, n.replica(s.Shard)
+			if ahead != nil && n.Vitals.Answered {
 				row.Open = number(ahead.Open)
 			}
 		}

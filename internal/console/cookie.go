@@ -26,7 +26,8 @@ func (v *pageRequest) cookie(name string) string {
 		if err != nil {
 			break
 		}
-		if escaped += c.Value; len(c.Value) < maxCookieBytes {
+		escaped += c.Value
+		if len(c.Value) < maxCookieBytes {
 			break
 		}
 	}
@@ -41,7 +42,8 @@ func (v *pageRequest) setCookie(name, value string) {
 	for _, suffix := range cookieParts {
 		n := min(len(rest), maxCookieBytes)
 		c := &http.Cookie{Name: v.cookieName(name + suffix), Value: rest[:n], HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: v.usesTLS()}
-		if rest = rest[n:]; n == 0 {
+		rest = rest[n:]
+		if n == 0 {
 			if _, err := v.r.Cookie(c.Name); err != nil {
 				continue
 			}

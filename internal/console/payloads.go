@@ -45,7 +45,8 @@ type formPayload struct {
 }
 
 func (f *form) addPayload(id string, b *wire.Branch) {
-	if f.Withheld = f.Withheld || b.Withheld; len(b.Payloads) > 0 {
+	f.Withheld = f.Withheld || b.Withheld
+	if len(b.Payloads) > 0 {
 		f.Payloads = append(f.Payloads, formPayload{valueOf(b.Action, &f.payloadBytes, b.Payloads...), id, b.ID})
 	}
 }

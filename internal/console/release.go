@@ -34,7 +34,8 @@ func previewRelease(ctx context.Context, v *pageRequest) (view, error) {
 			return view{}, err
 		}
 		e := countedEffect(len(list.Transactions), kind.one, kind.many, kind.text)
-		if e.Link, e.Care = link("transactions", "state", kind.state), kind.warn; list.NextPageToken != "" {
+		e.Link, e.Care = link("transactions", "state", kind.state), kind.warn
+		if list.NextPageToken != "" {
 			e.Text = "or more " + e.Text
 		}
 		f.add(e)

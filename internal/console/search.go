@@ -100,7 +100,8 @@ func (v *pageRequest) search(ctx context.Context, q wire.SearchQuery) (all wire.
 			return wire.SearchPage{}, err
 		}
 		all.Transactions, all.NextPageToken, all.History = append(all.Transactions, page.Transactions...), page.NextPageToken, page.History
-		if q.PageToken, q.PageSize = page.NextPageToken, q.PageSize-len(page.Transactions); q.PageToken == "" || q.PageSize <= 0 {
+		q.PageToken, q.PageSize = page.NextPageToken, q.PageSize-len(page.Transactions)
+		if q.PageToken == "" || q.PageSize <= 0 {
 			break
 		}
 	}
@@ -124,7 +125,8 @@ func (v *pageRequest) completeID(ctx context.Context, suffix string) (string, er
 					ids = append(ids, id)
 				}
 			}
-			if q.PageToken = page.NextPageToken; q.PageToken == "" {
+			q.PageToken = page.NextPageToken
+			if q.PageToken == "" {
 				break
 			}
 		}

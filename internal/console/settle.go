@@ -120,7 +120,8 @@ func previewSettleBranch(ctx context.Context, v *pageRequest) (view, error) {
 	}
 	dryRun := wire.Settlement{Outcome: d.Answers[0].Value, Reason: "preview", DryRun: true}
 	after, err := v.api.Settle(ctx, t.ID, b.ID, dryRun)
-	if dryRun.Force = hasReason(err, reason.StillAnswers); dryRun.Force {
+	dryRun.Force = hasReason(err, reason.StillAnswers)
+	if dryRun.Force {
 		f.Questions = append(f.Questions, forceQuestion)
 		after, err = v.api.Settle(ctx, t.ID, b.ID, dryRun)
 	}

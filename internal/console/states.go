@@ -115,7 +115,8 @@ func summarizeStatus(t *wire.Transaction) statusSummary {
 		return s
 	}
 	class := "run"
-	if s.Awaited = firstBranch(t, branch.Fails); s.Awaited != nil {
+	s.Awaited = firstBranch(t, branch.Fails)
+	if s.Awaited != nil {
 		class, s.Said = "wait grave", s.Awaited.LastError
 	} else {
 		s.Awaited = firstBranch(t, branch.Owes)

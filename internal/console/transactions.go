@@ -159,7 +159,8 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 	}
 	d.Withins = optionTags(append([]option{unbounded}, withinOptions...), v.Query.Get("within"))
 	states := stateOptions
-	if v.static = q.Searches() || readings != nil; v.static { // a search has no filter for all open states at once
+	v.static = q.Searches() || readings != nil
+	if v.static { // a search has no filter for all open states at once
 		states = slices.DeleteFunc(slices.Clone(states), func(o option) bool { return o.Value == "open" })
 	}
 	if d.State == "" && q.Reason != "" || v.static && (d.State == "" || d.State == "open") { // these filters are mainly for ended transactions
@@ -169,7 +170,8 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 	d.Ended = d.State == "all" || d.State == "committed" || d.State == "aborted"
 	d.Clear = v.without("after", "service", "reason", "age", "within")
 	order := "oldest first"
-	if q.Newest = d.Ended; q.Newest {
+	q.Newest = d.Ended
+	if q.Newest {
 		order = "newest first"
 	}
 	if d.State != "open" && d.State != "all" {

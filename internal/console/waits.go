@@ -44,7 +44,8 @@ func readWaits(ctx context.Context, v *pageRequest) (view, error) {
 	if id := v.Query.Get("behind"); id == "" {
 		d.Roots = len(roots)
 		for _, w := range roots {
-			if d.Waiting += w.Behind; w.Lock != nil {
+			d.Waiting += w.Behind
+			if w.Lock != nil {
 				d.Waiting++
 			}
 		}

@@ -70,7 +70,8 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 		}
 		switch {
 		case err == nil:
-			if out.Locks, out.Declared = locks, out.Declared || current; fitting == nil {
+			out.Locks, out.Declared = locks, out.Declared || current
+			if fitting == nil {
 				fitting = s
 			}
 			continue
@@ -231,7 +232,8 @@ func (r *Rules) operationsHint() string {
 		names = slices.AppendSeq(names, maps.Keys(s.operations))
 	}
 	slices.Sort(names)
-	if names = slices.Compact(names); len(names) > shown {
+	names = slices.Compact(names)
+	if len(names) > shown {
 		names = append(names[:shown], fmt.Sprintf("and %d more", len(names)-shown))
 	}
 	return `set "op" to one of: ` + strings.Join(names, ", ")

@@ -53,7 +53,8 @@ func parseTemplate(l wire.DeclaredLock, params []param) (template, error) {
 			if opened != closed || strings.Contains(literal, "}") {
 				return t, errors.New("its braces do not match")
 			}
-			if pieces, text, segment = append(pieces, piece{literal, -1}), text+literal, rest; !opened {
+			pieces, text, segment = append(pieces, piece{literal, -1}), text+literal, rest
+			if !opened {
 				break
 			}
 			i := slices.IndexFunc(params, func(p param) bool { return p.name == name })
@@ -63,7 +64,8 @@ func parseTemplate(l wire.DeclaredLock, params []param) (template, error) {
 			if params[i].Optional {
 				return t, fmt.Errorf("%q is optional, but a parameter that a lock uses must be required", name)
 			}
-			if placeholders++; params[i].List {
+			placeholders++
+			if params[i].List {
 				lists++
 			}
 			pieces, text = append(pieces, piece{param: i}), text+"x"

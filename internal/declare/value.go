@@ -165,7 +165,8 @@ type decimal struct {
 // parseDecimal accepts what JSON and SQL accept as a decimal number, with blanks around it.
 func parseDecimal(text string) (d decimal, ok bool) {
 	text = strings.Trim(text, " ")
-	if text, d.negative = strings.CutPrefix(text, "-"); !d.negative {
+	text, d.negative = strings.CutPrefix(text, "-")
+	if !d.negative {
 		text = strings.TrimPrefix(text, "+")
 	}
 	if at := strings.IndexAny(text, "eE"); at >= 0 {
@@ -182,7 +183,8 @@ func parseDecimal(text string) (d decimal, ok bool) {
 	}
 	d.digits = strings.TrimRight(all, "0")
 	d.exponent += len(all) - len(d.digits) - len(fraction)
-	if d.digits = strings.TrimLeft(d.digits, "0"); d.digits == "" {
+	d.digits = strings.TrimLeft(d.digits, "0")
+	if d.digits == "" {
 		return decimal{}, true
 	}
 	return d, true

@@ -122,7 +122,8 @@ func (d *Driver) openChecked(ctx context.Context, c txn.Open, q *wire.Check, cla
 func (d *Driver) unlessBegun(ctx context.Context, id txnid.ID, refused *reason.Error) *reason.Error {
 	expired := false
 	if err := d.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.UnderWay(id) }, func(sh *shard.Shard) {
-		if expired = sh.State().Expired(id); sh.State().Get(id) != nil {
+		expired = sh.State().Expired(id)
+		if sh.State().Get(id) != nil {
 			refused = nil
 		}
 	}); err != nil {

@@ -20,7 +20,8 @@ func (d *Driver) BackupAt(ctx context.Context, at uint32) (*txn.IndexedCapture, 
 	}
 	var c *txn.Capture
 	err = d.lead(ctx, at, func(sh *shard.Shard) { c = sh.State().Capture() })
-	if leave(); err != nil {
+	leave()
+	if err != nil {
 		return nil, err
 	}
 	indexed := c.Index()

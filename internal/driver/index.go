@@ -153,7 +153,8 @@ func (x *index) remove(l *shard.Listed) {
 		if list == nil {
 			return // already removed: two branches have the same service
 		}
-		if list.Delete(l.Txn); list.Len() == 0 {
+		list.Delete(l.Txn)
+		if list.Len() == 0 {
 			delete(x.lists, name)
 		}
 	})

@@ -43,7 +43,8 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 		if shown.Address == "" && len(instance.Actions) > 0 {
 			shown.Address = instance.Actions[0].DoURL
 		}
-		if shown.Outdated = !bytes.Equal(instance.Operations, v.Operations); shown.Outdated {
+		shown.Outdated = !bytes.Equal(instance.Operations, v.Operations)
+		if shown.Outdated {
 			shown.Operations = slices.Sorted(maps.Keys(decodeDeclarations(instance.Operations).Operations))
 		}
 		out.Instances = append(out.Instances, shown)

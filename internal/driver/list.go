@@ -63,7 +63,8 @@ func merge[T any](l Lists, size int, order func(a, b *T) int, part func(at uint3
 				if p.list, err = part(uint32(at), p.last, share); err != nil {
 					return nil, err
 				}
-				if p.done = len(p.list) <= share; !p.done {
+				p.done = len(p.list) <= share
+				if !p.done {
 					p.last = &p.list[share]
 				}
 			}
@@ -91,7 +92,8 @@ func (l Lists) Transactions(ctx context.Context, q wire.ListQuery) (wire.Transac
 	size := pageSize(q.PageSize)
 	list, err := merge(l, size, order, func(at uint32, behind *wire.Transaction, size int) ([]wire.Transaction, error) {
 		q := q
-		if q.PageSize = size; behind != nil {
+		q.PageSize = size
+		if behind != nil {
 			q.PageToken = behind.ID
 		}
 		part, err := l.Parts.TransactionsAt(ctx, at, q)
@@ -127,7 +129,8 @@ func (l Lists) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, erro
 	size := pageSize(q.PageSize)
 	list, err := merge(l, size, order, func(at uint32, behind *placed, size int) ([]placed, error) {
 		q := q
-		if q.PageSize = size; behind != nil {
+		q.PageSize = size
+		if behind != nil {
 			q.PageToken = behind.at.String()
 		}
 		part, err := l.Parts.LocksAt(ctx, at, q)
@@ -259,7 +262,8 @@ func (d *Driver) lead(ctx context.Context, at uint32, f func(*shard.Shard)) erro
 	}
 	leading := false
 	err := d.runners[at].run(ctx, func(sh *shard.Shard) {
-		if leading = sh.Leading(); leading {
+		leading = sh.Leading()
+		if leading {
 			f(sh)
 		}
 	})
@@ -340,7 +344,8 @@ func (d *Driver) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery
 			limit = max(limit, siftedAtOnce)
 		}
 		found := d.runners[at].index.page(q.Service, states, after, limit, q.Newest)
-		if more = len(found) == limit; len(found) > 0 {
+		more = len(found) == limit
+		if len(found) > 0 {
 			after = found[len(found)-1].ID
 		}
 		if search != nil {
@@ -461,7 +466,8 @@ func (d *Driver) LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wi
 		if err != nil {
 			return nil, err
 		}
-		if more = len(keys) == limit; more {
+		more = len(keys) == limit
+		if more {
 			from = keys[limit-1] + "\x00"
 		}
 		for len(keys) > 0 {
@@ -498,7 +504,8 @@ func (d *Driver) lockKeys(ctx context.Context, at uint32, from string, limit int
 			if key >= from && match(key, waiters) {
 				keys = append(keys, key)
 			}
-			if looked++; looked%keysPerTurn == 0 && !pause(struct{}{}) {
+			looked++
+			if looked%keysPerTurn == 0 && !pause(struct{}{}) {
 				return
 			}
 		}
@@ -510,7 +517,8 @@ func (d *Driver) lockKeys(ctx context.Context, at uint32, from string, limit int
 			if table == nil {
 				table = sh.State()
 			}
-			if replaced = table != sh.State(); !replaced {
+			replaced = table != sh.State()
+			if !replaced {
 				_, more = next()
 			}
 		})

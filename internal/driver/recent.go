@@ -66,7 +66,8 @@ func percentile99(counts map[time.Duration]int) (took time.Duration, total int) 
 	}
 	within := 0
 	for _, took = range times {
-		if within += counts[took]; 100*within >= 99*total {
+		within += counts[took]
+		if 100*within >= 99*total {
 			break
 		}
 	}

@@ -146,7 +146,8 @@ func (r *runner) gather() {
 		return
 	}
 	for range yieldsPerTurn {
-		if runtime.Gosched(); len(r.inbox) == 0 {
+		runtime.Gosched()
+		if len(r.inbox) == 0 {
 			return
 		}
 		r.drain()

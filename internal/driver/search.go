@@ -88,7 +88,8 @@ func (x *index) narrow(found []*txn.Txn, f *history.Filter) (left []*txn.Txn, be
 			return true
 		}
 		if f.IDSuffix != "" {
-			if text = t.ID.Append(text[:0]); string(text[len(text)-len(f.IDSuffix):]) != f.IDSuffix {
+			text = t.ID.Append(text[:0])
+			if string(text[len(text)-len(f.IDSuffix):]) != f.IDSuffix {
 				return true
 			}
 		}

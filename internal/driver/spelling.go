@@ -23,7 +23,8 @@ func respelled(payloads [][]byte) (others [][][]byte) {
 	for _, spell := range spellings {
 		other := make([][]byte, len(payloads))
 		for i, p := range payloads {
-			if other[i] = p; json.Valid(p) {
+			other[i] = p
+			if json.Valid(p) {
 				other[i] = spell(p)
 			}
 		}

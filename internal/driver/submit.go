@@ -157,7 +157,8 @@ func (d *Driver) whenRecorded(ctx context.Context, id txnid.ID, proposed func(*s
 	for range 2 {
 		pending := false
 		if err := d.home(id).run(ctx, func(sh *shard.Shard) {
-			if pending = proposed(sh); !pending {
+			pending = proposed(sh)
+			if !pending {
 				look(sh)
 			}
 		}); err != nil {
@@ -221,7 +222,8 @@ func (d *Driver) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Beg
 			b.Branches[at].Commuting = append(b.Branches[at].Commuting, position[at])
 		}
 		position[at]++
-		if ordered = ordered || op.Order != ""; op.Action == "" {
+		ordered = ordered || op.Order != ""
+		if op.Action == "" {
 			capable, covered = capable && v.Capabilities&txn.OnePhase != 0, covered && derived.covers && !derived.commutes
 		}
 		if derived.declared && len(op.Locks) == 0 {
@@ -390,7 +392,8 @@ func (d *Driver) need(service string, l wire.DeclaredLock) lock.Need {
 	case wire.Shared:
 		need.Mode = lock.S
 	case wire.Update:
-		if need.Mode = lock.U; d.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
+		need.Mode = lock.U
+		if d.Level() < txn.LevelUpdates { // earlier versions do not support lock.U
 			need.Mode = lock.UBefore
 		}
 	case wire.Commute:

@@ -46,7 +46,8 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 		} else if b := &t.Branches[at]; Doubtful(b) {
 			inDoubt = append(inDoubt, t.ID+"/"+b.ID+"/do")
 		}
-		if differ++; differ == 1 {
+		differ++
+		if differ == 1 {
 			first, f.Said = t, t.Branches[at].LastError
 		}
 	}

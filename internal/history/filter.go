@@ -127,7 +127,8 @@ func firstIDAt(t time.Time) txnid.ID {
 func step(id txnid.ID, by int) txnid.ID {
 	for i := len(id) - 1; i >= 0; i-- {
 		sum := int(id[i]) + by
-		if id[i] = byte(sum); sum == int(id[i]) {
+		id[i] = byte(sum)
+		if sum == int(id[i]) {
 			break
 		}
 	}

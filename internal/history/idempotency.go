@@ -147,10 +147,12 @@ func (s *Store) FindKey(ctx context.Context, shard uint32, owner, key string) (f
 			if g.Holders == 0 {
 				continue
 			}
-			if r.use(g); ctx.Err() != nil {
+			r.use(g)
+			if ctx.Err() != nil {
 				r.fail(ctx.Err())
 			}
-			if found.Holder = r.holder(wanted, owner, key); found.Holder != nil || r.err != nil {
+			found.Holder = r.holder(wanted, owner, key)
+			if found.Holder != nil || r.err != nil {
 				return
 			}
 		}

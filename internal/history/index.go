@@ -73,7 +73,8 @@ func (g *segment) writeIndex(to io.Writer) error {
 	}
 	write := func(t table, entries int, entry func(i int)) {
 		for i := range entries {
-			if entry(i); len(page)+t.entrySize > pageData || i == entries-1 {
+			entry(i)
+			if len(page)+t.entrySize > pageData || i == entries-1 {
 				endPage()
 			}
 		}
@@ -239,7 +240,8 @@ func (r *reader) encoded(from, to uint32) [][]byte {
 	}
 	list := make([][]byte, to-from)
 	for i := range list {
-		if list[i] = cutFrame(frames, r.salt); list[i] == nil {
+		list[i] = cutFrame(frames, r.salt)
+		if list[i] == nil {
 			r.fail(errChecksum)
 			return nil
 		}

@@ -40,7 +40,8 @@ func (s *Store) loadShard(shard uint32) {
 	known := map[string]bool{}
 	for _, e := range entries {
 		if g := parseSegment(dir, e.Name()); g != nil {
-			if known[g.path+indexSuffix] = true; !s.loadSealed(shard, g) {
+			known[g.path+indexSuffix] = true
+			if !s.loadSealed(shard, g) {
 				unsealed = append(unsealed, g)
 			}
 		}
@@ -129,7 +130,8 @@ func (s *Store) rebuild(shard uint32, old *segment) *segment {
 	g, intact := &segment{summary: summary{First: old.First}, path: old.path, salt: old.salt}, err == nil
 	for offset, encoded := range framesIn(content, g.salt) {
 		r, err := decodeRecord(encoded)
-		if intact = intact && err == nil && offset == int(g.Size) && r.Number == g.First+uint64(g.Count); !intact {
+		intact = intact && err == nil && offset == int(g.Size) && r.Number == g.First+uint64(g.Count)
+		if !intact {
 			break
 		}
 		g.note(r, frameHeader+len(encoded))

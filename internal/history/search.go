@@ -125,10 +125,12 @@ func (q *search) run(ctx context.Context, v *view, r *reader) {
 		if g.MaxID.Less(q.low) || q.high.Less(g.MinID) {
 			continue
 		}
-		if r.use(g); ctx.Err() != nil {
+		r.use(g)
+		if ctx.Err() != nil {
 			r.fail(ctx.Err())
 		}
-		if q.visit(r); r.err != nil {
+		q.visit(r)
+		if r.err != nil {
 			return
 		}
 	}
@@ -171,7 +173,8 @@ func (q *search) add(m match) {
 
 // endAt makes id the last one that the page covers.
 func (q *search) endAt(id txnid.ID) {
-	if q.through = id; q.Newest {
+	q.through = id
+	if q.Newest {
 		q.low = id
 	} else {
 		q.high = id

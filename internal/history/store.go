@@ -208,7 +208,8 @@ func (s *Store) Add(shard uint32, number, ms uint64, source Source) {
 			return
 		}
 		b.records[shard] = append(b.records[shard], queued{mark{number, ms}, source})
-		if b.count++; b.count == maxQueued {
+		b.count++
+		if b.count == maxQueued {
 			b.filled = s.cfg.Now()
 		}
 	})
@@ -331,7 +332,8 @@ func (s *Store) writeBatch() {
 // setHealth changes the report. The caller holds writing.
 func (s *Store) setHealth(edit func(*health)) {
 	h := *s.health.Load()
-	if edit(&h); h != *s.health.Load() {
+	edit(&h)
+	if h != *s.health.Load() {
 		s.health.Store(&h)
 	}
 }
@@ -345,7 +347,8 @@ func (s *Store) report(err error) {
 		case err == nil && h.failure != "":
 			s.cfg.Logger.Info("the history can be written again")
 		}
-		if h.failure = ""; err != nil {
+		h.failure = ""
+		if err != nil {
 			h.failure = err.Error()
 		}
 	})

@@ -41,7 +41,8 @@ func (v *view) wants(number uint64) bool {
 // with returns a view in which g is added, or replaces its earlier state.
 func (v view) with(g *segment) *view {
 	i, replaces := v.find(g.First)
-	if v.segments = slices.Clone(v.segments); replaces {
+	v.segments = slices.Clone(v.segments)
+	if replaces {
 		v.segments[i] = g
 	} else {
 		v.segments = slices.Insert(v.segments, i, g)

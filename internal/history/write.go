@@ -56,7 +56,8 @@ func (s *Store) writeQueued(shard uint32, list []queued) {
 		if !s.views[shard].Load().wants(q.Number) {
 			continue
 		}
-		if wanted++; a.err == nil && !s.health.Load().full {
+		wanted++
+		if a.err == nil && !s.health.Load().full {
 			r = Record{Number: q.Number, ArchivedMs: q.Ms}
 			q.source.Record(&r)
 			s.encoded = r.appendTo(s.encoded[:0])
@@ -102,7 +103,8 @@ func (a *appender) segmentFor(r *Record) (*segment, error) {
 		if g.sealed {
 			continue
 		}
-		if open++; idlest == nil || g.written.Before(idlest.written) {
+		open++
+		if idlest == nil || g.written.Before(idlest.written) {
 			idlest = g
 		}
 	}

@@ -61,7 +61,8 @@ func (p *Picker) Pick(shards int, keys []Key) int {
 		}
 	}
 	p.recent[best]++
-	if p.total++; p.total >= window*shards {
+	p.total++
+	if p.total >= window*shards {
 		p.total = 0
 		for i := range p.recent {
 			p.recent[i] /= 2

@@ -144,7 +144,8 @@ func (t *Table) checkNode(n *node) error {
 		if s.claim.granted() || s.claim.outstanding() != s {
 			return fmt.Errorf("%s waits elsewhere", s.claim.owner)
 		}
-		if queues = queues || !s.converts; queues && s.converts {
+		queues = queues || !s.converts
+		if queues && s.converts {
 			return fmt.Errorf("the conversion of %s stands behind another waiter", s.claim.owner)
 		}
 		if !s.mode.waitsFor(n.held(s), waiting.present) {

@@ -120,7 +120,8 @@ func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 	}
 	mode = s.mode
 	if covered {
-		if mode, needed = mode.below(cover); !needed {
+		mode, needed = mode.below(cover)
+		if !needed {
 			return 0, false, false
 		}
 	}
@@ -168,7 +169,8 @@ func (c *claim) link() error {
 		service := Service(s.key)
 		if c.slots[head].key != service {
 			var ok bool
-			if head, ok = c.find(service); !ok {
+			head, ok = c.find(service)
+			if !ok {
 				return fmt.Errorf("%q comes without a lock on its service", s.key)
 			}
 		}

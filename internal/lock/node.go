@@ -71,7 +71,8 @@ func (t *tally) add(m Mode) {
 }
 
 func (t *tally) remove(m Mode) {
-	if t.count[m]--; t.count[m] == 0 {
+	t.count[m]--
+	if t.count[m] == 0 {
 		t.present &^= m.bit()
 	}
 }

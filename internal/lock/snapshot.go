@@ -249,7 +249,8 @@ func (r *reader) draft() draft {
 	d := draft{claim: &claim{owner: owner, ageMs: r.uint()}}
 	if r.version > SnapshotVersion1 {
 		grown := r.byte()
-		if d.grown = grown == 1; grown > 1 {
+		d.grown = grown == 1
+		if grown > 1 {
 			r.fail("bad flag")
 		}
 	}

@@ -24,7 +24,8 @@ func (f *diskFile) zeroAhead(n int) error {
 		f.disk.reportFailure("stat", f.name, err)
 		return err
 	}
-	if f.filled = info.Size(); f.filled > f.written { // a recycled file
+	f.filled = info.Size()
+	if f.filled > f.written { // a recycled file
 		return nil
 	}
 	f.filled = f.written + zerosAhead

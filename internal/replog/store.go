@@ -68,7 +68,8 @@ func (d *database) each(kind byte, visit func(key, value []byte) error, prefix .
 	low := append([]byte{kind}, prefix...)
 	high := bytes.Clone(low)
 	for i := len(high) - 1; ; i-- {
-		if high[i]++; high[i] != 0 {
+		high[i]++
+		if high[i] != 0 {
 			break
 		}
 	}

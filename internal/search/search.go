@@ -80,7 +80,8 @@ func ParseFilters(labels []string, service, key string) (list []Reading, _ error
 		if service != "" && !strings.Contains(key, service+"=") { // the key orders/1 of the service orders is not its key 1
 			qualified = nil
 		}
-		if byKey = slices.Concat(bare, qualified); len(byKey) == 0 {
+		byKey = slices.Concat(bare, qualified)
+		if len(byKey) == 0 {
 			return nil, reason.InField(reason.New(reason.InvalidKey, "specify the key as it was declared; '/' is the whole service", "%v", lock.CheckKey(key)), "key")
 		}
 	}

@@ -100,7 +100,8 @@ func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
 		return reason.InField(reason.New(reason.InvalidAction, "omit it", "an action is not prepared"), operationField(i, "when"))
 	}
 	if b.Attempts != nil {
-		if op.Attempts = *b.Attempts; op.Attempts == 0 {
+		op.Attempts = *b.Attempts
+		if op.Attempts == 0 {
 			return reason.InField(reason.New(reason.InvalidField, "1 or more; if omitted, the action is retried until the timeout", "0 is out of range"), operationField(i, "attempts"))
 		}
 	}

@@ -143,7 +143,8 @@ func readLines(body io.Reader, l *Limits, visit func(n int, line []byte, err err
 			var part []byte
 			part, err = in.ReadSlice('\n')
 			part = bytes.TrimSuffix(part, []byte{'\n'})
-			if size += len(part); size <= l.MaxRequestBytes {
+			size += len(part)
+			if size <= l.MaxRequestBytes {
 				line = append(line, part...)
 			}
 		}
@@ -286,7 +287,8 @@ func (b *batch) respond(w http.ResponseWriter, cancel func()) {
 				if failed == nil {
 					_, failed = to.Write(out)
 				}
-				if out = out[:0]; cap(out) > 2*chunkBytes {
+				out = out[:0]
+				if cap(out) > 2*chunkBytes {
 					out = nil
 				}
 			}
@@ -296,7 +298,8 @@ func (b *batch) respond(w http.ResponseWriter, cancel func()) {
 			}
 			taken[i] = lineResult{}
 		}
-		if b.pending -= len(taken); b.pending > 0 && failed == nil { // returning flushes the last write
+		b.pending -= len(taken)
+		if b.pending > 0 && failed == nil { // returning flushes the last write
 			failed = control.Flush()
 		}
 	}

@@ -79,7 +79,8 @@ func addDetail(s *statuspb.Status, m proto.Message) bool {
 func sentBytes(s *statuspb.Status) int {
 	n := base64.RawStdEncoding.EncodedLen(proto.Size(s))
 	for _, b := range []byte(s.GetMessage()) {
-		if n++; b < ' ' || b > '~' || b == '%' {
+		n++
+		if b < ' ' || b > '~' || b == '%' {
 			n += 2
 		}
 	}

@@ -109,7 +109,8 @@ func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identi
 	}
 	if values := v.header("Authorization"); len(values) > 0 {
 		scheme, token, _ := strings.Cut(values[0], " ")
-		if token = strings.TrimSpace(token); len(values) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
+		token = strings.TrimSpace(token)
+		if len(values) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
 			return nil, reason.New(reason.Unauthenticated, "send it once, as Authorization: Bearer TOKEN", "the Authorization header is not a single bearer token")
 		}
 		return ids.Token(ctx, token)

@@ -93,7 +93,8 @@ func (s *Server) call(ctx context.Context, m *method, message proto.Message) (an
 	}
 	timeout := time.Duration(0)
 	if at, ok := ctx.Deadline(); ok {
-		if timeout = time.Until(at); timeout <= 0 {
+		timeout = time.Until(at)
+		if timeout <= 0 {
 			return nil, context.DeadlineExceeded
 		}
 	}

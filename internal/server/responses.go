@@ -213,7 +213,8 @@ func (p *pacedWriter) Write(b []byte) (n int, err error) {
 	for chunk := range slices.Chunk(b, chunkBytes) {
 		_ = control.SetWriteDeadline(time.Now().Add(p.timeout)) // not supported by every ResponseWriter
 		written, err := p.ResponseWriter.Write(chunk)
-		if n += written; err != nil {
+		n += written
+		if err != nil {
 			return n, err
 		}
 	}

@@ -63,7 +63,8 @@ func fitting[M proto.Message](list []M, others int) int {
 	const perElement = 6 // tag and length
 	size := others + maxFrameBytes
 	for i, m := range list {
-		if size += proto.Size(m) + perElement; size > maxMessageBytes {
+		size += proto.Size(m) + perElement
+		if size > maxMessageBytes {
 			return i
 		}
 	}

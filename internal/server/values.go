@@ -38,7 +38,8 @@ func allEmbeddable(list [][]byte, depth int) (out []jsontext.Value, ok bool) {
 	}
 	out = make([]jsontext.Value, len(list))
 	for i, v := range list {
-		if out[i], ok = embeddable(v, depth); !ok {
+		out[i], ok = embeddable(v, depth)
+		if !ok {
 			return nil, false
 		}
 	}
@@ -60,7 +61,8 @@ func deeperThan(v []byte, limit int) bool {
 				i++
 			}
 		case c == '[' || c == '{':
-			if depth++; depth > limit {
+			depth++
+			if depth > limit {
 				return true
 			}
 		case c == ']' || c == '}':

@@ -170,7 +170,8 @@ func (s *Shard) takeResult(r *run, i int, ev *CallDone, c *txn.Acted) {
 			problem = "the transaction's results exceed " + strconv.Itoa(maxStepResultBytes) + " bytes"
 		}
 		// Older nodes would display the unmasked result, so it is not recorded while there are any.
-		if b.results, c.Result = ev.Results, shown; ev.Unmasked != nil && s.st.Level() >= txn.LevelDoubt {
+		b.results, c.Result = ev.Results, shown
+		if ev.Unmasked != nil && s.st.Level() >= txn.LevelDoubt {
 			c.Result, c.Masked = ev.Unmasked, shown
 		}
 	}

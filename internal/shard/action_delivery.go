@@ -22,7 +22,8 @@ func (s *Shard) inheritActions(r *run) {
 			continue
 		}
 		b := &r.branches[i]
-		if b.maybeReached = !mutant.On("action-earlier-leader-forgotten"); r.t.Branches[i].Act.Progress == txn.Doubted {
+		b.maybeReached = !mutant.On("action-earlier-leader-forgotten")
+		if r.t.Branches[i].Act.Progress == txn.Doubted {
 			b.doubtUntilUs = s.now.MonoUs + s.cfg.DoubtUs
 		}
 	}

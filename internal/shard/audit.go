@@ -55,7 +55,8 @@ func (s *Shard) auditRollback(id txnid.ID) *txn.Audit {
 func (ev *Settle) audit(t *txn.Txn) txn.Audit {
 	b, outcome := &t.Branches[ev.Branch], outcomeName(ev.Committed)
 	if b.Act != nil {
-		if outcome = "undone"; ev.Committed {
+		outcome = "undone"
+		if ev.Committed {
 			outcome = "done"
 		}
 	}

@@ -421,7 +421,8 @@ func (s *Shard) callDone(ev *CallDone) {
 	b.calling = false
 	b.returned()
 	s.callEnded(r, ev)
-	if b.notBeforeUs = s.notBeforeUs(ev); ev.TimedOut {
+	b.notBeforeUs = s.notBeforeUs(ev)
+	if ev.TimedOut {
 		b.timeouts++
 	}
 	if int(ev.Branch) == r.t.LocalCheck() {

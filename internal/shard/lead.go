@@ -116,7 +116,8 @@ func (s *Shard) lead(term uint64, level uint32) {
 		node += " try " + strconv.FormatUint(s.thisTerm.leads+1, 10)
 	}
 	s.proposals.lead = txn.AppendLead(entry, txn.Lead{Node: node})
-	if s.levels.proposed = s.levels.known; s.st.Level() < s.levels.proposed {
+	s.levels.proposed = s.levels.known
+	if s.st.Level() < s.levels.proposed {
 		s.proposals.lead = txn.AppendLevel(s.proposals.lead, s.levels.proposed)
 	}
 	if mutant.On("leading-before-lead-applied") {
@@ -196,7 +197,8 @@ func (s *Shard) resume() {
 	for _, id := range live {
 		r := s.newRun(s.st.Get(id))
 		r.inheritedBranches = len(r.branches)
-		if s.inheritActions(r); s.st.Held() {
+		s.inheritActions(r)
+		if s.st.Held() {
 			continue
 		}
 		if mutant.On("failover-aborts-open") && !r.t.Status.Decided() {

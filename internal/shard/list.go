@@ -49,7 +49,8 @@ func (s *Shard) relist(e *txn.Effect) {
 // relistEnded lists a transaction as ended before its ACKs are applied or, if told is false, reverts that.
 func (s *Shard) relistEnded(r *run, reported bool) {
 	l := listed(r.t)
-	if l.Unrecorded = reported; reported {
+	l.Unrecorded = reported
+	if reported {
 		l.Status = r.end()
 	}
 	s.out.Listed = append(s.out.Listed, l)
@@ -67,7 +68,8 @@ func (s *Shard) Listed() []Listed {
 func (s *Shard) Views(found []*txn.Txn, match func(*txn.Txn) bool) []*View {
 	views := make([]*View, 0, len(found))
 	for _, t := range found {
-		if t = s.st.Get(t.ID); t == nil {
+		t = s.st.Get(t.ID)
+		if t == nil {
 			continue
 		}
 		if v := s.view(t, false); match(&v.Txn) {

@@ -92,7 +92,8 @@ func (o *outbox) forget(m *pending, service string) {
 	if m.failing == nil {
 		return
 	}
-	if o.failing[service].Remove(m.failing); o.failing[service].Len() == 0 {
+	o.failing[service].Remove(m.failing)
+	if o.failing[service].Len() == 0 {
 		delete(o.failing, service)
 	}
 }
@@ -126,12 +127,14 @@ func (s *Shard) delivery(ev *CallDone) {
 
 // retryMessage requeues a message whose call from q has failed, and returns its new queue.
 func (s *Shard) retryMessage(m *pending, q *sendQueue, ev *CallDone) *sendQueue {
-	if m.lastError = ev.Reason; ev.Answer != Indefinite {
+	m.lastError = ev.Reason
+	if ev.Answer != Indefinite {
 		m.lastError = ev.Reason + " (a message cannot be refused, so it is retried)"
 	}
 	m.notBeforeUs = s.notBeforeUs(ev)
 	m.atUs = max(s.now.MonoUs+s.messageBackoff(m.failures, m), m.notBeforeUs)
-	if m.failures++; m.failing == nil {
+	m.failures++
+	if m.failing == nil {
 		if s.outbox.failing[q.service] == nil {
 			s.outbox.failing[q.service] = list.New()
 		}
@@ -236,7 +239,8 @@ func (s *Shard) stalled(t *txn.Txn, at ref) bool {
 // service is reported to be back. It still honors Retry-After.
 func (s *Shard) wakeMessages(service string) {
 	for _, q := range slices.Clone(s.outbox.queues[service]) { // deliver removes empty queues from the slice
-		if q.pausedUs = 0; q.kind != firstAttempts && q.waiting.Len() > 0 {
+		q.pausedUs = 0
+		if q.kind != firstAttempts && q.waiting.Len() > 0 {
 			m := q.waiting.items[0]
 			m.atUs = max(min(m.atUs, s.now.MonoUs), m.notBeforeUs)
 			heap.Fix(&q.waiting, 0)

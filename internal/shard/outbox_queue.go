@@ -216,7 +216,8 @@ func (s *Shard) deliver(q *sendQueue) {
 		heap.Push(&q.likeliest, m)
 	}
 	for q.nextCallUs() <= now {
-		if s.callMessage(q.oldest.items[0], false); q.paced {
+		s.callMessage(q.oldest.items[0], false)
+		if q.paced {
 			q.pausedUs = now + failingPaceUs
 		}
 		if q.unreachable > 0 { // other messages overtake this probe only if it hangs
@@ -248,15 +249,18 @@ func (o *outbox) schedule(q *sendQueue, nowUs int64) {
 	if q.size() > 0 {
 		return
 	}
-	if o.queues[q.service] = slices.DeleteFunc(o.queues[q.service], func(other *sendQueue) bool { return other == q }); len(o.queues[q.service]) == 0 {
+	o.queues[q.service] = slices.DeleteFunc(o.queues[q.service], func(other *sendQueue) bool { return other == q })
+	if len(o.queues[q.service]) == 0 {
 		delete(o.queues, q.service)
 	}
 }
 
 // adapt adjusts a queue's pace, window and credits to the outcome of one of its calls.
 func (s *Shard) adapt(q *sendQueue, m *pending, ev *CallDone, succeeded bool) {
-	if q.paced = !succeeded; m.overtakes {
-		if q.credits = min(q.credits+2, maxOvertaking); !succeeded {
+	q.paced = !succeeded
+	if m.overtakes {
+		q.credits = min(q.credits+2, maxOvertaking)
+		if !succeeded {
 			q.credits = 0
 		}
 	}

@@ -116,7 +116,8 @@ func (s *Shard) awaitResponse(r *run, i int) *participant {
 			p.stuck++
 		}
 		b.awaiting = p
-		if r.awaited++; r.awaited == 1 {
+		r.awaited++
+		if r.awaited == 1 {
 			s.participants.awaited++
 		}
 	}
@@ -148,7 +149,8 @@ func (s *Shard) stopAwaiting(r *run, i int) {
 	}
 	b.awaiting.awaited--
 	b.awaiting = nil
-	if r.awaited--; r.awaited == 0 {
+	r.awaited--
+	if r.awaited == 0 {
 		s.participants.awaited--
 	}
 }
@@ -243,7 +245,8 @@ func (s *Shard) markResponsive(service string) {
 
 // failed records a failed probe, or a call that must be retried because it got no usable response.
 func (p *participant) failed(nowUs int64, why string) {
-	if p.failures++; p.failures == 1 {
+	p.failures++
+	if p.failures == 1 {
 		p.failingUs = max(nowUs, 1)
 	}
 	p.failedUs, p.lastError = nowUs, why

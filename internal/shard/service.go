@@ -73,7 +73,8 @@ func (s *Shard) serviceDone(name string, r Reply) (w serviceWaiter) {
 		return serviceWaiter{} // no request of this leadership waits for the record
 	}
 	w = queue[0]
-	if s.requests.services[name] = queue[1:]; len(queue) == 1 {
+	s.requests.services[name] = queue[1:]
+	if len(queue) == 1 {
 		delete(s.requests.services, name)
 	}
 	if w.token == 0 {

@@ -71,7 +71,8 @@ func (s *Shard) settleBranch(ev *Settle) {
 	if decides {
 		r.deciding, r.settling = true, ev // from now on, the participant's response cannot decide
 	}
-	if b.settling = true; message {
+	b.settling = true
+	if message {
 		s.cancelMessage(ref{ev.ID, int(ev.Branch)})
 	}
 	s.command(append(s.audited(ev.audit(t)), command...))
@@ -102,7 +103,8 @@ const noService = "-"
 func releasedBy(t *txn.Txn, branch uint32) (service string) {
 	for i := range t.Branches {
 		if b := &t.Branches[i]; i != int(branch) && (b.Fate == txn.FateFinishing || b.Fate == txn.FateOpen && !t.OnePhase) {
-			if service = t.Branches[branch].Service; b.Service == service {
+			service = t.Branches[branch].Service
+			if b.Service == service {
 				return noService
 			}
 		}

@@ -303,7 +303,8 @@ func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
 	s.proposals.applyingOwn = s.leading && s.arrived(entry)
 	led := s.proposals.leadInFlight != nil && term == s.term && bytes.Equal(entry, s.proposals.leadInFlight)
 	for i := range s.effects {
-		if s.relist(&s.effects[i]); !held || !waitsForRelease(s.effects[i].Kind) {
+		s.relist(&s.effects[i])
+		if !held || !waitsForRelease(s.effects[i].Kind) {
 			s.effect(&s.effects[i])
 		}
 	}

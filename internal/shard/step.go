@@ -120,7 +120,8 @@ func (s *Shard) takeStep(id txnid.ID) (waiter, bool) {
 		return waiter{}, false
 	}
 	w := queue[0]
-	if queue = queue[1:]; len(queue) == 0 {
+	queue = queue[1:]
+	if len(queue) == 0 {
 		delete(s.requests.steps, id)
 	} else {
 		s.requests.steps[id] = queue
@@ -332,7 +333,8 @@ func (s *Shard) execute(r *run, i int) {
 	}
 	// An earlier leader's calls may have covered any prefix of the inherited operations. Send those one at a
 	// time, so that each call is either entirely a repetition or entirely new.
-	if b.requestedOps = min(granted, b.executedOps+maxExecuteOps); b.executedOps < b.inheritedOps {
+	b.requestedOps = min(granted, b.executedOps+maxExecuteOps)
+	if b.executedOps < b.inheritedOps {
 		b.requestedOps = b.executedOps + 1
 	}
 	s.call(r, i, PhaseExecute)
@@ -511,7 +513,8 @@ func (s *Shard) deadlock(e *txn.Effect) {
 func (s *Shard) brokeCycle(atMs uint64, victim txnid.ID, restarted bool, cycle []lock.Wait) {
 	s.notice(Notice{Kind: NoticeDeadlock, ID: victim, N: len(cycle), Text: txn.DescribeCycle(cycle)})
 	d := Deadlock{AtMs: atMs, Victim: victim, Restarted: restarted, Cycle: cycle}
-	if s.deadlocks = append(s.deadlocks, d); len(s.deadlocks) > maxDeadlocks {
+	s.deadlocks = append(s.deadlocks, d)
+	if len(s.deadlocks) > maxDeadlocks {
 		s.deadlocks = append(s.deadlocks[:0:0], s.deadlocks[1:]...)
 	}
 }

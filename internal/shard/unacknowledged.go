@@ -24,7 +24,8 @@ func (d *inDoubt) add(ms uint64, n int) {
 		d.byTime = slices.Insert(d.byTime, i, decidedAt{ms: ms})
 	}
 	d.count += n
-	if d.byTime[i].count += n; d.byTime[i].count == 0 {
+	d.byTime[i].count += n
+	if d.byTime[i].count == 0 {
 		d.byTime = slices.Delete(d.byTime, i, i+1)
 	}
 }

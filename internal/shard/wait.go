@@ -134,7 +134,8 @@ func (s *Shard) rejectAll(e *txn.Effect) {
 		s.requests.waiting--
 		s.reject(w.token, rejection(e.Reason, e.Name))
 	}
-	if s.requests.records[e.ID] = others; len(others) == 0 {
+	s.requests.records[e.ID] = others
+	if len(others) == 0 {
 		delete(s.requests.records, e.ID)
 		delete(s.unrecorded, e.ID)
 	}
@@ -156,7 +157,8 @@ func (s *Shard) respondSettled(e *txn.Effect) {
 		}
 		s.requests.waiting--
 	}
-	if s.requests.records[e.ID] = others; len(others) == 0 {
+	s.requests.records[e.ID] = others
+	if len(others) == 0 {
 		delete(s.requests.records, e.ID)
 	}
 }

@@ -62,7 +62,8 @@ func (s *Shard) wake(ev *Wake) {
 		if r == nil {
 			break
 		}
-		if s.retryNow(r, i); r.branches[i].calling {
+		s.retryNow(r, i)
+		if r.branches[i].calling {
 			w.calls = append(w.calls, wokenCall{ref{r.t.ID, i}, r.branches[i].attempt})
 		}
 	}

@@ -148,7 +148,8 @@ func (s *Sweeper) list(ctx context.Context, service Service) (listed map[branchI
 			}
 			listed[branchID{b.Txn, b.Branch}] = b
 		}
-		if after = page.Next; after == "" {
+		after = page.Next
+		if after == "" {
 			return listed, false, nil
 		}
 	}
@@ -169,7 +170,8 @@ func (s *Sweeper) suspects(ctx context.Context, service Service, listed map[bran
 		switch {
 		case err != nil:
 			failure = cmp.Or(failure, fmt.Errorf("look up transaction %s: %w", id.txn, err))
-			if failures++; failures == maxLookupFailures {
+			failures++
+			if failures == maxLookupFailures {
 				return list, failure
 			}
 		case !v.open:

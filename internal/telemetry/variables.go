@@ -120,7 +120,8 @@ func endpoint(s string) (string, error) {
 
 func oneOf(choices ...string) normalizer {
 	return func(s string) (string, error) {
-		if s = strings.ToLower(s); !slices.Contains(choices, s) {
+		s = strings.ToLower(s)
+		if !slices.Contains(choices, s) {
 			return "", errors.New("write " + strings.Join(choices, " or "))
 		}
 		return s, nil

@@ -76,7 +76,8 @@ func isParent(s string) bool {
 func normalizeState(state string) string {
 	var members, keys []string
 	for m := range strings.SplitSeq(state, ",") {
-		if m = strings.Trim(m, " \t"); m == "" {
+		m = strings.Trim(m, " \t")
+		if m == "" {
 			continue
 		}
 		key, value, _ := strings.Cut(m, "=")

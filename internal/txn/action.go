@@ -312,7 +312,8 @@ func (s *State) applyActed(c *Acted) {
 		return // a duplicate, from this leader or an earlier one
 	}
 	a := *b.Act
-	if a.Progress, a.Result, a.Masked = Done, c.Result, c.Masked; c.Refused {
+	a.Progress, a.Result, a.Masked = Done, c.Result, c.Masked
+	if c.Refused {
 		a.Progress = Refused
 	}
 	s.replaceAction(b, &a)

@@ -31,7 +31,8 @@ func appendAction(dst []byte, a *Action, after []uint32) []byte {
 			}
 		}
 		dst = str(append(dst, byte(a.Kind), bits), a.Name)
-		if dst = uv(uv(dst, uint64(a.Attempts)), a.DelayMs); a.Order != "" {
+		dst = uv(uv(dst, uint64(a.Attempts)), a.DelayMs)
+		if a.Order != "" {
 			dst = str(dst, a.Order)
 		}
 	}
@@ -63,7 +64,8 @@ func (r *reader) action(at int, ordered bool) (a *Action, after []uint32) {
 			Name: r.string(), Attempts: r.uint32("attempts"), DelayMs: r.uint(), Validate: bits&validateBit != 0,
 		}
 		if bits&orderBit != 0 {
-			if a.Order = r.string(); a.Order == "" {
+			a.Order = r.string()
+			if a.Order == "" {
 				r.fail("an empty order key")
 			}
 		}
@@ -165,7 +167,8 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	c := r.enlist(true, intern)
 	for i := range c.Ops {
-		if c.Ops[i].Act, c.Ops[i].After = r.action(i, k >= kindEnlistExtended); r.err != nil {
+		c.Ops[i].Act, c.Ops[i].After = r.action(i, k >= kindEnlistExtended)
+		if r.err != nil {
 			return c
 		}
 		for _, j := range c.Ops[i].After {
@@ -188,7 +191,8 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	if k >= kindEnlistCommuting {
 		for i := range c.Ops {
 			op := &c.Ops[i]
-			if op.Commutes = r.bool(); op.Commutes && (op.Now || op.Act != nil) {
+			op.Commutes = r.bool()
+			if op.Commutes && (op.Now || op.Act != nil) {
 				r.fail("a commuting operation that does not run with the prepare")
 			}
 		}
@@ -232,7 +236,8 @@ func AppendActed(dst []byte, c *Acted) []byte {
 		k = kindActedMasked
 	}
 	dst = append(append(dst, byte(k)), c.ID[:]...)
-	if dst = bin(flag(uv(dst, uint64(c.Branch)), c.Refused), c.Result); k == kindActedMasked {
+	dst = bin(flag(uv(dst, uint64(c.Branch)), c.Refused), c.Result)
+	if k == kindActedMasked {
 		dst = bin(dst, c.Masked)
 	}
 	return dst
@@ -271,13 +276,16 @@ func appendActed(dst []byte, b *Branch, level uint32, shared *sharedPayloads) []
 }
 
 func (r *reader) actedBranch(version byte, i int, b *Branch) {
-	if b.Act, b.After = r.action(i, version >= snapshotVersion11); b.Act == nil {
+	b.Act, b.After = r.action(i, version >= snapshotVersion11)
+	if b.Act == nil {
 		return
 	}
-	if b.Act.Progress = Progress(r.byte()); b.Act.Progress > Doubted || b.Act.Progress == Doubted && version < snapshotVersion10 {
+	b.Act.Progress = Progress(r.byte())
+	if b.Act.Progress > Doubted || b.Act.Progress == Doubted && version < snapshotVersion10 {
 		r.fail("unknown progress of an action")
 	}
-	if b.Act.Result = r.result(); version >= snapshotVersion10 {
+	b.Act.Result = r.result()
+	if version >= snapshotVersion10 {
 		b.Act.Masked = r.result()
 	}
 }

@@ -659,7 +659,8 @@ func (s *State) applyAck(c Ack) {
 // branchEnds ends a branch that owed an acknowledgment, and the transaction if that was the last one.
 func (s *State) branchEnds(t *Txn, branch uint32, fate Fate) {
 	b := &t.Branches[branch]
-	if b.Fate = fate; !b.Hazard() && b.Settled == nil && !t.keptForRepair(b) {
+	b.Fate = fate
+	if !b.Hazard() && b.Settled == nil && !t.keptForRepair(b) {
 		s.dropOps(b)
 	}
 	s.emit(Effect{Kind: EffectAcked, ID: t.ID, Txn: t, Branch: branch})

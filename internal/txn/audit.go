@@ -104,7 +104,8 @@ func (r *reader) audited() (Audit, kind) {
 func (s *State) applyAudited(term uint64, r *reader) {
 	a, k := r.audited()
 	before := s.subject(&a)
-	if s.applyOne(k, term, r); r.err == nil && !bytes.Equal(before, s.subject(&a)) {
+	s.applyOne(k, term, r)
+	if r.err == nil && !bytes.Equal(before, s.subject(&a)) {
 		s.addToTrail(a, s.NowMs())
 	}
 }

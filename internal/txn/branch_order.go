@@ -111,7 +111,8 @@ func (t *Txn) latestAwaited() []int {
 		if seen[i] {
 			return latest[i]
 		}
-		if seen[i] = true; t.Branches[i].undoable() {
+		seen[i] = true
+		if t.Branches[i].undoable() {
 			latest[i] = t.rank(i)
 		}
 		for _, j := range t.Branches[i].After {

@@ -715,7 +715,8 @@ func (r *reader) partitioned() *Service {
 // registered reads a registration that also includes Identity.
 func (r *reader) registered() *Service {
 	v := r.partitioned()
-	if v.Identity = r.string(); len(v.Identity) > MaxIdentityBytes {
+	v.Identity = r.string()
+	if len(v.Identity) > MaxIdentityBytes {
 		r.fail("identity too long")
 	}
 	return v
@@ -751,7 +752,8 @@ func (r *reader) enlist(spread bool, intern func(string) string) *Enlist {
 			return c
 		}
 	}
-	if c.Locks = r.needs(); spread {
+	c.Locks = r.needs()
+	if spread {
 		c.Foreign = r.parts()
 	}
 	return c
@@ -808,7 +810,8 @@ func (r *reader) begin(spread bool, intern func(string) string) *Begin {
 			b.Ops[j] = append([]byte(nil), r.bytes()...)
 		}
 	}
-	if c.Locks = r.needs(); spread {
+	c.Locks = r.needs()
+	if spread {
 		c.Foreign = r.parts()
 	}
 	return c

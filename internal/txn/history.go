@@ -42,7 +42,8 @@ func (l Labels) All() iter.Seq2[string, string] {
 		for rest := string(l); rest != ""; {
 			var name, value string
 			name, rest = cutString(rest)
-			if value, rest = cutString(rest); !yield(name, value) {
+			value, rest = cutString(rest)
+			if !yield(name, value) {
 				return
 			}
 		}
@@ -59,7 +60,8 @@ func (k Keys) All() iter.Seq2[string, lock.Mode] {
 		for rest := string(k); rest != ""; {
 			mode := lock.Mode(rest[0])
 			var key string
-			if key, rest = cutString(rest[1:]); !yield(key, mode) {
+			key, rest = cutString(rest[1:])
+			if !yield(key, mode) {
 				return
 			}
 		}
@@ -196,7 +198,8 @@ func (s *State) startNumbering() {
 			expired = p.to
 		}
 	}
-	if s.lastForgotten, s.numberedFromMs = 0, 0; expired > 0 {
+	s.lastForgotten, s.numberedFromMs = 0, 0
+	if expired > 0 {
 		s.numberedFromMs = expired + 1
 	}
 }

@@ -110,7 +110,8 @@ func (s *State) checkKeyHolders() error {
 		if !t.HoldsKey() {
 			continue
 		}
-		if holders++; s.keyHolders[t.scopedKey()] == t.ID {
+		holders++
+		if s.keyHolders[t.scopedKey()] == t.ID {
 			indexed++
 		}
 	}

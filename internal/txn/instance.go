@@ -115,7 +115,8 @@ func (v *Service) setInstances(list []*Service) {
 	v.PrepareURL, v.CommitURL, v.RollbackURL, v.StatusURL = primary.PrepareURL, primary.CommitURL, primary.RollbackURL, primary.StatusURL
 	v.ExecuteURL, v.InDoubtURL, v.Operations, v.Actions = primary.ExecuteURL, primary.InDoubtURL, primary.Operations, primary.Actions
 	v.VoteURL, v.BatchURL = primary.VoteURL, primary.BatchURL
-	if v.Instance, v.Instances = "", list; len(list) == 1 && primary.Instance == "" {
+	v.Instance, v.Instances = "", list
+	if len(list) == 1 && primary.Instance == "" {
 		v.Instances, v.SinceVersion = nil, primary.SinceVersion
 		return
 	}

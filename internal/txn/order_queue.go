@@ -190,7 +190,8 @@ func (q *orderQueues) add(v *Reservation) (heads []string) {
 	for _, key := range v.Keys {
 		queue := q.byKey[key]
 		at, _ := slices.BinarySearchFunc(queue, v.Ticket, byTicket)
-		if q.byKey[key] = slices.Insert(queue, at, v); len(queue) > 0 {
+		q.byKey[key] = slices.Insert(queue, at, v)
+		if len(queue) > 0 {
 			q.behind[lock.Service(key)]++
 		}
 		if at == 0 {
@@ -220,12 +221,14 @@ func (s *State) leaveQueues(id txnid.ID, keys []string) {
 		} else {
 			queue = slices.Delete(queue, at, at+1)
 		}
-		if q.byKey[key] = queue; len(queue) == 0 {
+		q.byKey[key] = queue
+		if len(queue) == 0 {
 			delete(q.byKey, key)
 			continue
 		}
 		service := lock.Service(key)
-		if q.behind[service]--; q.behind[service] == 0 {
+		q.behind[service]--
+		if q.behind[service] == 0 {
 			delete(q.behind, service)
 		}
 	}

@@ -372,7 +372,8 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		b.Count = r.uint32("operations")
 		b.Digest = r.digest()
 		b.Fate = r.fate()
-		if b.Ops = r.list(); version >= snapshotVersion7 {
+		b.Ops = r.list()
+		if version >= snapshotVersion7 {
 			r.settled(b)
 		}
 		if version >= snapshotVersion8 {
@@ -411,7 +412,8 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 	}
 	t.AgeMs = t.BeganMs
 	if version > snapshotVersion1 {
-		if t.Interactive = r.bool(); t.Interactive {
+		t.Interactive = r.bool()
+		if t.Interactive {
 			r.interactive(t)
 		}
 	}
@@ -436,7 +438,8 @@ func (r *reader) interactive(t *Txn) {
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		b.Contacted = r.bool()
-		if b.ExecuteOps = r.list(); b.Act != nil && b.Act.Kind == Check {
+		b.ExecuteOps = r.list()
+		if b.Act != nil && b.Act.Kind == Check {
 			continue // its payload came with OPEN, not with a step
 		}
 		for _, list := range [2][][]byte{b.ExecuteOps, b.Ops} {

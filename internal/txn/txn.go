@@ -686,7 +686,8 @@ func (t *Txn) token(incarnation uint32, branch int) string {
 	buf[8] = '-'
 	put(9, 16, b.Generation)
 	buf[25] = '-'
-	if put(26, 16, t.Token); b.ordered() {
+	put(26, 16, t.Token)
+	if b.ordered() {
 		put(26, 16, t.Ticket*MaxBranches+uint64(branch))
 	}
 	return string(buf[:])

@@ -29,7 +29,8 @@ func (s *State) countUndo(b *Branch, by int) {
 		return
 	}
 	s.allUndoBytes += n
-	if s.undoBytes[b.Service] += n; s.undoBytes[b.Service] == 0 {
+	s.undoBytes[b.Service] += n
+	if s.undoBytes[b.Service] == 0 {
 		delete(s.undoBytes, b.Service)
 	}
 }

@@ -71,7 +71,8 @@ func (s *State) applyHash(index uint64, sum [32]byte) error {
 	if p == nil || p.logged != nil { // restored from a later snapshot, or a second leader logged the hash again
 		return nil
 	}
-	if p.logged = &sum; p.own == nil {
+	p.logged = &sum
+	if p.own == nil {
 		return nil
 	}
 	if err := s.compare(p); err != nil {

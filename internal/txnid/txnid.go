@@ -36,7 +36,8 @@ func New(unixMs uint64, random [10]byte) ID {
 // At returns id with its home changed to the given shard, altering rand_a as little as possible.
 func (id ID) At(shard, shards uint32) ID {
 	a := uint32(id[6]&0x0f)<<8 | uint32(id[7])
-	if a = a - a%shards + shard; a > 0xfff {
+	a = a - a%shards + shard
+	if a > 0xfff {
 		a -= shards
 	}
 	id[6], id[7] = 0x70|byte(a>>8), byte(a)

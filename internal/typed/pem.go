@@ -42,7 +42,8 @@ func AddAuthorities(pool *x509.CertPool, raw []byte) error {
 	found := 0
 	for {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
 		if !strings.HasSuffix(block.Type, "CERTIFICATE") {

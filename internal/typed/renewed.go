@@ -92,7 +92,8 @@ func (r *Renewed[T]) checkLocked() {
 		r.value.Store(&value)
 		return
 	}
-	if r.digest = ""; r.lastErr == nil || r.lastErr.Error() != err.Error() {
+	r.digest = ""
+	if r.lastErr == nil || r.lastErr.Error() != err.Error() {
 		r.lastErr = err
 		r.failed(err)
 	}

@@ -53,7 +53,8 @@ func (q *AuditQuery) Behind() (*AuditEntry, *reason.Error) {
 	var e AuditEntry
 	var ms int64
 	_, err := fmt.Sscanf(q.PageToken, auditToken, &ms, &e.Shard, &e.Number)
-	if e.At = time.UnixMilli(ms); err != nil || e.Token() != q.PageToken {
+	e.At = time.UnixMilli(ms)
+	if err != nil || e.Token() != q.PageToken {
 		return nil, NotAToken(q.PageToken)
 	}
 	return &e, nil

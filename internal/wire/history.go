@@ -111,7 +111,8 @@ func MergeParts(parts []SearchPart, size int, newest bool) SearchPart {
 	}
 	list = slices.DeleteFunc(list, func(t *Transaction) bool { return all.Through != "" && order(t.ID, all.Through) > 0 })
 	slices.SortStableFunc(list, func(a, b *Transaction) int { return order(a.ID, b.ID) })
-	if list = slices.CompactFunc(list, func(a, b *Transaction) bool { return a.ID == b.ID }); len(list) > size {
+	list = slices.CompactFunc(list, func(a, b *Transaction) bool { return a.ID == b.ID })
+	if len(list) > size {
 		list, all.Through = list[:size], list[size-1].ID
 	}
 	all.Transactions = make([]Transaction, len(list))

@@ -30,7 +30,8 @@ func Entries(node *yaml.Node, what string) ([]Entry, error) {
 	// A mapping's own entries take precedence over merged ones, and earlier merges over later ones.
 	for pending := []*yaml.Node{node}; len(pending) > 0; {
 		line, mapping := pending[0].Line, Resolve(pending[0])
-		if pending = pending[1:]; IsNull(mapping) || visited[mapping] {
+		pending = pending[1:]
+		if IsNull(mapping) || visited[mapping] {
 			continue
 		}
 		if mapping.Kind != yaml.MappingNode {
@@ -98,7 +99,8 @@ func JSON(node *yaml.Node) (json.RawMessage, error) {
 
 func jsonValue(node *yaml.Node, depth int, budget *int) (value any, err error) {
 	node = Resolve(node)
-	if *budget -= 8 + len(node.Value); *budget < 0 || depth > maxJSONDepth {
+	*budget -= 8 + len(node.Value)
+	if *budget < 0 || depth > maxJSONDepth {
 		return nil, fmt.Errorf("line %d: the value is too large or too deeply nested", node.Line)
 	}
 	switch tag := node.ShortTag(); {

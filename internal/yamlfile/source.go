@@ -111,7 +111,8 @@ func (s *Source) from(node *yaml.Node) string {
 		_, size := utf8.DecodeRuneInString(text)
 		text = text[size:]
 	}
-	switch text = text[len(properties.FindString(text)):]; {
+	text = text[len(properties.FindString(text)):]
+	switch {
 	case node.Style&yaml.FoldedStyle != 0:
 		return text[len(firstLine(text)):]
 	case node.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) != 0 && text != "":

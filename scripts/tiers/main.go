@@ -41,7 +41,8 @@ func dispatch(args []string) error {
 	if err != nil {
 		return err
 	}
-	if tests = slices.DeleteFunc(tests, func(t test) bool { return t.tier != tier }); len(tests) == 0 {
+	tests = slices.DeleteFunc(tests, func(t test) bool { return t.tier != tier })
+	if len(tests) == 0 {
 		return fmt.Errorf("no test is in the tier %q", tier)
 	}
 	var names, packages []string

@@ -116,7 +116,8 @@ func (t *topic) partition(r *kgo.Record, spread uint32) (partition int, availabl
 		return partition, t.partitions[partition]
 	}
 	for i := range n {
-		if partition = (int(spread>>1)%n + i) % n; t.partitions[partition] {
+		partition = (int(spread>>1)%n + i) % n
+		if t.partitions[partition] {
 			return partition, true
 		}
 	}

@@ -145,11 +145,13 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	sent := false
 	tx.killer.timeout = groupPatience + time.Duration(len(work))*callPatience
 	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
-		if failure = tx.worker.checkEngines(ctx, tx.session, slices.Concat(operations...)); failure != nil {
+		failure = tx.worker.checkEngines(ctx, tx.session, slices.Concat(operations...))
+		if failure != nil {
 			return errors.New(failure.Error()) // as above
 		}
 		begin := tx.begin + savepoint + "; " + forgetKey
-		switch tx.begin, sent = "", true; {
+		tx.begin, sent = "", true
+		switch {
 		case len(work) > 1:
 			failure = tx.runSeveral(ctx, begin, rows, work, operations)
 		case joinable:

@@ -72,7 +72,8 @@ func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlin
 		return err
 	}
 	counts := result.(gomysql.Result).AllRowsAffected() //nolint:forcetypeassert // the driver's result is
-	if counts = counts[min(1+strings.Count(begin, ";"), len(counts)):]; len(counts) != len(texts)-1 {
+	counts = counts[min(1+strings.Count(begin, ";"), len(counts)):]
+	if len(counts) != len(texts)-1 {
 		return errNotJoinable
 	}
 	changed := 0

@@ -60,7 +60,8 @@ func (ts tokens) closing(open int) int {
 		case ts[i].is("("):
 			depth++
 		case ts[i].is(")"):
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i
 			}
 		}
@@ -120,7 +121,8 @@ func tokenize(sql string) (ts tokens, problem error) {
 			var err error
 			n, err = quotedLength(rest)
 			note(err)
-			if t.kind = tokenValue; c != '\'' { // with ANSI_QUOTES, "…" is a name
+			t.kind = tokenValue
+			if c != '\'' { // with ANSI_QUOTES, "…" is a name
 				t.kind, t.text = tokenName, strings.ReplaceAll(rest[1:max(n-1, 1)], rest[:1]+rest[:1], rest[:1])
 			}
 		case strings.HasPrefix(rest, "@@"):
@@ -131,7 +133,8 @@ func tokenize(sql string) (ts tokens, problem error) {
 		case !afterDot && (c == '.' || isDigit(c)) && fractional.MatchString(rest):
 			t.kind, n = tokenValue, len(fractional.FindString(rest))
 		case isWordByte(c):
-			if t.kind, n = tokenWord, wordLength(rest); afterDot {
+			t.kind, n = tokenWord, wordLength(rest)
+			if afterDot {
 				t.kind = tokenName
 			}
 		}

@@ -61,7 +61,8 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b *participant.Branch)
 		if results, err = w.run(ctx, s, b, operations); err != nil {
 			return err
 		}
-		if readOnly = readOnly && s.writesBefore != ""; !readOnly {
+		readOnly = readOnly && s.writesBefore != ""
+		if !readOnly {
 			return nil
 		}
 		writes, err := s.rowWrites(ctx)
@@ -113,7 +114,8 @@ func beginBranch(ctx context.Context, s *session, mayBeReadOnly, readsLastInsert
 			return err
 		}
 	}
-	if s.writesBefore = ""; mayBeReadOnly {
+	s.writesBefore = ""
+	if mayBeReadOnly {
 		s.writesBefore, err = s.rowWrites(ctx)
 	}
 	return err

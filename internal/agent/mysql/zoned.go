@@ -88,7 +88,8 @@ func (d destination) isTime(columns [][]string) bool {
 	found := d.cast
 	for i, c := range columns {
 		if i+1 == d.position || strings.EqualFold(c[0], d.column) {
-			if found = c[1] == "datetime" || c[1] == "timestamp"; !found {
+			found = c[1] == "datetime" || c[1] == "timestamp"
+			if !found {
 				break
 			}
 		}
@@ -127,7 +128,8 @@ func destinations(ts tokens) (list []destination) {
 	var in string // the column of the IN (…) that the token is in
 	for i, t := range ts {
 		if t.is("(", ")") {
-			if in = ""; ts.at(i - 1).is("IN") {
+			in = ""
+			if ts.at(i - 1).is("IN") {
 				in = columnBefore(ts, i-1)
 			}
 		}

@@ -84,7 +84,8 @@ func (s *Settings) target(log *slog.Logger) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	if dsn = agent.CleanDSN(dsn); !strings.Contains(dsn, "://") {
+	dsn = agent.CleanDSN(dsn)
+	if !strings.Contains(dsn, "://") {
 		dsn = "nats://" + dsn // as NATS clients do
 	}
 	u, err := publish.ParseURLs(dsn, "4222", "nats", "tls")

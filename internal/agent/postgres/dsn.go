@@ -218,7 +218,8 @@ func parseURL(rest string) (string, error) {
 			return "", err
 		}
 	}
-	if query = translateQuery(query); query != "" {
+	query = translateQuery(query)
+	if query != "" {
 		location += "?" + query
 	}
 	return "postgres://" + user + location, nil

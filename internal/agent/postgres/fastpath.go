@@ -138,7 +138,8 @@ func (t *textCache) get(f textKey) string {
 	if ok {
 		return text
 	}
-	if text = f.text(); len(f.sql) > maxTextBytes {
+	text = f.text()
+	if len(f.sql) > maxTextBytes {
 		return text
 	}
 	t.mu.Lock()
@@ -159,7 +160,8 @@ func (t *textCache) plain(s *sqlagent.Statement) (out agentlink.Statement, ok bo
 	if s.Expect != nil {
 		f.rows = *s.Expect.Rows
 	}
-	if out.SQL = t.get(f); out.SQL == "" {
+	out.SQL = t.get(f)
+	if out.SQL == "" {
 		return out, false
 	}
 	out.Params = make([][]byte, len(s.Args))

@@ -200,7 +200,8 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args
 				if err != nil { // not wrapped: it is no vote, because the branch may have an earlier one
 					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
 				}
-				if args = append(args, values); !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
+				args = append(args, values)
+				if !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
 					unverified = append(unverified, s.SQL)
 				}
 			}

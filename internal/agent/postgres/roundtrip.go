@@ -121,7 +121,8 @@ func (t *roundTrip) run(ctx context.Context, pg *pgconn.PgConn) (tag string, err
 				err = pgconn.ErrorResponseToPgError(msg)
 			}
 		case *pgproto3.ReadyForQuery:
-			if t.ends--; t.ends == 0 {
+			t.ends--
+			if t.ends == 0 {
 				return tag, err
 			}
 		}

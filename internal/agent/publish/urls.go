@@ -18,7 +18,8 @@ func ParseURLs(dsn, defaultPort string, schemes ...string) (*agent.URL, error) {
 	for more := true; more; {
 		text := dsn
 		match := nextURL.FindStringSubmatchIndex(dsn)
-		if more = match != nil; more {
+		more = match != nil
+		if more {
 			text, dsn = dsn[:match[0]], dsn[match[2]:]
 		}
 		u, err := agent.ParseURL(text, defaultPort, schemes...)

@@ -51,7 +51,8 @@ func open(ctx context.Context, t *target, allowUnroutable bool, env *agent.Envir
 	if err != nil {
 		return nil, startError(t, err)
 	}
-	if b.validating.id = b.ID(); b.ID() == "" || b.ID() == publish.Unidentified {
+	b.validating.id = b.ID()
+	if b.ID() == "" || b.ID() == publish.Unidentified {
 		b.publishing.log.Warn("cannot identify the broker, so an agent for another one may not be rejected; give the user all permissions for names that start with " + idExchange)
 	}
 	if err := b.validating.start(ctx); err != nil {

@@ -149,7 +149,8 @@ func (c *connection) take() (*channel, error) {
 	c.mu.Lock()
 	for len(c.idle) > 0 {
 		ch := c.idle[len(c.idle)-1]
-		if c.idle = c.idle[:len(c.idle)-1]; !ch.IsClosed() {
+		c.idle = c.idle[:len(c.idle)-1]
+		if !ch.IsClosed() {
 			c.mu.Unlock()
 			return ch, nil
 		}
@@ -182,7 +183,8 @@ func (c *connection) blockage() error {
 func (c *connection) setBlocked(b amqp.Blocking) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.blocked = nil; b.Active {
+	c.blocked = nil
+	if b.Active {
 		c.blocked = fmt.Errorf("a resource alarm in RabbitMQ blocks publishers: %s", b.Reason)
 	}
 }

@@ -69,7 +69,8 @@ func decodeBranch(payloads []json.RawMessage, prefix string) (branch, error) {
 	var b branch
 	size := 0
 	for i, payload := range payloads {
-		if size += len(payload); size > maxBranchBytes {
+		size += len(payload)
+		if size > maxBranchBytes {
 			return branch{}, fmt.Errorf("the operations for this service have more than %d bytes", maxBranchBytes)
 		}
 		operation := ""
@@ -166,7 +167,8 @@ func (c *command) set(name string, value jsontext.Value) (err error) {
 	case "value":
 		c.Value, err = textPointer(value)
 	case "expect":
-		if c.Absent = value.Kind() == 'n'; !c.Absent {
+		c.Absent = value.Kind() == 'n'
+		if !c.Absent {
 			c.Expect, err = textPointer(value)
 		}
 	case "by":
@@ -264,7 +266,8 @@ func (b *branch) results(values []any) []json.RawMessage {
 		}
 		values = values[count:]
 		encoded, err := jsonv2.Marshal(map[string]any{"commands": list})
-		if size += len(encoded); err != nil || size > maxResultBytes {
+		size += len(encoded)
+		if err != nil || size > maxResultBytes {
 			return nil
 		}
 		results = append(results, encoded)

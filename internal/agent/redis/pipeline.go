@@ -78,7 +78,8 @@ func (p *pipeline) gather(call *pipelinedCall) (calls []*pipelinedCall) {
 		select {
 		case <-call.abandoned:
 		default:
-			if calls = append(calls, call); len(calls) == maxPipelineCalls {
+			calls = append(calls, call)
+			if len(calls) == maxPipelineCalls {
 				return calls
 			}
 		}

@@ -53,7 +53,8 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 	for i, s := range statements {
 		args := make([]json.RawMessage, len(s.Params))
 		for j, param := range s.Params {
-			if args[j] = a[param]; args[j] == nil {
+			args[j] = a[param]
+			if args[j] == nil {
 				args[j] = json.RawMessage(null)
 			}
 		}

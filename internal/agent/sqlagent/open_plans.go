@@ -44,7 +44,8 @@ func (o *openPlans) put(c *participant.Call, p openPlan) {
 func (o *openPlans) get(c *participant.Call) (p openPlan, found bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if p, found = o.newer[branchKey{c.Transaction, c.Branch}]; !found {
+	p, found = o.newer[branchKey{c.Transaction, c.Branch}]
+	if !found {
 		p, found = o.older[branchKey{c.Transaction, c.Branch}]
 	}
 	return p, found

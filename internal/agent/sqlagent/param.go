@@ -56,7 +56,8 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 		return out, err
 	}
 	var ok bool
-	if out.Type, ok = declare.ParseType(fields.Type); !ok || out.Optional {
+	out.Type, ok = declare.ParseType(fields.Type)
+	if !ok || out.Optional {
 		return out, fmt.Errorf(`line %d: the type of %.64q must be integer, number, string, uuid, boolean or json, or a list such as "integer[]"; `+
 			"write bounds and a default as in {type: integer, min: 1, default: 1}", entry.Key.Line, out.name)
 	}

@@ -99,7 +99,8 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		if err == nil {
 			results, err = r.engine.RunAlone(ctx, tx, p.keyLocks(), steps)
 		}
-		if r.metrics.CountVote(err, false); err != nil {
+		r.metrics.CountVote(err, false)
+		if err != nil {
 			return nil, err
 		}
 		p.markProven(steps, results)
@@ -169,7 +170,8 @@ func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome
 	if !open.refused {
 		m.Steps = open.plan.endSteps(c.Phase)
 	}
-	if outcome = participant.OutcomeCommitted; c.Phase == participant.PhaseRollback {
+	outcome = participant.OutcomeCommitted
+	if c.Phase == participant.PhaseRollback {
 		outcome = participant.OutcomeRolledBack
 	}
 	err = r.groups.run(ctx, m, func(ctx context.Context) (err error) {

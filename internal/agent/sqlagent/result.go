@@ -69,7 +69,8 @@ func (r *StatementResult) SetColumns(names []string) error {
 
 // AddRow adds a row. value returns the JSON of a column. AddRow fails if the result exceeds its limits.
 func (r *StatementResult) AddRow(value func(column int) []byte) error {
-	if r.RowCount++; r.countOnly {
+	r.RowCount++
+	if r.countOnly {
 		return nil
 	}
 	row := []byte{'{'}

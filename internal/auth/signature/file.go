@@ -34,7 +34,8 @@ func read[K any](file string, parse func(string) (K, error)) ([]K, error) {
 	}
 	var keys []K
 	for i, line := range strings.Split(string(text), "\n") {
-		if line = typed.Value(line); line == "" || line[0] == '#' {
+		line = typed.Value(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		key, err := parse(line)

@@ -172,7 +172,8 @@ func (s *stream) write() error {
 		if _, err := s.conn.Write(batch); err != nil {
 			return err
 		}
-		if idle = false; cap(batch) > keptBufferBytes {
+		idle = false
+		if cap(batch) > keptBufferBytes {
 			batch = nil
 		}
 	}

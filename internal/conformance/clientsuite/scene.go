@@ -265,7 +265,8 @@ func (s *scene) sendsMessages(id string) bool {
 // end waits for a transaction to end, and returns its state. It rolls it back if its commit was not requested.
 func (s *scene) end(id string) (state string) {
 	if !conformance.Poll(s.world.timeout, func() bool {
-		if state = s.get(id).State; state == "active" {
+		state = s.get(id).State
+		if state == "active" {
 			s.direct(http.MethodPost, "/v1/transactions/"+id+"/rollback", "{}")
 		}
 		return state == "" || state == committed || state == aborted

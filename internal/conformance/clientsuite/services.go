@@ -184,7 +184,8 @@ func (s *services) serve(c *call) (status int, body string) {
 func (s *services) executeLocked(c *call, r *record) string {
 	results := make([]string, len(c.payloads))
 	for i, p := range c.payloads {
-		if results[i] = string(p); r.state != "open" || s.ledgerOfLocked(p).refuse {
+		results[i] = string(p)
+		if r.state != "open" || s.ledgerOfLocked(p).refuse {
 			return `{"executed":false,"reason":"EXECUTION_REFUSED","message":"refused"}`
 		}
 	}

@@ -164,7 +164,8 @@ func (w *world) send(ctx context.Context, method, path string, header http.Heade
 	if err != nil {
 		return nil, err
 	}
-	if req.Header = header; header == nil {
+	req.Header = header
+	if header == nil {
 		req.Header = http.Header{"Content-Type": {"application/json"}}
 	}
 	resp, err := w.transport.RoundTrip(req)

@@ -178,7 +178,8 @@ var actionCases = []actionCase{
 	{name: "an action echoes the identity always or never", doc: echoDoc, needs: []feature{identifies}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		responses := []response{in.must("do", rm.Executed)}
-		if in.result = responses[0].Results[0]; e.target.Undo {
+		in.result = responses[0].Results[0]
+		if e.target.Undo {
 			responses = append(responses, in.must("undo", rm.Done))
 		}
 		if e.target.Invalid != nil {

@@ -271,7 +271,8 @@ var executeCases = []branchCase{
 	}},
 	{name: "an execute of another open transaction is refused", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
-		if b.execute(1); b.execution != "" { // applies only if the participant returns execution ids
+		b.execute(1)
+		if b.execution != "" { // applies only if the participant returns execution ids
 			unknown := b.step(1, 2)
 			unknown.execution = "another"
 			unknown.refused(executionLost)

@@ -131,7 +131,8 @@ func describe(t *contract.Target, r *registration) error {
 		}
 		return payload(op)
 	}
-	if t.Succeed, t.Refuse = declared("add"), declared("refuse"); t.Succeed == nil || t.Refuse == nil {
+	t.Succeed, t.Refuse = declared("add"), declared("refuse")
+	if t.Succeed == nil || t.Refuse == nil {
 		return errors.New("the program declares operations, but not both add and refuse")
 	}
 	t.OnePhase, t.Execute = slices.Contains(r.Capabilities, "one_phase"), r.HTTP.Execute != ""
@@ -197,7 +198,8 @@ func (p *program) start(ctx context.Context, like *registration) (r *registratio
 	p.registry.reset()
 	var invalid error
 	err = p.process.Start(ctx, func(ctx context.Context) error {
-		switch r, invalid = p.registry.registered(); {
+		r, invalid = p.registry.registered()
+		switch {
 		case invalid != nil:
 			return nil //nolint:nilerr // it ends the wait, and is reported below
 		case r == nil:

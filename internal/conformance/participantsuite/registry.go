@@ -87,7 +87,8 @@ func (g *registry) put(w http.ResponseWriter, r *http.Request) {
 		}
 		g.view, err = json.Marshal(view)
 	}
-	if g.latest, g.rejected = next, err; err != nil {
+	g.latest, g.rejected = next, err
+	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}

@@ -145,7 +145,8 @@ func (w *bankWorkload) compare(ctx context.Context, want int) error {
 		if err != nil {
 			return fmt.Errorf("database %d: %w", i+1, err)
 		}
-		if slices.Sort(transfers); i == 0 {
+		slices.Sort(transfers)
+		if i == 0 {
 			first = transfers
 		}
 		switch {

@@ -303,7 +303,8 @@ func (b *run) warmUp(ctx context.Context) error {
 		if err == nil {
 			err = b.work.reset(ctx)
 		}
-		if ended += len(warm.latencies); err != nil || ended >= b.cfg.Ended {
+		ended += len(warm.latencies)
+		if err != nil || ended >= b.cfg.Ended {
 			return err
 		}
 	}

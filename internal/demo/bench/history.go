@@ -191,7 +191,8 @@ func generateArchive(ctx context.Context, data string, cluster *rest.Cluster, a 
 	var err error
 	for n := 1; n <= a.Records && err == nil; n++ {
 		at := start.Add(time.Duration(n) * time.Millisecond)
-		if store.Add(0, offset+uint64(n), uint64(at.UnixMilli())+txn.WatermarkLagMs, transfer{n, at, a.keyed}); n%10_000 == 0 {
+		store.Add(0, offset+uint64(n), uint64(at.UnixMilli())+txn.WatermarkLagMs, transfer{n, at, a.keyed})
+		if n%10_000 == 0 {
 			err = store.Flush(ctx)
 		}
 	}

@@ -107,7 +107,8 @@ func (p *Participants) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				p.workers.work(r.URL.Query())
 			}
 			var ok bool
-			if answer, ok = p.count(r.Header.Get("Idempotency-Key")); !ok {
+			answer, ok = p.count(r.Header.Get("Idempotency-Key"))
+			if !ok {
 				http.Error(w, "no idempotency key of the form transaction/branch/phase", http.StatusBadRequest)
 				return
 			}

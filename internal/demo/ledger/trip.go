@@ -87,7 +87,8 @@ func (h *Hotel) Join(l *Load) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		debit, credit := l.sides(id)
-		if h.transfers++; h.transfers%transfersPerTrip != 0 {
+		h.transfers++
+		if h.transfers%transfersPerTrip != 0 {
 			return []any{debit, credit}
 		}
 		trip := len(h.trips)

@@ -23,7 +23,8 @@ func NewPostgreSQL(o Options) (*Server, error) {
 	}
 	var user *account
 	if os.Geteuid() == 0 {
-		if user = lookUpAccount("nobody", "postgres"); user == nil {
+		user = lookUpAccount("nobody", "postgres")
+		if user == nil {
 			return nil, errors.New("PostgreSQL does not run as root, and there is neither a user nobody nor postgres")
 		}
 	}
@@ -94,7 +95,8 @@ func (s *Server) stopPostgreSQL() {
 		_ = s.launchPostgreSQL(ctx, func(context.Context) error { // best effort
 			var pid int
 			text, err := os.ReadFile(s.Path("data", "postmaster.pid"))
-			if _, _ = fmt.Sscan(string(text), &pid); err != nil || pid != s.process.Pid || bytes.Count(text, []byte("\n")) < 8 {
+			_, _ = fmt.Sscan(string(text), &pid)
+			if err != nil || pid != s.process.Pid || bytes.Count(text, []byte("\n")) < 8 {
 				return errors.New("the postmaster is still starting")
 			}
 			return nil

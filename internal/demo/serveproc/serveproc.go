@@ -269,7 +269,8 @@ func (p *Process) describeRemaining(ctx context.Context) (string, error) {
 		if err := json.Unmarshal(body, &page); err != nil {
 			return "", err
 		}
-		if left += len(page.Transactions); len(page.Transactions) > 0 {
+		left += len(page.Transactions)
+		if len(page.Transactions) > 0 {
 			example = string(page.Transactions[0])
 		}
 	}

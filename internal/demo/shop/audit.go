@@ -222,7 +222,8 @@ func (a *auditor) stream() {
 			continue
 		}
 		if original, repeated := first[e]; repeated {
-			if a.Repeats++; !kind.repeats {
+			a.Repeats++
+			if !kind.repeats {
 				a.problem("%s has event %v twice", kind.Name, e)
 			} else if m.ID != original.ID {
 				a.problem("%s has event %v under two message IDs, %q and %q", kind.Name, e, original.ID, m.ID)

@@ -83,7 +83,8 @@ func (s *Shop) Run(ctx context.Context, load *ledger.Load, finish time.Duration)
 	defer s.mu.Unlock()
 	for id, state := range load.Told() {
 		o := s.orders[id]
-		if o.Outcome = Aborted; strings.HasPrefix(state, "commit") {
+		o.Outcome = Aborted
+		if strings.HasPrefix(state, "commit") {
 			o.Outcome = Committed
 		}
 		s.orders[id] = o
@@ -118,7 +119,8 @@ func (s *Shop) operations(id string, o Order) (operations []any) {
 		case broker:
 			var events []Event
 			for i, name := range eventTypes {
-				if events = append(events, Event{id, o.Customer, name}); o.Split || i == len(eventTypes)-1 {
+				events = append(events, Event{id, o.Customer, name})
+				if o.Split || i == len(eventTypes)-1 {
 					operations, events = append(operations, p.Publish(Destination, events...)), nil
 				}
 			}

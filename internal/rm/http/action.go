@@ -166,7 +166,8 @@ func emptyValue(value []byte) bool {
 func (a *actionReading) executed(shown []byte) rm.Result {
 	r, unusable := rm.Result{Kind: rm.Executed, Results: [][]byte{nil}}, a.unusable
 	if unusable == nil {
-		if r.Results[0] = returned(shown); !bytes.Equal(shown, a.body) {
+		r.Results[0] = returned(shown)
+		if !bytes.Equal(shown, a.body) {
 			r.Unmasked = returned(a.body)
 		}
 		if max(len(r.Results[0]), len(r.Unmasked)) > rm.MaxAnswerBytes { // decoding and quoting can enlarge it

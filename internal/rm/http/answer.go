@@ -107,7 +107,8 @@ func eachMember(valid []byte, f func(name, value []byte) error) error {
 		if err := f(name, valid[at:end]); err != nil {
 			return err
 		}
-		if at = skipSpace(valid, end); valid[at] == ',' {
+		at = skipSpace(valid, end)
+		if valid[at] == ',' {
 			at = skipSpace(valid, at+1)
 		}
 	}
@@ -119,7 +120,8 @@ func eachElement(list []byte, f func(value []byte)) {
 	for at := skipSpace(list, 1); list[at] != ']'; {
 		end := valueEnd(list, at)
 		f(list[at:end])
-		if at = skipSpace(list, end); list[at] == ',' {
+		at = skipSpace(list, end)
+		if list[at] == ',' {
 			at = skipSpace(list, at+1)
 		}
 	}
@@ -154,7 +156,8 @@ func valueEnd(b []byte, at int) int {
 			if depth == 0 { // end of the container that encloses a literal
 				return at
 			}
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return at + 1
 			}
 		case depth == 0 && (c == ',' || c == ':' || c == ' ' || c == '\t' || c == '\n' || c == '\r'):

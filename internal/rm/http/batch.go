@@ -115,7 +115,8 @@ func (b *callBatch) expire(m *member) {
 func (b *callBatch) end(m *member, o outcome) {
 	m.ended, m.outcome = true, o
 	close(m.done)
-	if b.waiting--; b.waiting > 0 {
+	b.waiting--
+	if b.waiting > 0 {
 		return
 	}
 	if b.cancelDial != nil {

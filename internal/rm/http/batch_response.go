@@ -50,7 +50,8 @@ func ParseBatchLine(line []byte) (BatchLine, error) {
 				member = 2
 				l.Header, err = parseLineHeaders(value)
 			case "body":
-				if member = 3; !seen[4] {
+				member = 3
+				if !seen[4] {
 					l.Body = value
 				}
 			case "body_base64":

@@ -108,7 +108,8 @@ func (t *Transport) batcherFor(service, batchURL string) *batcher {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if b = t.batchers[key]; b == nil {
+	b = t.batchers[key]
+	if b == nil {
 		if len(t.batchers) >= maxParsedURLs {
 			clear(t.batchers) // instances come and go; those in use are probed again
 		}
@@ -155,7 +156,8 @@ func (b *batcher) join(a *queue.Attempt, path string, req *outgoing, buf *bytes.
 	size := lineOverhead + 2*lineBytes(path, req) - len(req.body)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.inFlight++; b.inFlight == 1 {
+	b.inFlight++
+	if b.inFlight == 1 {
 		return nil, nil, false
 	}
 	if !b.usable {
@@ -266,7 +268,8 @@ func (b *batcher) suspend(why error) {
 	b.t.stats.failures.Add(1)
 	b.mu.Lock()
 	wasUsable := b.usable
-	if b.usable = false; wasUsable { // concurrent batches fail together
+	b.usable = false
+	if wasUsable { // concurrent batches fail together
 		b.extendPause()
 	}
 	b.mu.Unlock()

@@ -228,7 +228,8 @@ func (p *pool) take(u *url.URL) *conn {
 		}
 		c := list[len(list)-1]
 		list[len(list)-1] = nil
-		if list = list[:len(list)-1]; len(list) == 0 {
+		list = list[:len(list)-1]
+		if len(list) == 0 {
 			delete(p.idle, host)
 		} else {
 			p.idle[host] = list

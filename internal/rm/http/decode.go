@@ -94,7 +94,8 @@ func decodeExecute(status int, body []byte, operations int) rm.Result {
 	}
 	r := rm.Result{Kind: rm.Executed}
 	if a.execution != nil {
-		if r.Execution = *a.execution; len(r.Execution) > maxExecutionBytes || !utf8.ValidString(r.Execution) {
+		r.Execution = *a.execution
+		if len(r.Execution) > maxExecutionBytes || !utf8.ValidString(r.Execution) {
 			return indefinite(fmt.Sprintf("answer to execute has an execution that is not a string of at most %d bytes", maxExecutionBytes), body)
 		}
 	}

@@ -78,7 +78,8 @@ func (s secrets) mask(body []byte) []byte {
 		end := valueEnd(valid, at)
 		text := valid[at:end]
 		if c == '"' {
-			if text = text[1 : len(text)-1]; bytes.IndexByte(text, '\\') >= 0 {
+			text = text[1 : len(text)-1]
+			if bytes.IndexByte(text, '\\') >= 0 {
 				text = []byte(unquote(valid[at:end]))
 			}
 		}

@@ -68,7 +68,8 @@ func plainOK(b []byte) (body []byte, contentType string, ok bool) {
 	var length []byte
 	for ok {
 		var line []byte
-		if line, b, ok = bytes.Cut(b, lineEnd); len(line) == 0 {
+		line, b, ok = bytes.Cut(b, lineEnd)
+		if len(line) == 0 {
 			break
 		}
 		name, value, found := bytes.Cut(line, []byte(": "))
@@ -92,7 +93,8 @@ func plainOK(b []byte) (body []byte, contentType string, ok bool) {
 func identityIn(b []byte) string {
 	for {
 		var line []byte
-		if line, b, _ = bytes.Cut(b, lineEnd); len(line) == 0 {
+		line, b, _ = bytes.Cut(b, lineEnd)
+		if len(line) == 0 {
 			return ""
 		}
 		if name, value, _ := bytes.Cut(line, []byte(":")); is(name, rm.IdentityHeader) {

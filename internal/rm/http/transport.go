@@ -191,7 +191,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	case c.Phase.Acts():
 		read := actionReading{Action: action, anyBody: c.Identity != "", hidden: hidden, status: resp.status, contentType: resp.contentType}
 		read.body, read.unusable = decodeBody(resp, body)
-		if r, body = read.read(c.Phase), read.body; r.Unmasked != nil {
+		r, body = read.read(c.Phase), read.body
+		if r.Unmasked != nil {
 			r.Unmasked = withReferences(r.Unmasked, credential)
 		}
 		// A service with an identity fails this way only with a page, which is most likely another program's.

@@ -211,7 +211,8 @@ func values(results []json.RawMessage) [][]byte {
 	}
 	list := make([][]byte, len(results))
 	for i, r := range results {
-		if list[i] = r; r == nil {
+		list[i] = r
+		if r == nil {
 			list[i] = []byte("null")
 		}
 	}

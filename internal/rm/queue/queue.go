@@ -218,10 +218,12 @@ func (q *Queue) work(j *job) {
 		r := q.route(j)
 		j.done(r)
 		var ok bool
-		if j, ok = q.next(j, &r, next); ok {
+		j, ok = q.next(j, &r, next)
+		if ok {
 			continue
 		}
-		if j, ok = <-next; !ok {
+		j, ok = <-next
+		if !ok {
 			return
 		}
 	}
@@ -231,7 +233,8 @@ func (q *Queue) work(j *job) {
 func (q *Queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.running--; q.running == 0 {
+	q.running--
+	if q.running == 0 {
 		q.ended.Broadcast()
 	}
 }

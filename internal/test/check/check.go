@@ -77,7 +77,8 @@ type checker struct {
 }
 
 func (c *checker) report(kind, format string, args ...any) {
-	if c.counts[kind]++; c.counts[kind] <= maxAnomalies {
+	c.counts[kind]++
+	if c.counts[kind] <= maxAnomalies {
 		c.found = append(c.found, Anomaly{Kind: kind, Text: fmt.Sprintf(format, args...)})
 	}
 }

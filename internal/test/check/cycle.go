@@ -193,7 +193,8 @@ func (c *checker) cycles(model Model) {
 					convicted[t] = true
 				}
 				name := kind.name + l.suffix
-				if c.counts[name]++; c.counts[name] <= maxAnomalies {
+				c.counts[name]++
+				if c.counts[name] <= maxAnomalies {
 					c.found = append(c.found, Anomaly{Kind: name, Text: c.explain(cycle), Cycle: cycle})
 				}
 			}

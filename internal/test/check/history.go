@@ -84,7 +84,8 @@ func Pair(events []Event) ([]Txn, error) {
 		}
 		delete(open, e.Process)
 		t := &txns[at]
-		if t.Status = e.Status; t.Status == Unknown {
+		t.Status = e.Status
+		if t.Status == Unknown {
 			continue
 		}
 		t.Answered = i

@@ -103,7 +103,8 @@ func (p *Proxy) Redirect(address string) {
 func (p *Proxy) SetDown(down bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.down = down; down {
+	p.down = down
+	if down {
 		for c := range p.conns {
 			_ = c.Close()
 		}

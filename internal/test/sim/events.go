@@ -43,7 +43,8 @@ func (e *Events) Next() bool {
 	if len(e.heap) == 0 {
 		return false
 	}
-	if e.taken++; e.taken > maxEvents {
+	e.taken++
+	if e.taken > maxEvents {
 		panic(broken(fmt.Sprintf("more than %d events: probable livelock", maxEvents)))
 	}
 	next := e.pop()

@@ -145,7 +145,8 @@ func (a *attachedBranches) newest() (count int, transaction string, attached tim
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for key, b := range a.branches { // in any order: the results are maximums
-		if transaction = max(transaction, key.Transaction); b.since.After(attached) {
+		transaction = max(transaction, key.Transaction)
+		if b.since.After(attached) {
 			attached = b.since
 		}
 	}

@@ -104,7 +104,8 @@ func (x *XA) trySlot(c *backend.Call) (freed <-chan struct{}, patience time.Dura
 	}
 	patience = slotStall
 	if prepared > 0 && prepared+s.open >= s.used { // no running call is about to free a slot
-		if patience -= time.Since(attached); patience <= 0 {
+		patience -= time.Since(attached)
+		if patience <= 0 {
 			s.stalled = time.Now()
 			if c.MustYield(youngest) {
 				return nil, 0, errSlotsPrepared

@@ -57,7 +57,8 @@ func (m *Server) Begin(ctx context.Context, level sql.IsolationLevel, idle time.
 	t := &Tx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), logging: *m.logging.Load()}
 	var set string
 	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.logging)
-	if t.deferStart(set, xid); !t.bare {
+	t.deferStart(set, xid)
+	if !t.bare {
 		_, err = conn.ExecContext(ctx, set)
 	}
 	if err == nil {

@@ -134,7 +134,8 @@ func raiseLimit(db *sql.DB, l Lane) (restore, done func()) {
 	return restore, sync.OnceFunc(func() {
 		overflows.mu.Lock()
 		defer overflows.mu.Unlock()
-		if o.taken[l] = false; *o == (overflow{}) {
+		o.taken[l] = false
+		if *o == (overflow{}) {
 			delete(overflows.of, db)
 		}
 	})

@@ -82,7 +82,8 @@ func Arm(conn *sql.Conn) (*Guard, error) {
 		}
 		guards.mu.Lock()
 		defer guards.mu.Unlock()
-		if of = guards.by[raw]; of != nil {
+		of = guards.by[raw]
+		if of != nil {
 			return nil
 		}
 		if guards.by == nil || len(guards.by) >= maxGuards {

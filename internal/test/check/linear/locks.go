@@ -210,7 +210,8 @@ var lockModel = porcupine.Model{
 // apply reports whether u is legal and returns the next state. States are never modified in place.
 func (h held) apply(u use) (bool, held) {
 	mine := h[u.id]
-	if u.mode = mine.with(u.mode); u.what != ends && u.mode == mine {
+	u.mode = mine.with(u.mode)
+	if u.what != ends && u.mode == mine {
 		return true, h
 	}
 	if u.what == ends {

@@ -100,7 +100,8 @@ func (a *auditor) follow(j *job, t *txn.Txn) {
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		if b.Act != nil && b.Act.Progress == txn.Done && j.answered[i] == 0 {
-			if j.answered[i] = at; j.doubted[i] != 0 {
+			j.answered[i] = at
+			if j.doubted[i] != 0 {
 				w.Hit(DoubtUndone)
 			}
 		}
@@ -167,7 +168,8 @@ func (a *auditor) ends(j *job, i int, b *txn.Branch) {
 		wrong, p.byHand = j.doubted[i] == 0 || w.NowUs() < j.decidedUs+minute-5*second, true
 		w.Hit(DoubtHazard)
 	case f == txn.FateNeverContacted && p.kind == txn.Undoable:
-		if wrong = p.sent; b.Act.Progress == txn.Started {
+		wrong = p.sent
+		if b.Act.Progress == txn.Started {
 			w.Hit(NotContacted)
 		}
 	case p.kind == 0:

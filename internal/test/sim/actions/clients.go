@@ -194,7 +194,8 @@ func (j *job) enlist(i int) {
 	j.insist(func(t shard.Token) shard.Event {
 		return &shard.Enlist{Token: t, ID: j.id, Step: c.Step, Enlist: command, Locks: c.Locks}
 	}, func(r *shard.Reply) {
-		if j.told(r); r.Err == nil && !r.View.Txn.Status.Decided() {
+		j.told(r)
+		if r.Err == nil && !r.View.Txn.Status.Decided() {
 			j.w.At(j.w.Around(j.w.opt.ThinkUs), func() { j.enlist(i + 1) })
 		}
 	})
@@ -236,7 +237,8 @@ func (j *job) checked() (shard.AnswerKind, sim.Outcome) {
 // insist retries a request until it gets a definite response or the client disappears.
 func (j *job) insist(ev func(shard.Token) shard.Event, then func(*shard.Reply)) {
 	w := j.w
-	if j.gone = j.gone || !w.healed && w.Chance(w.opt.GoPct) && w.Chance(30); j.gone {
+	j.gone = j.gone || !w.healed && w.Chance(w.opt.GoPct) && w.Chance(30)
+	if j.gone {
 		return
 	}
 	w.lastToken++

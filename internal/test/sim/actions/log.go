@@ -98,7 +98,8 @@ func (l *wal) propose(n *node, entry []byte) {
 func (l *wal) loseSome() bool {
 	var kept []*proposal
 	for _, p := range l.inFlight {
-		if p.void = l.w.Chance(60); !p.void {
+		p.void = l.w.Chance(60)
+		if !p.void {
 			kept = append(kept, p)
 		}
 	}

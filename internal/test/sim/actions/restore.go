@@ -170,7 +170,8 @@ func (a *auditor) finalForked(j *job) {
 		if j.fits(i) || j.decision == sim.Commit && !j.inBackup.undoable && !j.inBackup.unsealed {
 			continue
 		}
-		if w.Hit(Diverged); !j.listed {
+		w.Hit(Diverged)
+		if !j.listed {
 			w.Fail("%s has decision %s, which contradicts %s, but was never listed", w.short(j.id.String()), j.decision, w.name(j.id, uint32(i)))
 		}
 	}

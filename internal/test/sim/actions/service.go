@@ -114,7 +114,8 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 		if p.refuses {
 			answer = shard.VoteNo
 		}
-		if next = sim.Voted(answer, false); next == sim.Prepared {
+		next = sim.Voted(answer, false)
+		if next == sim.Prepared {
 			p.prepared = true
 			s.use(j, p)
 			s.mayBreak(p, r)

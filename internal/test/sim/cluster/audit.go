@@ -143,7 +143,8 @@ func (g *group) committedAt(r *replica, index uint64, e *rec) {
 	case recConfig:
 		g.c.w.Line("shard %d: members %v", g.shard, *e.config)
 		g.reconfigured(e.config)
-		if g.changes++; g.changes > 1 && g.oracle.Live() > 0 {
+		g.changes++
+		if g.changes > 1 && g.oracle.Live() > 0 {
 			g.c.w.Hit(MembersChangedWithOpen)
 		}
 	case recData:
@@ -171,7 +172,8 @@ func (g *group) sameState(r *replica, sure bool) {
 		return
 	}
 	if !ok {
-		if want = g.oracle.Hash(); r.applied < uint64(len(g.committed)) {
+		want = g.oracle.Hash()
+		if r.applied < uint64(len(g.committed)) {
 			want = g.replay(r.applied)
 		}
 		g.hashes[r.applied] = want

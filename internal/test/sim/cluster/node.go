@@ -193,7 +193,8 @@ func (c *Cluster) split(kind partition) {
 		case cutFull:
 			side[n.id] = i
 		case cutBridge:
-			if side[n.id] = 1 + i%2; i == 0 {
+			side[n.id] = 1 + i%2
+			if i == 0 {
 				side[n.id] = 0 // the bridge is connected to both halves
 			}
 		case cutMinority:

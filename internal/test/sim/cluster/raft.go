@@ -510,7 +510,8 @@ func (r *replica) take(m *raftMsg) {
 	if prev < r.first { // skip the entries that a snapshot already covers
 		skip := min(r.first-prev, uint64(len(entries)))
 		entries = entries[skip:]
-		if prev += skip; prev < r.first {
+		prev += skip
+		if prev < r.first {
 			r.ackLater(m.from, prev)
 			return
 		}

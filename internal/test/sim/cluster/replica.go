@@ -133,7 +133,8 @@ func (r *replica) leadershipLater() {
 		if r.word.leads && now.leads {
 			c.w.Hit(FlipsMerged)
 		}
-		if r.word = now; !now.leads {
+		r.word = now
+		if !now.leads {
 			r.step(&shard.Follow{})
 			return
 		}

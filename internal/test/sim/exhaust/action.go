@@ -46,7 +46,8 @@ func result(branch uint32) []byte { return strconv.AppendUint(nil, uint64(branch
 func (w *world) act(c *call, r *row, first shard.AnswerKind) shard.AnswerKind {
 	answer, next := r.outcome.Acted(c.Phase)
 	if answer == shard.Indefinite {
-		if answer, next = first, sim.Done; first == shard.Refused {
+		answer, next = first, sim.Done
+		if first == shard.Refused {
 			next = sim.Refused
 		}
 	}

@@ -289,7 +289,8 @@ func (w *world) done(c *call, a shard.AnswerKind, why string) {
 	ev := &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: a, Reason: why, Undelivered: why == refused}
 	// A doubted action is resolved by the passage of time, which the search does not model, so every
 	// refusal is definite here. sim/actions covers doubted actions.
-	if ev.Definite = a == shard.Refused; a == shard.Executed {
+	ev.Definite = a == shard.Refused
+	if a == shard.Executed {
 		ev.Results = [][]byte{result(c.Branch)}
 	}
 	w.step(i, ev)

@@ -98,7 +98,8 @@ func (w *world) record(words []string, was []txn.Status, effects []txn.Effect) {
 		w.unless(!f.told[sim.Commit], "t%d aborts after it was reported as committed", t+1)
 		f.decision = sim.Abort
 	case "SETTLE": // for a revoked transaction, the outcome that the operator found decides
-		if f.decision = sim.Abort; words[len(words)-1] == "committed" {
+		f.decision = sim.Abort
+		if words[len(words)-1] == "committed" {
 			f.decision = sim.Commit
 		}
 		w.unless(f.decision == sim.Commit || !f.told[sim.Commit], "t%d is settled as rolled back after it was reported as committed", t+1)

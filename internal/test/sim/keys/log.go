@@ -74,7 +74,8 @@ func (r *replica) act() {
 	}
 	for _, reply := range rd.Replies {
 		done := r.waiting[reply.Token]
-		if delete(r.waiting, reply.Token); done == nil {
+		delete(r.waiting, reply.Token)
+		if done == nil {
 			w.Fail("request %d got a second response", reply.Token)
 		}
 		w.At(100, func() { done(&reply) })
@@ -109,7 +110,8 @@ func (r *replica) commit(entry []byte) {
 		w.Fail("shard %d: %v", l.index, err)
 	}
 	for _, e := range effects {
-		if w.audit(&e); e.Kind == txn.EffectForgotten {
+		w.audit(&e)
+		if e.Kind == txn.EffectForgotten {
 			l.forgotten = append(l.forgotten, e.Txn)
 			r.archiveSoon()
 		}

@@ -88,7 +88,8 @@ func (w *world) run() {
 		w.At(atUs, sim.Pick(w.Dice, w.logs...).elect)
 	}
 	for w.pending > 0 {
-		if w.RunUntil(w.NowUs() + second); w.NowUs() > faultyUs+settleUs {
+		w.RunUntil(w.NowUs() + second)
+		if w.NowUs() > faultyUs+settleUs {
 			w.Fail("%d requests never got a final response", w.pending)
 		}
 	}

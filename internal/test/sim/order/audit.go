@@ -126,7 +126,8 @@ func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
 	if m.token != "" && c.OriginalToken != "" {
 		w.Hit(keptToken)
 	}
-	if m.token = cmp.Or(m.token, token); m.token != token {
+	m.token = cmp.Or(m.token, token)
+	if m.token != token {
 		w.Fail("%s was repeated with the token %s, after %s", m, token, m.token)
 	}
 	if from.log.leader != from { // it may repeat a message that its successor has delivered

@@ -125,7 +125,8 @@ func (w *world) addMessages(j *job) {
 		if i > 0 && w.Chance(40) {
 			b.After = []uint32{uint32(len(j.branches) - 2)}
 		}
-		if j.messages[m.branch] = m; i == 0 && w.Chance(8) {
+		j.messages[m.branch] = m
+		if i == 0 && w.Chance(8) {
 			j.misspelt, m.rejected = true, true
 		}
 	}
@@ -146,7 +147,8 @@ func (w *world) open(j *job) {
 		step.Locks, step.Foreign = w.lockRows(j)
 	}
 	commit := func(v *shard.View) {
-		if j.localCommitted = !v.Txn.Status.Decided() && !j.localRefused && w.Chance(90); j.localCommitted {
+		j.localCommitted = !v.Txn.Status.Decided() && !j.localRefused && w.Chance(90)
+		if j.localCommitted {
 			j.writtenAt = w.Taken()
 		}
 		if j.localCommitted && w.Chance(70) {
@@ -174,7 +176,8 @@ func (w *world) request(j *job, ev func(shard.Token) shard.Event, then func(*sha
 		if done || j.lost {
 			return
 		}
-		if done = reply.Err == nil || reply.Err.Code == reason.IDExpired; reply.Err == nil {
+		done = reply.Err == nil || reply.Err.Code == reason.IDExpired
+		if reply.Err == nil {
 			then(reply.View)
 		}
 	})

@@ -50,7 +50,8 @@ func (w *world) serveLedger(j *job, c *shard.Call) shard.AnswerKind {
 		w.Fail("%s got a %s in two phases", j.id, c.Phase)
 	}
 	if !j.localCommitted && !j.localRefused {
-		if j.localRefused = j.votesNo || c.Phase == shard.PhaseRollback; !j.localRefused {
+		j.localRefused = j.votesNo || c.Phase == shard.PhaseRollback
+		if !j.localRefused {
 			j.localCommitted, j.writtenAt = true, w.Taken()
 		}
 	}

@@ -16,7 +16,8 @@ func (w *world) call(from *replica, c *shard.Call) {
 			return
 		}
 		done, delayUs := shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}, 100+w.UpTo(5*ms)
-		if done.Answer = w.serve(j, c); done.Answer == shard.Executed {
+		done.Answer = w.serve(j, c)
+		if done.Answer == shard.Executed {
 			done.Results = [][]byte{nil}
 		}
 		done.StillOpen = c.LocalCheck && j.local.marked
@@ -44,7 +45,8 @@ func (w *world) serve(j *job, c *shard.Call) shard.AnswerKind {
 	case c.Service == declaring:
 		return shard.VoteYes
 	case c.Service == checker:
-		if j.localRefused = !j.localCommitted; j.localRefused {
+		j.localRefused = !j.localCommitted
+		if j.localRefused {
 			return shard.Refused
 		}
 		w.Hit(committedByCheck)
@@ -71,7 +73,8 @@ func (w *world) serveDatabase(j *job, phase shard.Phase) shard.AnswerKind {
 	holder := w.rows[j.row]
 	switch {
 	case phase != shard.PhasePrepare:
-		if j.rowEnded = true; holder == j {
+		j.rowEnded = true
+		if holder == j {
 			delete(w.rows, j.row)
 		}
 		return shard.Acknowledged
@@ -80,7 +83,8 @@ func (w *world) serveDatabase(j *job, phase shard.Phase) shard.AnswerKind {
 	case holder != nil && holder != j:
 		return shard.Indefinite
 	}
-	if w.rows[j.row] = j; j.readyAt == 0 {
+	w.rows[j.row] = j
+	if j.readyAt == 0 {
 		j.readyAt = w.Taken()
 	}
 	return shard.VoteYes

@@ -46,7 +46,8 @@ func (u *user) doOwnWork(v *shard.View) {
 			p.items[i.key] = append(p.items[i.key], item{i.value, u.id, true})
 		}
 		p.rows[u.id] = sim.Voted(shard.VoteYes, false)
-		if w.Hit(OwnPrepared); w.Chance(w.opt.SilentPct) {
+		w.Hit(OwnPrepared)
+		if w.Chance(w.opt.SilentPct) {
 			u.end(check.Unknown)
 			return
 		}

@@ -128,7 +128,8 @@ func (p *part) serve(c *shard.Call) *shard.CallDone {
 		return d
 	}
 	answer, next := row.Told(c.Phase)
-	if d.Answer = answer; sim.Contradicts(c, answer) {
+	d.Answer = answer
+	if sim.Contradicts(c, answer) {
 		p.w.Fail("%s of %s at %s, where it is %s", c.Phase, c.ID, p.name, row)
 	}
 	switch {

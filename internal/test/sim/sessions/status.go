@@ -61,7 +61,8 @@ func (w *World) ask(status *linear.Status, build func(*World) Cluster) {
 		}
 		at := w.IntN(len(current))
 		s := current[at]
-		if s.left--; s.left == 0 {
+		s.left--
+		if s.left == 0 {
 			current = append(current[:at], current[at+1:]...)
 		}
 		open++
@@ -165,7 +166,8 @@ func (w *World) question(status *linear.Status, s *subject, answered func(linear
 // lookAgain queries a transaction's status until it gets a response.
 func (w *World) lookAgain(status *linear.Status, s *subject) {
 	w.look(status, s, func(o linear.Outcome) {
-		if s.last = o; o == linear.Nothing {
+		s.last = o
+		if o == linear.Nothing {
 			w.At(50_000, func() { w.lookAgain(status, s) })
 		}
 	})

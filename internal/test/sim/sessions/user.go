@@ -120,7 +120,8 @@ func (u *user) begin(again []check.Mop) {
 		u.where = append(u.where, serviceOf(m.Key))
 		u.now = append(u.now, !m.Append || w.IntN(2) == 0)
 	}
-	if u.own = 0; u.id[15]%4 == 1 {
+	u.own = 0
+	if u.id[15]%4 == 1 {
 		u.own = leadingOwn(u.where)
 	}
 	// An operation that is deferred to prepare runs after all others. Do not defer one if a later
@@ -204,7 +205,8 @@ func (u *user) labels() txn.Labels {
 
 // again retries a request, or gives up with an unknown outcome after maxTries.
 func (u *user) again(ask func()) {
-	if u.tries++; u.tries > maxTries {
+	u.tries++
+	if u.tries > maxTries {
 		u.end(check.Unknown)
 		return
 	}
@@ -234,7 +236,8 @@ func (u *user) mistimed(err *reason.Error) bool {
 		return true
 	}
 	told, bad := strconv.ParseUint(err.Details["coordinator_time_ms"], 10, 64)
-	if u.untimely++; bad != nil || u.untimely > maxUntimely {
+	u.untimely++
+	if bad != nil || u.untimely > maxUntimely {
 		u.w.Fail("%s was rejected, like %d earlier ids generated from the reported coordinator time: %v", u.id, u.untimely-1, err)
 	}
 	u.w.Hit(Untimely)
@@ -268,7 +271,8 @@ func (u *user) submit() {
 		needs = append(needs, lock.Need{Key: u.key(i), Mode: u.modes[i]})
 		granted = append(granted, u.acquire(i, 0))
 	}
-	if b.OnePhase = len(b.Branches) == 1 && u.id[15]%2 == 0; b.OnePhase && u.id[15]%8 == 0 && u.w.opt.NoPct > 0 {
+	b.OnePhase = len(b.Branches) == 1 && u.id[15]%2 == 0
+	if b.OnePhase && u.id[15]%8 == 0 && u.w.opt.NoPct > 0 {
 		b.TimeoutMs = 10 // so short that the timeout races with the commit
 	}
 	var ask func()

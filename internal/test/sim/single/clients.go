@@ -166,7 +166,8 @@ func (c *clients) act() {
 }
 
 func (c *clients) spend() {
-	if c.budget--; c.budget == 0 {
+	c.budget--
+	if c.budget == 0 {
 		c.doneUs = c.w.NowUs()
 	}
 }
@@ -437,7 +438,8 @@ func (c *clients) lost(h *home) {
 
 // repeat retries a submission after a delay, or queries its status instead.
 func (c *clients) repeat(q *request, delayUs int64) {
-	if q.work.retries++; q.work.retries > 6 || c.w.IntN(5) == 0 {
+	q.work.retries++
+	if q.work.retries > 6 || c.w.IntN(5) == 0 {
 		return
 	}
 	c.later(delayUs, q.home, func() {

@@ -49,7 +49,8 @@ func (h *home) propose(data []byte) {
 	h.proposals++
 	p := &proposal{data: data, life: h.life, ordinal: h.proposals, since: h.leadSince}
 	var decides bool
-	if p.lead, decides = h.audit.proposed(data); decides {
+	p.lead, decides = h.audit.proposed(data)
+	if decides {
 		h.w.aim(h)
 	}
 	h.w.trace("propose", "", txnid.ID{}, uint64(len(data)))

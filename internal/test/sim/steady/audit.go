@@ -213,7 +213,8 @@ func (w *world) claims() {
 			if !known {
 				since = w.NowUs()
 			}
-			if seen[id] = since; w.NowUs()-since == 60*second {
+			seen[id] = since
+			if w.NowUs()-since == 60*second {
 				a.problem("shard %d keeps the locks of %s, which ended a minute ago", n.index, id)
 			}
 		}

@@ -222,7 +222,8 @@ func (w *world) contest() {
 		left := 8
 		var next func()
 		next = func() {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return
 			}
 			at := c.begins()
