@@ -1,5 +1,5 @@
-# golangci-lint v2; run by `make lint`. What needs more than a linter knows (map
-# order, the table of packages) is in internal/test/arch.
+# golangci-lint v2; run by `make lint`. The rules that differ between packages (imports, the clock,
+# map order) are in internal/test/arch.
 version: "2"
 
 run:
@@ -48,111 +48,6 @@ linters:
   settings:
     depguard:
       rules:
-        pure:
-          list-mode: strict
-          files:
-            - "**/internal/txnid/*.go"
-            - "**/internal/reason/*.go"
-            - "**/internal/lock/*.go"
-            - "**/internal/txn/*.go"
-            - "**/internal/shard/*.go"
-            - "**/internal/outcome/*.go"
-            - "!$test"
-          allow:
-            - bytes
-            - cmp
-            - container/heap
-            - container/list
-            - crypto/sha256
-            - encoding/binary
-            - encoding/hex
-            - errors
-            - fmt
-            - hash
-            - iter
-            - maps
-            - math$
-            - math/bits
-            - slices
-            - sort
-            - strconv
-            - strings
-            - unicode
-            - golang.org/x/text/unicode/norm
-            - github.com/assent-tx/assent/internal/txnid
-            - github.com/assent-tx/assent/internal/reason
-            - github.com/assent-tx/assent/internal/lock
-            - github.com/assent-tx/assent/internal/txn$
-            - github.com/assent-tx/assent/internal/mutant
-        public:
-          list-mode: lax
-          files:
-            - "**/participant/*.go"
-            - "**/participant/internal/**/*.go"
-            - "**/discovery/*.go"
-            - "**/api/**/*.go"
-            - "!$test"
-          allow:
-            - github.com/assent-tx/assent/internal/typed # needs the standard library only
-            - github.com/assent-tx/assent/internal/auth/signature # likewise
-            - github.com/assent-tx/assent/internal/unanswered # likewise
-            - github.com/assent-tx/assent/internal/batch # likewise
-            - github.com/assent-tx/assent/internal/evidence # likewise
-            - github.com/assent-tx/assent/internal/outcome # likewise
-            - github.com/assent-tx/assent/internal/localcommit # likewise
-            - github.com/assent-tx/assent/internal/agentlink # likewise, and outcome
-          deny:
-            - pkg: github.com/assent-tx/assent/internal
-              desc: users compile this package; it must not need what they cannot import
-            - pkg: modernc.org/sqlite
-              desc: the driver is the user's choice
-        node:
-          list-mode: lax
-          files:
-            - "**/internal/driver/*.go"
-            - "!$test"
-          deny:
-            - pkg: github.com/hashicorp/raft
-              desc: the log stands behind internal/replog
-            - pkg: github.com/cockroachdb/pebble
-              desc: the log stands behind internal/replog
-            - pkg: database/sql
-              desc: databases stand behind participants
-            - pkg: github.com/assent-tx/assent/internal/server
-              desc: the server calls the node
-        replog:
-          list-mode: lax
-          files:
-            - "**/internal/replog/*.go"
-          deny:
-            - pkg: github.com/assent-tx/assent/internal/txn$
-              desc: the log orders opaque bytes
-            - pkg: github.com/assent-tx/assent/internal/shard
-              desc: the log orders opaque bytes
-        participants:
-          list-mode: lax
-          files:
-            - "**/internal/rm/**/*.go"
-            - "!$test"
-          deny:
-            - pkg: github.com/assent-tx/assent/internal/driver
-              desc: the node calls the participants' protocols
-            - pkg: github.com/assent-tx/assent/internal/shard
-              desc: the node calls the participants' protocols
-        server:
-          list-mode: lax
-          files:
-            - "**/internal/server/*.go"
-            - "!$test"
-          deny:
-            - pkg: github.com/assent-tx/assent/internal/shard
-              desc: the server speaks to internal/driver
-            - pkg: github.com/assent-tx/assent/internal/txn$
-              desc: the server speaks to internal/driver
-            - pkg: github.com/assent-tx/assent/internal/replog
-              desc: the server speaks to internal/driver
-            - pkg: github.com/assent-tx/assent/internal/rm
-              desc: the server speaks to internal/driver
         everywhere:
           list-mode: lax
           files:
@@ -171,10 +66,6 @@ linters:
     forbidigo:
       analyze-types: true
       forbid:
-        - pattern: ^time\.(Now|Since|Until|Sleep|After|AfterFunc|Tick|NewTimer|NewTicker)$
-          msg: outside the edges time is a value that comes with the event
-        - pattern: ^context\.(WithTimeout|WithDeadline)(Cause)?$
-          msg: outside the edges time is a value that comes with the event
         - pattern: ^fmt\.Print(f|ln)?$
           msg: write to the given io.Writer, or log with slog
         - pattern: ^os\.Exit$
@@ -203,10 +94,6 @@ linters:
     presets:
       - std-error-handling
     rules:
-      # The edges own the clock.
-      - path: ^(assenttest|cmd/assent|deploy|examples|internal/(agent|auth/login|batch|cluster/([^/]+\.go|peer)|conformance|console|demo/(bench|ledger|localserver|serveproc|shop)|driver|findings/(cache|snapshot)|history|listen|node|replog|rm|server|sweep|telemetry|test/(e2e|[a-z]+test)|typed/renewed|verify)|participant|discovery|rm|[^/]+\.go)
-        linters: [forbidigo]
-        text: outside the edges
       - path: _test\.go$
         linters: [forbidigo, noctx, exhaustive, interfacebloat, usestdlibvars]
       # These modules use the checkout that they are in.

@@ -38,7 +38,7 @@ func newResults() (*results, error) {
 	return &results{
 		origin: origin{
 			Machine: fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model),
-			Date:    time.Now().UTC().Format(time.DateOnly), //nolint:forbidigo // the date is part of the measurement
+			Date:    time.Now().UTC().Format(time.DateOnly),
 		},
 		Figures: map[string][]figure{},
 	}, nil
