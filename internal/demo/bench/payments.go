@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -84,6 +85,8 @@ type PaymentResult struct {
 	Conflicts int64   `json:"conflicts"` // payments and reads that were aborted, and could be retried
 	Reads     int     `json:"reads"`
 	ReadP50   float64 `json:"read_p50_ms"`
+
+	DatabaseCPU float64 `json:"database_cpu_us_per_payment"` // of all SQL servers on this machine
 }
 
 // paymentSeries collects the rounds of one form.
@@ -91,6 +94,7 @@ type paymentSeries struct {
 	rates, ratios      []float64
 	latencies, reads   []time.Duration
 	refused, conflicts atomic.Int64
+	databaseUs         float64
 }
 
 // payer makes payments through the Go client.
@@ -137,7 +141,7 @@ func (p *payer) alternate(ctx context.Context, progress io.Writer) ([]PaymentRes
 	for round := range p.cfg.Rounds {
 		for i, form := range forms {
 			s := &series[i]
-			rate, err := p.measure(ctx, form, p.cfg.Duration/time.Duration(p.cfg.Rounds), s)
+			rate, err := p.measureWithCPU(ctx, form, p.cfg.Duration/time.Duration(p.cfg.Rounds), s)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", form, err)
 			}
@@ -157,9 +161,26 @@ func (p *payer) alternate(ctx context.Context, progress io.Writer) ([]PaymentRes
 		results[i] = PaymentResult{
 			Form: form, PerSecond: median(s.rates), Ratio: median(s.ratios), P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)),
 			Committed: len(s.latencies), Refused: s.refused.Load(), Conflicts: s.conflicts.Load(), Reads: len(s.reads), ReadP50: ms(quantile(s.reads, 0.5)),
+			DatabaseCPU: s.databaseUs / float64(len(s.latencies)),
 		}
 	}
 	return results, nil
+}
+
+// measureWithCPU also adds the databases' CPU time during the round to s.
+func (p *payer) measureWithCPU(ctx context.Context, form string, duration time.Duration, s *paymentSeries) (float64, error) {
+	proc := os.DirFS("/proc")
+	before, err := databaseCPUUs(proc)
+	if err != nil {
+		return 0, err
+	}
+	rate, err := p.measure(ctx, form, duration, s)
+	if err != nil {
+		return 0, err
+	}
+	after, err := databaseCPUUs(proc)
+	s.databaseUs += after - before
+	return rate, err
 }
 
 // measure runs one round of a form, and returns its rate. The round lasts until its last payment has ended.
@@ -255,6 +276,11 @@ func (r *PaymentsReport) Print(w io.Writer) {
 	}
 	for _, f := range r.Forms[1:] {
 		fmt.Fprintf(w, "%s to %s: %.2f times the throughput, %.2f times the p50\n", r.Forms[0].Form, f.Form, f.Ratio, r.Forms[0].P50/f.P50)
+	}
+	for _, f := range r.Forms {
+		if f.DatabaseCPU > 0 {
+			fmt.Fprintf(w, "%s: the SQL servers on this machine used %.0f us of CPU time for each payment\n", f.Form, f.DatabaseCPU)
+		}
 	}
 	fmt.Fprintf(w, "agent memory: %.0f MiB\n", r.AgentRSS)
 }
