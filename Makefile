@@ -39,11 +39,8 @@ CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagen
 CONCURRENT  = /assent/(assenttest|discovery|participant(/internal/.*)?|internal/($(CONCURRENT_INTERNAL)))$$
 OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|console|demo/.*|typed))$$
 
-# These tests of the default tier process much data or repeat one scenario many times. They are very slow with the
-# race detector, so it runs them only in the deep tier.
-SLOW_LOG_RACES   = EveryFlippedByteOfAKilledLogIsFound|PowerLossKeepsAcknowledgedEntries|PowerLossDuringInitializationIsRecoverable|OpenReturnsWriteErrorsAndCanBeRetried|LowSpaceReclaimsLogFiles|DamageAfterCleanCloseIsDetected|RecordsAtBlockEndsAreReadable|PreallocationAvoidsGrowthAndKeepsRecords|FlushedEntriesAreReadThroughTheCache
-SLOW_OTHER_RACES = ResponseFraming|EveryScalarStyleKeepsItsMeaningOrIsRejected|ListsBoundTheirResults|InDoubtIsAttributedToTheUnacknowledgedService|ConformsWithAKey|ArchiveIsTrimmedToMaxBytes|PageCostBarelyGrowsWithIndexSize|EditStaysWithinTheSizeLimit|ResponsesFitTheGRPCMessageLimit
-SLOW_RACES       = ^Test($(SLOW_LOG_RACES)|$(SLOW_OTHER_RACES))$$
+# Tests with the directive //tiers:slowrace are very slow with the race detector, so it runs them only in the deep tier.
+SLOW_RACES = "$$($(TIERS) slowrace default)"
 
 # `make check` leaves out these packages, whose tests take longest.
 SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(cluster|replog|test/(arch|check|client|e2e|sim/(cluster|exhaust|order|sessions|steady))))$$
@@ -153,7 +150,7 @@ test-real-time:
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') \
 		./internal/test/e2e $$($(TIERS) packages integration | grep -vE '$(CONCURRENT)|$(SIMULATIONS)|/internal/test/sdks$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES))')
-	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) -skip '$(SLOW_RACES)' ./participant ./internal/agent/postgres ./internal/cluster \
+	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) -skip $(SLOW_RACES) ./participant ./internal/agent/postgres ./internal/cluster \
 		$$($(GO) list $(INTEGRATION) ./... | grep -E '$(CONCURRENT)' $(if $(GO_ONLY),| grep -vE '$(TOOLCHAIN_PACKAGES)'))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
 	@$(RECORD) $(GO) -C examples/gorm test -vet=off -count=1 $(JSON) $(INTEGRATION) .
@@ -178,7 +175,7 @@ test-long: ## every test with the tag "deep" once: chaos, network namespaces, ol
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(DEEP) -p 1 -run "$$($(TIERS) pattern deep)" $$($(TIERS) packages deep)
 	@$(RECORD) $(RACETEST) $(JSON) $(INTEGRATION) $(call packages,,$(OTHER_RACES))
-	@$(RECORD) $(RACETEST) $(JSON) -run '$(SLOW_RACES)' $(call packages,,$(CONCURRENT))
+	@$(RECORD) $(RACETEST) $(JSON) -run $(SLOW_RACES) $(call packages,,$(CONCURRENT))
 
 test-servers: ## the agents and the SDK against other servers and versions, which it installs, and their long runs; or only PARTS
 	@scripts/install-test-deps.sh servers

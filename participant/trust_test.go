@@ -23,6 +23,7 @@ import (
 
 func newKey() signature.Key { return signature.NewClusterKey().Derive("ledger") }
 
+//tiers:slowrace
 func TestConformsWithAKey(t *testing.T) {
 	db, key := openLedger(t, ledgerFile(t)), newKey().Text()
 	p := start(t, db, func(c *participant.Config) { c.Keys = []string{newKey().Text(), key} })

@@ -152,6 +152,8 @@ func comparisons(retained int) map[string]int {
 
 // An index 100 times larger adds only a few comparisons per page, and a selective query does
 // not scan other transactions.
+//
+//tiers:slowrace
 func TestPageCostBarelyGrowsWithIndexSize(t *testing.T) {
 	few, many := comparisons(1_000), comparisons(100_000)
 	for name, n := range many {

@@ -116,6 +116,7 @@ func TestStepsOmitLargeEarlierResults(t *testing.T) {
 	}
 }
 
+//tiers:slowrace
 func TestListsBoundTheirResults(t *testing.T) {
 	s := start(t, nil)
 	s.registerShop()

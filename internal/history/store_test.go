@@ -314,6 +314,7 @@ func TestRecordsOlderThanMaxAgeAreDeleted(t *testing.T) {
 	}
 }
 
+//tiers:slowrace
 func TestArchiveIsTrimmedToMaxBytes(t *testing.T) {
 	const limit = 256 << 10
 	f := open(t, func(c *Config) { c.MaxBytes, c.MaxAge = limit, DefaultMaxAge })

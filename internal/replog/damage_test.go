@@ -126,6 +126,8 @@ func lastRecord(t *testing.T, b []byte, num uint32) (from, to int) {
 }
 
 // Every bit flip before the last record of a write-ahead file is either harmless or detected.
+//
+//tiers:slowrace
 func TestEveryFlippedByteOfAKilledLogIsFound(t *testing.T) {
 	for _, shape := range []struct{ large, small int }{{0, 400}, {20, 30}} {
 		dir, _ := killed(t, shape.large, shape.small)
@@ -164,6 +166,8 @@ func TestEveryFlippedByteOfAKilledLogIsFound(t *testing.T) {
 
 // A record is readable at any distance from the end of a block, even if the remaining space
 // fits no chunk or only an empty one.
+//
+//tiers:slowrace
 func TestRecordsAtBlockEndsAreReadable(t *testing.T) {
 	mem := vfs.NewMem()
 	options := func() *pebble.Options {
@@ -314,6 +318,8 @@ func TestTornFirstRecordDoesNotPreventStartup(t *testing.T) {
 }
 
 // After a clean Close nothing may be missing at all.
+//
+//tiers:slowrace
 func TestDamageAfterCleanCloseIsDetected(t *testing.T) {
 	dir := made(t, 50)
 	full, err := opens(t, copyDir(t, dir))

@@ -218,6 +218,8 @@ func openWithFailure(arg string) int {
 }
 
 // Open returns the error of whichever write fails, and a later start succeeds.
+//
+//tiers:slowrace
 func TestOpenReturnsWriteErrorsAndCanBeRetried(t *testing.T) {
 	for _, existing := range []bool{false, true} {
 		failures := 0

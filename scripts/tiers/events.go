@@ -73,20 +73,20 @@ func report(events io.Reader, out, timings io.Writer) error {
 
 // unproven returns the tests of a tier that have not passed according to timings, and any that were skipped.
 func unproven(tests []test, tier string, timings io.Reader) (list []string, err error) {
-	passed := map[test]bool{}
+	passed := map[[2]string]bool{}
 	for results := json.NewDecoder(timings); results.More(); {
 		var e event
 		if err := results.Decode(&e); err != nil {
 			return nil, err
 		}
 		if e.Action == "pass" {
-			passed[test{e.Package, e.Test, tier}] = true
+			passed[[2]string{e.Package, e.Test}] = true
 		} else if e.Action == "skip" && e.Test != "" {
 			list = append(list, fmt.Sprintf("%s: %s was skipped", e.Package, e.Test))
 		}
 	}
 	for _, t := range tests {
-		if t.tier == tier && !passed[t] {
+		if t.tier == tier && !passed[[2]string{t.pkg, t.name}] {
 			list = append(list, fmt.Sprintf("%s: %s has not passed", t.pkg, t.name))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -31,6 +32,7 @@ var tiers = []struct {
 type test struct {
 	pkg, name string
 	tier      string
+	slowRace  bool // it has the directive //tiers:slowrace
 }
 
 // inventory returns the tests below root that are built on this operating system. It fails if no tier builds
@@ -55,9 +57,11 @@ func inventory(root, goos string) (tests []test, err error) {
 		if err != nil {
 			return err
 		}
-		names, err := testsIn(file)
-		for _, name := range names {
-			tests = append(tests, test{path.Join(module, filepath.ToSlash(dir)), name, tier})
+		found, err := testsIn(file)
+		for _, t := range found {
+			t.pkg = path.Join(module, filepath.ToSlash(dir))
+			t.tier = tier
+			tests = append(tests, t)
 		}
 		return err
 	})
@@ -79,20 +83,21 @@ func tierOf(file, goos string) string {
 
 var testName = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
 
-func testsIn(file string) (names []string, err error) {
+func testsIn(file string) (tests []test, err error) {
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ParseComments)
 	if err != nil {
 		return nil, err
 	}
 	for _, decl := range parsed.Decls {
 		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && testName.MatchString(f.Name.Name) && f.Name.Name != "TestMain" {
-			names = append(names, f.Name.Name)
+			slow := f.Doc != nil && slices.ContainsFunc(f.Doc.List, func(c *ast.Comment) bool { return c.Text == "//tiers:slowrace" })
+			tests = append(tests, test{name: f.Name.Name, slowRace: slow})
 		}
 	}
 	for _, example := range doc.Examples(parsed) {
 		if example.Output != "" || example.EmptyOutput { // other examples are only compiled
-			names = append(names, "Example"+example.Name)
+			tests = append(tests, test{name: "Example" + example.Name})
 		}
 	}
-	return names, nil
+	return tests, nil
 }

@@ -4,6 +4,7 @@
 //	tiers run FILE COMMAND...  runs a `go test -json` command, prints a summary, and adds the timings to FILE
 //	tiers check TIER FILE...   fails unless the timings show that every test of the tier has passed
 //	tiers pattern TIER         prints a pattern for -run that selects the tests of the tier
+//	tiers slowrace TIER        prints a pattern for those of them that have the directive //tiers:slowrace
 //	tiers packages TIER        prints the packages of the main module that have such tests
 package main
 
@@ -27,7 +28,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: tiers run FILE COMMAND... | check TIER FILE... | pattern TIER | packages TIER")
+var errUsage = errors.New("usage: tiers run FILE COMMAND... | check TIER FILE... | pattern TIER | slowrace TIER | packages TIER")
 
 func dispatch(args []string) error {
 	if len(args) < 2 {
@@ -45,6 +46,9 @@ func dispatch(args []string) error {
 	if len(tests) == 0 {
 		return fmt.Errorf("no test is in the tier %q", tier)
 	}
+	if args[0] == "slowrace" {
+		tests = slices.DeleteFunc(tests, func(t test) bool { return !t.slowRace })
+	}
 	var names, packages []string
 	for _, t := range tests {
 		if !strings.HasPrefix(t.pkg, module+"/deploy/") && t.pkg != module+"/examples/gorm" { // modules of their own
@@ -54,7 +58,7 @@ func dispatch(args []string) error {
 	switch args[0] {
 	case "check":
 		return check(tests, tier, args[2:])
-	case "pattern":
+	case "pattern", "slowrace":
 		_, err = fmt.Fprintf(os.Stdout, "^(%s)$\n", strings.Join(names, "|"))
 	case "packages":
 		slices.Sort(packages)

@@ -15,7 +15,7 @@ func TestEveryTestIsInOneTier(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if self := (test{module + "/scripts/tiers", t.Name(), "default"}); !slices.Contains(tests, self) {
+		if self := (test{module + "/scripts/tiers", t.Name(), "default", false}); !slices.Contains(tests, self) {
 			t.Errorf("%s: the inventory lacks %v", goos, self)
 		}
 		seen := map[[2]string]string{}
@@ -37,11 +37,11 @@ func TestInventoryAssignsTiersByBuildTag(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write("a_test.go", "", "func TestMain() {}\nfunc Testify() {}\nfunc FuzzA() {}\nfunc ExampleA() {\n// Output: a\n}\nfunc ExampleB() {}")
+	write("a_test.go", "", "func TestMain() {}\nfunc Testify() {}\n//tiers:slowrace\nfunc FuzzA() {}\nfunc ExampleA() {\n// Output: a\n}\nfunc ExampleB() {}")
 	write("b_test.go", "//go:build integration", "func TestB() {}")
 	write("c_test.go", "//go:build deep && linux", "func TestC() {}")
 	write("d_darwin_test.go", "", "func TestD() {}")
-	want := []test{{module, "FuzzA", "default"}, {module, "ExampleA", "default"}, {module, "TestB", "integration"}, {module, "TestC", "deep"}}
+	want := []test{{module, "FuzzA", "default", true}, {module, "ExampleA", "default", false}, {module, "TestB", "integration", false}, {module, "TestC", "deep", false}}
 	if got, err := inventory(root, "linux"); err != nil || !slices.Equal(got, want) {
 		t.Errorf("inventory = %v, %v, want %v", got, err, want)
 	}
@@ -76,7 +76,7 @@ func TestFailedSkippedAndMissingTestsAreReported(t *testing.T) {
 		t.Errorf("the timings lack %s:\n%s", want, timings.String())
 	}
 
-	tests := []test{{"p", "TestPasses", "default"}, {"p", "TestFails", "default"}, {"q", "TestPasses", "default"}, {"q", "TestLater", "deep"}}
+	tests := []test{{"p", "TestPasses", "default", false}, {"p", "TestFails", "default", false}, {"q", "TestPasses", "default", false}, {"q", "TestLater", "deep", false}}
 	want := []string{"p: TestPasses/skipped was skipped", "p: TestFails has not passed", "q: TestPasses has not passed"}
 	if got, err := unproven(tests, "default", &timings); err != nil || !slices.Equal(got, want) {
 		t.Errorf("unproven = %q, %v, want %q", got, err, want)

@@ -127,6 +127,7 @@ func inStyle(style, text string) string {
 	return strings.ReplaceAll(text, "\n", "\n          ")
 }
 
+//tiers:slowrace
 func TestEveryScalarStyleKeepsItsMeaningOrIsRejected(t *testing.T) {
 	clauses := []string{
 		"AND a >= 1", `AND "é b" = 'it''s'`, `AND a LIKE 'x\_y'`, `AND a ~ '\d'`, "AND a = 'no #1'", "AND a = '-- x'", "AND a = 'b: c'",

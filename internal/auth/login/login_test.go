@@ -195,6 +195,7 @@ func TestEditAcceptsLenientSyntax(t *testing.T) {
 	}
 }
 
+//tiers:slowrace
 func TestEditStaysWithinTheSizeLimit(t *testing.T) {
 	token, hash := NewToken()
 	text := "identities:\n- name: shop\n  tokens: ['" + hash + "']\n"
